@@ -13,7 +13,10 @@ from tests.simulation.queues.graph_clients import GraphClients
 from tests.simulation.seeds import more_at_length, one_quick
 
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.gate import conditions
+from logmq.broker.queues.gate import dependencies
+from logmq.broker.queues.gate.exclusion import Exclusion
+from logmq.broker.queues.gate.jobs import Source
+from logmq.broker.queues.state.job_list import Columns
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.storing import state_log
@@ -33,7 +36,7 @@ def test_power_cuts_start_no_job_early_and_leave_none_waiting(tmp_path: Path, se
 @pytest.mark.parametrize("seed", more_at_length(1, 40))
 @pytest.mark.slow
 def test_the_same_holds_without_room_to_watch_all_parents(tmp_path: Path, monkeypatch: Patch, seed: int) -> None:
-    monkeypatch.setattr(conditions, "JOB_PARENTS_WATCHED_MAX", 0)
+    monkeypatch.setattr(dependencies, "JOB_PARENTS_WATCHED_MAX", 0)
     history, _ = run_single(seed, tmp_path, kind=GraphClients)
     assert history.anomalies() == []
 
@@ -55,7 +58,11 @@ def no_commit_before_a_released_job_starts(patch: Patch) -> None:
 
 
 def keys_are_forgotten_at_a_start(patch: Patch) -> None:
-    patch.setattr(conditions.Conditions, "_resume", lambda *_: None)
+    def add_gated(self: Exclusion, source: Source, cleared: Columns) -> None:
+        add(self, source, Columns.of([entry for entry in cleared.entries() if source.jobs.gated.get(entry[0])]))
+
+    add = Exclusion.add
+    patch.setattr(Exclusion, "add", add_gated)
 
 
 def a_snapshot_opens_the_gate(patch: Patch) -> None:

@@ -13,6 +13,7 @@ from tests.simulation.queues.result_clients import ResultClients
 from tests.simulation.seeds import more_at_length
 
 from logmq.broker.queues.core import acknowledgements
+from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import JobResult
@@ -66,7 +67,7 @@ def a_late_attempt_overwrites_the_result(patch: Patch) -> None:
         except JobFinished:
             if ack.json is not None:
                 key = queue.state.result_key(JobId(ack.partition, ack.offsets[0]))
-                queue.finish(ack.partition, [], [JobResult(key, ack.json, queue.context.clock.now_ms(), "")])
+                queue.outcomes.finish(ack.partition, [], [JobResult(key, ack.json, queue.context.clock.now_ms(), "")])
             raise
 
     original = acknowledgements.acknowledge
@@ -82,7 +83,7 @@ def a_snapshot_without_cancellations(patch: Patch) -> None:
 
 
 def cancelled_jobs_are_retried(patch: Patch) -> None:
-    patch.setattr(Queue, "drop_cancelled", lambda _queue, _lock, offsets: offsets)
+    patch.setattr(Outcomes, "_drop_cancelled", lambda _queue, _lock, offsets: offsets)
 
 
 PLANTED = [

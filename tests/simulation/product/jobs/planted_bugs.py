@@ -9,8 +9,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from logmq.broker.queues.gate import conditions, dependencies
+from logmq.broker.queues.gate import parent_watch
 from logmq.broker.queues.gate.conditions import Conditions
+from logmq.broker.queues.gate.jobs import Source
+from logmq.broker.queues.lookup.parents import state_of
 from logmq.broker.queues.records.job_index import JobIndex
 from logmq.broker.queues.records.results import Results
 from logmq.protocols.http.handlers import records
@@ -47,33 +49,36 @@ def a_long_poll_is_never_woken(patch: Patch) -> None:
 
 def a_parent_that_ends_during_its_lookup_is_missed(patch: Patch) -> None:
     """Generated programs hardly ever hit that moment, so ../test_parents.py aims at it."""
-    patch.setattr(dependencies, "state_of", lambda *_: "still unfinished")
+    patch.setattr(parent_watch, "state_of", lambda served, id: state_of(served, id) or "still unfinished")
 
 
 @planted("waiting_calls_are_merged", seed=83)
 def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
-    def resume(self: Conditions, job: Any) -> None:
-        if job.exclusive is not None:
-            self.holders.setdefault(job.exclusive, job)
+    load = Conditions._load
 
-    patch.setattr(Conditions, "_resume", resume)
+    async def load_without_calls(self: Conditions) -> None:
+        await load(self)
+        self.uniqueness._buckets.clear()
+
+    patch.setattr(Conditions, "_load", load_without_calls)
 
 
 @planted("a_result_is_that_of_the_call", seed=107)
 def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     """So later calls are merged into it, although it will not see what has caused them."""
-    resume = Conditions._resume
+    load, can_start = Conditions._load, Source.can_start
     resumed = set()
 
-    def resume_any(self: Conditions, job: Any) -> None:
-        resume(self, job)
-        resumed.add(job)
-        if job.unique is not None:
-            self._latest[job.unique] = job
+    async def load_running(self: Conditions) -> None:
+        await load(self)
+        for source in self.exclusion.early:
+            resumed.update((source, offset) for offset in source.jobs.running)
 
-    can_start = conditions._Job.can_start
-    patch.setattr(Conditions, "_resume", resume_any)
-    patch.setattr(conditions._Job, "can_start", lambda job, now_ms: job in resumed or can_start(job, now_ms))
+    def can_start_again(self: Source, offset: int, now_ms: int) -> bool:
+        return ((self, offset) in resumed and offset in self.jobs.running) or can_start(self, offset, now_ms)
+
+    patch.setattr(Conditions, "_load", load_running)
+    patch.setattr(Source, "can_start", can_start_again)
 
 
 @planted("answers_agree", seed=32)

@@ -26,12 +26,12 @@ _LIMITS = {
     "broker.queues.tools.admin": {"_LISTED_PER_STEP": [1], "READ_SIZE": [1]},
     "broker.queues.tools.changing": {"JOBS_CANCELLED_WITH_RECORDS_MAX": [1]},
     "broker.queues.intake.backlog": {"READ_SIZE": [1]},
-    "broker.queues.gate.conditions": {"JOB_PARENTS_WATCHED_MAX": [0, 2], "_PARENTS_PER_TURN": [1]},
+    "broker.queues.gate.dependencies": {"JOB_PARENTS_WATCHED_MAX": [0, 2], "_PARENTS_PER_TURN": [1]},
     "broker.queues.coordination.coordinator": {"_LOADED_PER_TURN": [1]},
     "broker.queues.letters.dead_letters": {"DEAD_LETTERS_AT_ONCE": [1], "READ_SIZE": [1]},
     "broker.queues.state.dedup_ids": {"_OLDEST_COUNT": [1]},
-    "broker.queues.gate.dependencies": {"_STEP_COUNT": [1, 2]},
-    "broker.queues.gate.gate": {"_STEP_COUNT": [1, 2], "JOBS_PER_TURN": [1]},
+    "broker.queues.gate.parent_watch": {"STEP_COUNT": [1, 2]},
+    "broker.queues.gate.conditions": {"_STEP_COUNT": [1, 2], "_LOADED_PER_TURN": [1]},
     "broker.queues.core.holds": {"_QUEUES_PER_TURN": [1]},
     "broker.queues.core.index_tables": {"JOB_INDEX_CACHE_SIZE": [0]},
     "broker.queues.intake.intake": {"_IDS_AT_ONCE": [1]},
@@ -44,7 +44,7 @@ _LIMITS = {
     },
     "broker.queues.state.job_list": {"_BLOCK_COUNT": [2], "_PACKED_BLOCKS": [2]},
     "broker.queues.operations.job_watcher": {"_LOOKUPS_MAX": [1], "_POLL_JOBS_MAX": [1, 2]},
-    "broker.queues.core.key_order": {"_BLOCK_COUNT": [2]},
+    "broker.queues.core.key_lines": {"_BLOCK_COUNT": [2]},
     "broker.queues.intake.key_reader": {"_KEYS_AT_ONCE": [1]},
     "broker.queues.letters.letter_lookup": {"_LETTERS_AT_ONCE": [1], "READ_SIZE": [1]},
     "broker.queues.intake.lookahead": {"_GAPS_MAX": [2], "READ_SIZE": [1]},
@@ -98,7 +98,7 @@ class TinyLimits:
             import_module(module.name)  # one that was first imported within the block would keep the values
         with ExitStack() as patches:
             patches.enter_context(
-                patch("logmq.broker.queues.gate.dependencies.JOB_PARENT_WAIT_MS", 1000 * PARENT_WAIT_S)
+                patch("logmq.broker.queues.gate.parent_watch.JOB_PARENT_WAIT_MS", 1000 * PARENT_WAIT_S)
             )
             for (module, name), value in self.values.items():
                 patches.enter_context(patch.object(import_module(f"logmq.{module}"), name, value))

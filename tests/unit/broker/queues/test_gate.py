@@ -12,7 +12,7 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, SingleRig, on_one_broker
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.gate import conditions, dependencies
+from logmq.broker.queues.gate import dependencies, parent_watch
 from logmq.broker.queues.records import results
 from logmq.broker.queues.tools import admin, changing
 from logmq.model import TopicPartition
@@ -43,7 +43,7 @@ async def prepare(rig: Rig, **settings: Any) -> None:
 async def run_all(rig: Rig) -> list[list[int]]:
     """Take and finish jobs until none comes. Returns the numbers of those that ran together."""
     rounds = []
-    while jobs := await rig.take(100, wait_ms=5000):
+    while jobs := await rig.take(100, wait_ms=5000 if isinstance(rig, SingleRig) else 1500):  # its peers wait 2 s
         rounds.append(numbers(jobs))
         await rig.ack(*jobs)
     return rounds
@@ -192,7 +192,7 @@ async def test_jobs_that_vanish_free_their_keys_and_fail_their_children(
     rig: Rig, monkeypatch: pytest.MonkeyPatch, action: str
 ) -> None:
     monkeypatch.setattr(changing, "JOBS_CANCELLED_WITH_RECORDS_MAX", 0)
-    monkeypatch.setattr(dependencies, "JOB_PARENT_WAIT_MS", 2000)
+    monkeypatch.setattr(parent_watch, "JOB_PARENT_WAIT_MS", 2000)
     await prepare(rig)
     queues = rig.broker.queues
     await rig.send(call(1), topic=OTHER, exclusive="x")
@@ -226,7 +226,7 @@ async def test_after_a_seek_back_a_child_waits_for_the_new_run_of_its_parent(rig
 
 @on_one_broker
 async def test_each_child_waits_its_full_time_for_a_missing_parent(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(dependencies, "JOB_PARENT_WAIT_MS", 20_000)
+    monkeypatch.setattr(parent_watch, "JOB_PARENT_WAIT_MS", 20_000)
     await prepare(rig)
     for child in (2, 3):
         await rig.send(call(child), after=uuid(1))
@@ -241,8 +241,8 @@ async def test_each_child_waits_its_full_time_for_a_missing_parent(rig: Rig, mon
 
 @pytest.fixture
 def four_watched_parents(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(conditions, "JOB_PARENTS_WATCHED_MAX", 4)
-    monkeypatch.setattr(dependencies, "_STEP_COUNT", 2)
+    monkeypatch.setattr(dependencies, "JOB_PARENTS_WATCHED_MAX", 4)
+    monkeypatch.setattr(parent_watch, "STEP_COUNT", 2)
 
 
 def uuids(*some: int) -> str:
@@ -293,7 +293,7 @@ async def test_a_job_beyond_the_limit_notices_a_failed_parent(rig: Rig) -> None:
 async def test_a_job_beyond_the_limit_waits_once_for_all_missing_parents(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(dependencies, "JOB_PARENT_WAIT_MS", 2000)
+    monkeypatch.setattr(parent_watch, "JOB_PARENT_WAIT_MS", 2000)
     await prepare(rig)
     await rig.send(*map(call, range(1, 6)))
     await rig.send(call(6), after=uuids(7, 1, 2, 3, 4, 5, 8, 9, 10), even_if_failed="true")

@@ -12,7 +12,7 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_one_broker
 from tests.unit.broker.queues.test_priorities import jobs_of, ranked
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.core.key_order import KeyOrder
+from logmq.broker.queues.core.key_lines import KeyLines
 from logmq.broker.queues.messages import split
 from logmq.broker.queues.messages.split import Split
 from logmq.broker.queues.state.job_list import JobList
@@ -42,8 +42,8 @@ def count_single_steps(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
         watch(module, "decode_record")
     for name in ("_find", "_place"):
         watch(JobList, name)
-    for name in ("_first", "_insert_link"):
-        watch(KeyOrder, name)
+    for name in ("first_from", "add"):
+        watch(KeyLines, name)
     return counts
 
 

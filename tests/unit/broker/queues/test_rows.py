@@ -66,6 +66,8 @@ WRITTEN_BY_23754B51 = [
 ADDED_SINCE = [
     MessagesRead(7, 2, 30, gated=[4], conditional=b"c", deadlines=b"t", dedup_jobs=[JOB]),
     changes.DeadFactsKept(7, 2, conditional=b"c"),
+    changes.Cleared(7, 2, b"c", b"u"),
+    changes.Cleared(7, 2, b"", b"u"),
     changes.SnoozesKept(7, [(JOB, "later")]),
     changes.Indexed(7, [Block(2, 1, 0, 9, Range(1, 2), Range(3, 4), None)]),
 ]
@@ -74,7 +76,7 @@ EXAMPLES = [*[change for change, _ in WRITTEN_BY_23754B51], *ADDED_SINCE, DEADLI
 
 READ_AND_WRITE_AGAIN = """
 import sys, msgspec
-from logmq.broker.queues.storing.state_log import decode_row
+from logmq.broker.queues.state_log import decode_row
 for line in sys.stdin:
     print(msgspec.msgpack.encode(decode_row(bytes.fromhex(line))).hex())
 """

@@ -11,7 +11,7 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_one_broker
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.core import key_order, queue
+from logmq.broker.queues.core import key_lines, queue
 from logmq.broker.queues.core.key_order import KeyOrder
 from logmq.broker.queues.intake import key_reader
 from logmq.broker.queues.state import job_list
@@ -36,7 +36,7 @@ def tiny_steps(monkeypatch: pytest.MonkeyPatch) -> None:
         (key_reader, "_KEYS_AT_ONCE"),
         (job_list, "_BLOCK_COUNT"),
         (job_list, "_PACKED_BLOCKS"),
-        (key_order, "_BLOCK_COUNT"),
+        (key_lines, "_BLOCK_COUNT"),
         (state_log, "_TURN_WEIGHT"),
     ):
         monkeypatch.setattr(module, name, 4)

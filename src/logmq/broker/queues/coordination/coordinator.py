@@ -97,7 +97,7 @@ class QueueCoordinator:
             if state.group in restored:
                 problem = "meta.sqlite did not have the group's latest settings; they were restored from the queue"
                 queue.report_problem("settings", problem)
-            served = self._queues[state.group, state.topic] = ServedQueue(queue)
+            served = self._serve(queue)
             if self._logs.alone:
                 async with served.dead_letters.lock:
                     with suppress(LogMQError):
@@ -107,13 +107,22 @@ class QueueCoordinator:
 
         self._is_loaded = True
         async for gate in in_turns(list(self._gates.values())):
-            gate.load()
+            gate.restart()
 
     def gate_of(self, group: str) -> Gate:
         """The gate of a group that has a queue, or is about to."""
         if group not in self._gates:
-            self._gates[group] = Gate(lambda: self.of_group(group) if self._is_loaded else [], self._context.clock)
+            problems = self._logs.store.metrics.problems
+            self._gates[group] = Gate(group, partial(self._loaded_of_group, group), self._context.clock, problems)
         return self._gates[group]
+
+    def _loaded_of_group(self, group: str) -> list[ServedQueue]:
+        return self.of_group(group) if self._is_loaded else []
+
+    def _serve(self, queue: Queue) -> ServedQueue:
+        served = self._queues[queue.state.group, queue.state.topic] = ServedQueue(queue)
+        self.gate_of(queue.state.group).follow(served)
+        return served
 
     async def _load(
         self, key: tuple[str, str], state: QueueState | None, entry: Registration | None
@@ -236,9 +245,7 @@ class QueueCoordinator:
             raise
         if self.log.is_closed:
             raise NotCoordinator(group)
-        served = self._queues[group, name] = ServedQueue(
-            Queue(state, self.log, self._context, self.gate_of(state.group))
-        )
+        served = self._serve(Queue(state, self.log, self._context, self.gate_of(group)))
         with suppress(LogMQError):  # it is tried again before the first letter
             await served.dead_letters.choose_name()
         return served
@@ -619,6 +626,8 @@ class QueueCoordinator:
             if handout.locks and isinstance(error, NotCoordinator):  # the next coordinator may load these locks
                 raise Unavailable("the queue moved to another broker while jobs were being taken") from error
             raise
+        finally:
+            handout.deliver()
         for served in queues:
             served.queue.wake()
         return handout.taken

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from logmq.broker.queues.core.queue import TOKEN_MIN, Queue, shortened
+from logmq.broker.queues.core.outcomes import shortened
+from logmq.broker.queues.core.queue import TOKEN_MIN, Queue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.values import JobEnd, Lock
@@ -34,28 +35,22 @@ def acknowledge(queue: Queue, worker: str, ack: Ack) -> None:
     held = _held(queue, worker, ack)
     if ack.outcome is Outcome.EXTEND and not queue.settings.may_renew:
         raise InvalidJobRequest("this group does not let workers extend locks (share.renew.acknowledge.enable)")
-    now_ms = queue.context.clock.now_ms()
+    outcomes = queue.outcomes
     for lock, offsets in held.items():
         if ack.outcome is Outcome.DONE:
-            result = None if ack.json is None else queue.result_of(lock, offsets[0], ack.json)
-            queue.count_attempts(lock, len(offsets), now_ms)
-            is_any_cancelled = queue.state.partitions[lock.partition].cancellations.count
-            done = queue.drop_cancelled(lock, offsets) if is_any_cancelled else offsets
-            ends = [result] if result is not None and done else queue.records.of_attempts(lock, done, "done")
-            queue.finish(lock.partition, done, ends, "done")
+            outcomes.done(lock, offsets, None if ack.json is None else queue.result_of(lock, offsets[0], ack.json))
         elif ack.outcome is Outcome.RETRY:
-            queue.retry(lock, offsets, ack.reason or "released by the worker", ack.duration_ms, now_ms)
-            queue.note_ending(lock, offsets, ack.outcome if ack.token else None)  # see `release_worker`
+            now_ms = queue.context.clock.now_ms()
+            outcomes.retry(lock, offsets, ack.reason or "released by the worker", ack.duration_ms, now_ms)
+            outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)  # see `release_worker`
         elif ack.outcome is Outcome.REJECT:
-            queue.count_attempts(lock, len(offsets), now_ms)
-            if rejected := queue.drop_cancelled(lock, offsets):
-                queue.fail(lock, rejected, ack.reason or "rejected by the worker")
-            queue.note_ending(lock, offsets, ack.outcome)
+            outcomes.reject(lock, offsets, ack.reason or "rejected by the worker")
+            outcomes.note_ending(lock, offsets, ack.outcome)
         elif ack.outcome is Outcome.EXTEND:
             queue.extend(lock, offsets, ack.duration_ms or lock.duration_ms)
         else:
-            queue.give_back(lock, offsets, ack.duration_ms, ack.reason)
-            queue.note_ending(lock, offsets, ack.outcome if ack.token else None)
+            outcomes.give_back(lock, offsets, ack.duration_ms, ack.reason)
+            outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)
     queue.wake()
 
 

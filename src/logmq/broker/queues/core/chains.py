@@ -44,13 +44,15 @@ class Chains:
         if self.orders is not None:
             self.orders[index].note_unread(offsets[0], offsets[-1] + 1)
 
+    def is_follower(self, index: int, offset: int) -> bool:
+        """Whether a job is known to be behind another with the key of its message."""
+        order = (self.orders or {}).get(index)
+        return order is not None and bool(order.followers([offset]))
+
     def block_followers(self, index: int, offsets: Iterable[int]) -> bool:
         """Block those of these ready jobs that have to wait for their key. Returns whether there were any."""
-        jobs = self._state.partitions[index]
         order = (self.orders or {}).get(index)
-        blocked = jobs.ready.pop(() if order is None else order.followers(list(offsets)))
-        jobs.blocked.add(blocked)
-        return bool(blocked.offsets)
+        return order is not None and self._state.partitions[index].block(order.followers(list(offsets)))
 
     def leave(self, index: int, finished: Iterable[int]) -> None:
         """Take jobs out of their chains, and make the next job of each key ready."""
@@ -58,5 +60,5 @@ class Chains:
             return
         jobs = self._state.partitions[index]
         for offset in finished:
-            if (first := order.finish(offset)) is not None and (entry := jobs.blocked.pop_one(first)) is not None:
-                jobs.ready.put(*entry)
+            if (first := order.finish(offset)) is not None:
+                jobs.unblock_one(first)

@@ -52,6 +52,11 @@ class Chore:
                 if not has_failed:
                     _log.exception("%s", message)
                 has_failed = True
-                self._problems.report(ProblemKind.QUEUE, message, self._name)
+                self._report(message)
             await asyncio.sleep(QUEUE_RETRY_S)
         self._task = None
+
+    def _report(self, message: str) -> None:
+        """The problem ends with this run. For work that never ends, it stays until the queue is loaded again."""
+        task = self._task
+        self._problems.report(ProblemKind.QUEUE, message, self._name, lasts=lambda: self._task is task)

@@ -1,4 +1,4 @@
-"""One queue at work: it locks jobs for workers, ends their attempts, and moves jobs on as time passes.
+"""One queue at work: it locks jobs for workers, and moves jobs on as time passes. outcomes.py ends them.
 
 Every decision is made and applied without an `await` in between. Locks expire by the monotonic clock, so setting the
 date does not affect them; due times are dates.
@@ -9,24 +9,23 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from logmq.broker.queues.core.cancelled_jobs import CancelledJobs
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.context import QueueContext
-from logmq.broker.queues.core.counts import counters_of
 from logmq.broker.queues.core.demand import Demand
+from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.progress import QueueProgress
 from logmq.broker.queues.core.rate import StartRate
-from logmq.broker.queues.core.recorder import UNMOVED_SIZE_MAX, Recorder
+from logmq.broker.queues.core.recorder import UNMOVED_SIZE_MAX
 from logmq.broker.queues.messages.arrivals import Arrival
 from logmq.broker.queues.messages.reading import Selection
 from logmq.broker.queues.state.changes import (
-    AttemptsEnded,
     Buried,
     DeadlinesMoved,
     Failed,
@@ -38,22 +37,17 @@ from logmq.broker.queues.state.changes import (
     Requeued,
     Sought,
 )
-from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, pack_run, packed_offsets
+from logmq.broker.queues.state.job_list import NEVER, DueList, pack_run, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
-from logmq.broker.queues.state.values import Ending, Failure, JobEnd, JobResult, Lock, Range
+from logmq.broker.queues.state.values import JobEnd, JobResult, Lock, Range
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.waiting import KeyedWaiters
 from logmq.errors import LogMQError, Throttled, UnknownTopic
 from logmq.limits import (
-    JOB_ENDINGS_KEPT_MAX,
     JOB_ENDINGS_KEPT_MS,
-    JOB_REASON_SIZE_MAX,
-    JOB_REASON_SIZE_MIN,
-    JOB_REASONS_SIZE,
     JOB_RESULT_SIZE_MAX,
     JOB_RESULTS_UNMOVED_SIZE,
-    JOB_SNOOZE_REASONS_KEPT_MAX,
     JOBS_FAILED_MAX,
     KIB,
 )
@@ -61,8 +55,7 @@ from logmq.log_relay import logger
 from logmq.model import TopicMetadata
 from logmq.problems import ProblemKind
 from logmq.sources import RANDOM
-from logmq.wire.jobs import JOB_BUCKETS_S, JobId, JobState, Outcome, Taken, TakeRequest
-from logmq.wire.retries import RetryPolicy, retry_after
+from logmq.wire.jobs import JobId, JobState, Taken, TakeRequest
 
 _log = logger(__name__)
 
@@ -91,13 +84,9 @@ _ACK_OVERHEAD = KIB
 """What a request with one result has besides the result."""
 
 
-def shortened(reason: str, job_count: int) -> str:
-    """A reason as it is stored while so many jobs have one."""
-    if len(reason) > JOB_REASON_SIZE_MAX:
-        reason = reason[: JOB_REASON_SIZE_MAX - 3] + "..."
-    data = reason.encode(errors="replace")
-    size_max = max(JOB_REASON_SIZE_MIN, JOB_REASONS_SIZE // job_count)
-    return (data if len(data) <= size_max else data[: size_max - 3] + b"...").decode(errors="ignore")
+def _result_size_max(context: QueueContext) -> int:
+    """For the Python API. A request that is too large would close its connection, however often it is sent."""
+    return min(JOB_RESULT_SIZE_MAX, max(1, context.config.kafka_request_size_max_bytes - _ACK_OVERHEAD))
 
 
 def _free_in_turns(parts: list[Any]) -> None:
@@ -110,8 +99,8 @@ def _free_in_turns(parts: list[Any]) -> None:
 class QueueGate(Protocol):
     """What a queue and its parts need of the gate of their group. `Gate` builds on queues, so they cannot import it."""
 
-    def follow(self, queue: Queue) -> None:
-        """Listen to the changes of a queue."""
+    def gathering(self, queue: Queue) -> AbstractContextManager[None]:
+        """Take in the jobs that a queue reads within the block together, to order them across partitions."""
         ...
 
     def restart(self) -> None:
@@ -123,8 +112,12 @@ class QueueGate(Protocol):
         """Whether it has yet to read the conditions of some jobs."""
         ...
 
-    async def settle(self, until: Callable[[], object] = bool) -> None:
-        """Wait until all that has happened so far has had its effects, or `until()` is true. It waits only so long."""
+    async def settle(self, queue: Queue, until: Callable[[], object] = bool) -> None:
+        """Wait until all that has happened has had its effects on a queue, or `until()` is true, but only so long."""
+        ...
+
+    async def catch_up(self, queue: Queue) -> None:
+        """As `settle`, for a tool: it also looks whether missing parents have arrived."""
         ...
 
     def waits_for(self, queue: Queue, id: JobId) -> str:
@@ -149,7 +142,10 @@ class Queue:
         self.context = context
         self.gate = gate
         self.settings = context.settings_of(state.group, state.topic)
-        self.counters = counters_of(self.owner)
+        self.outcomes = Outcomes(state, self.owner, context.clock, lambda: self.settings)
+        self.counters = self.outcomes.counters
+        self.records = self.outcomes.records
+        self.cancelled = self.outcomes.cancelled
         self.problems: dict[str, str] = {}
         """The latest problem of each kind."""
         self.chains = Chains(state)
@@ -159,28 +155,22 @@ class Queue:
         """The requests for jobs that are in progress, whether or not they wait."""
         self.served_turn = 0
         """When it last handed out jobs, by its coordinator's count."""
-        self.payers: dict[JobId, str] = {}
-        """For failed jobs, the users whose quotas pay for their dead letters."""
         self._chores: list[Chore] = []
-        self.records = Recorder(state, self.owner, context.clock, lambda: self.settings.keeps_records)
         self.progress = QueueProgress(context.progress_budget)
-        self.cancelled = CancelledJobs(state, self.owner, context.clock, lambda: self.settings.result_retention_ms)
         self.job_waiters = KeyedWaiters[JobId, None]()
         """The requests that wait until a job is finished or dead."""
         self.awaits_topic = False
         """Whether its topic was missing when it was loaded, without having been deleted."""
         self.closed: LogMQError | None = None
         self._clock = context.clock
-        self._topics = context.logs.topics
-        self._membership = context.logs.cluster.membership
-        request_size_max = context.config.kafka_request_size_max_bytes
-        self._result_size_max = min(JOB_RESULT_SIZE_MAX, max(1, request_size_max - _ACK_OVERHEAD))
-        """For the Python API. A request that is too large would close its connection, however often it is sent."""
+        self._result_size_max = _result_size_max(context)
         self._checked_topic: TopicMetadata | None = None
         self._token = RANDOM.randrange(TOKEN_MIN, 1 << 39)
         self._due_ms = 0
         self._expiry_s = float("inf")
         """Nothing is due, and no lock expires, before these times."""
+        self._undelivered: set[Lock] = set()
+        """The locks whose jobs are being read or stored. Their time has yet to begin."""
         self._is_promoting = False
         """Whether more jobs are due than one turn of the loop has made ready."""
         self._rate: StartRate | None = None
@@ -194,7 +184,7 @@ class Queue:
     def _resume_locks(self) -> None:
         for lock in self.state.locks():
             if lock.is_kafka:
-                self.give_back(lock, list(lock.attempts))
+                self.outcomes.give_back(lock, list(lock.attempts))
             else:
                 self._start_lock(lock)
 
@@ -226,7 +216,7 @@ class Queue:
         """The queue's topic. Raises: UnknownTopic, also if another topic has its name now; the error of `close`."""
         if self.closed is not None:
             raise self.closed.with_traceback(None)
-        topic = self._topics.get(self.state.topic)
+        topic = self.context.logs.topics.get(self.state.topic)
         if topic is not self._checked_topic:
             if topic.id != self.state.topic_id:
                 raise UnknownTopic(topic.name)
@@ -265,7 +255,6 @@ class Queue:
         owner.after(Buried, self._rejoin_revived)
         owner.after(Purged, lambda _: self._forget_order())
         owner.after(Sought, lambda _: self._forget_order())
-        self.gate.follow(self)
 
     def _note_read(self, change: MessagesRead) -> None:
         if change.ready and self.chains.orders is not None:
@@ -355,12 +344,10 @@ class Queue:
                 budget -= _BLOCK_WEIGHT + _LOCK_WEIGHT * len(expired)
             if jobs.blocked.count and budget > 0 and not self.settings.is_ordered:
                 offsets = jobs.blocked.offsets_in(0, NEVER, budget)
-                jobs.ready.add(jobs.blocked.pop_range(0, offsets[-1] + 1))
+                jobs.unblock(offsets)
                 budget -= len(offsets)
             while budget > 0 and jobs.delayed.wake_ms() <= now_ms:
-                due = jobs.delayed.pop_due(now_ms)
-                jobs.ready.add(due)
-                budget -= _BLOCK_WEIGHT + len(due.offsets)
+                budget -= _BLOCK_WEIGHT + jobs.make_due_ready(now_ms)
         self._is_promoting = budget <= 0 and self.closed is None
         if self._is_promoting:
             asyncio.get_running_loop().call_soon(self._promote)
@@ -375,7 +362,7 @@ class Queue:
         jobs = self.state.partitions[index]
         for offset in offsets:
             if jobs.is_unstarted(offset):
-                self.end_unstarted(JobEnd(index, [offset], "expired", error="it has not started in time"))
+                self.outcomes.end_unstarted(JobEnd(index, [offset], "expired", error="it has not started in time"))
             elif (lock := jobs.running.get(offset)) is not None and lock.attempts[offset] == 1:
                 jobs.deadlines.put(offset, self._clock.now_ms() + _DEADLINE_RECHECK_MS, 0)
 
@@ -391,7 +378,7 @@ class Queue:
     def _expire_locks(self) -> None:
         now_s = self._clock.monotonic()
         now_ms = self._clock.now_ms()
-        locks = self.state.locks()
+        locks = [lock for lock in self.state.locks() if lock not in self._undelivered]
         next_s = min([lock.expires_s for lock in locks if lock.expires_s > now_s], default=float("inf"))
         self._expiry_s = max(next_s, now_s + _SWEEP_PAUSE_S)
         budget = JOBS_PER_STEP
@@ -404,8 +391,8 @@ class Queue:
                 self.counters.expired += len(offsets)
                 reason = f"the lock of worker {worker} expired after {lock.duration_ms} ms"
                 expired_ms = now_ms - round((now_s - lock.expires_s) * 1000)
-                self.retry(lock, offsets, reason, None, expired_ms, is_crash=True)
-                self.note_ending(lock, offsets, None)
+                self.outcomes.retry(lock, offsets, reason, None, expired_ms, is_crash=True)
+                self.outcomes.note_ending(lock, offsets, None)
         self.wake()
 
     def has_lost_worker(self, id: JobId) -> bool:
@@ -524,7 +511,7 @@ class Queue:
             is_plain=is_plain,
             attempts_max=self.settings.attempts_max,
             payloads=payloads,
-            result_size_max=self._result_size_max if self._membership.keeps_results else 0,
+            result_size_max=self._result_size_max if self.context.logs.cluster.membership.keeps_results else 0,
         )
 
     def has_conditions(self, taken: list[Taken]) -> bool:
@@ -573,8 +560,14 @@ class Queue:
         if any(attempts):
             started = {offset: tried + 1 for offset, tried in zip(offsets, attempts, strict=True)}
         lock = self._new_lock(index, request, started, taken_count)
+        self._undelivered.add(lock)
         self.apply(Locked(self.state.number, lock))
         return lock
+
+    def deliver(self, lock: Lock) -> None:
+        """Start the time of a lock from `lock_jobs`, whose request is over. A slow disk must not have used it up."""
+        self._undelivered.discard(lock)
+        self._start_lock(lock)
 
     def _new_lock(self, index: int, request: TakeRequest, attempts: dict[int, int], taken_count: int) -> Lock:
         """Start a lock for a request that has got `taken_count` other jobs. The caller stores it."""
@@ -598,9 +591,7 @@ class Queue:
 
     def set_aside(self, index: int, offsets: list[int]) -> None:
         """Stop handing out these ready jobs, whose messages cannot be read. They do not hold up their keys."""
-        jobs = self.state.partitions[index]
-        jobs.unreadable.add(jobs.ready.pop(offsets))
-        jobs.unreadable.add(jobs.blocked.pop(offsets))
+        self.state.partitions[index].set_aside(offsets)
         self.chains.leave(index, offsets)
 
     def set_some_aside(self, index: int, offsets: Range) -> bool:
@@ -614,10 +605,8 @@ class Queue:
 
     def take_back(self, index: int, offsets: Range) -> None:
         """Make the jobs of a range ready again that were set aside."""
-        jobs = self.state.partitions[index]
-        if (back := jobs.unreadable.pop_range(*offsets)).offsets:
-            jobs.ready.add(back)
-            self.chains.rejoin(index, back.offsets)
+        if back := self.state.partitions[index].take_back(offsets):
+            self.chains.rejoin(index, back)
             self.wake()
 
     # -- keys in order -------------------------------------------------------------------------------------------------
@@ -645,7 +634,7 @@ class Queue:
         self._note_due(0)
         self.wake()
 
-    # -- ending attempts -----------------------------------------------------------------------------------------------
+    # -- running jobs --------------------------------------------------------------------------------------------------
 
     def result_of(self, lock: Lock, offset: int, value: bytes) -> JobResult:
         """The result of a running job, as it is stored. Raises: Throttled."""
@@ -654,45 +643,11 @@ class Queue:
             raise Throttled(f"the queue cannot accept another result yet: {problem}", _RESULT_RETRY_MS)
         return self.records.with_result(lock, offset, value)
 
-    def note_ending(self, lock: Lock, offsets: list[int], outcome: Outcome | None) -> None:
-        """Remember how these attempts have ended, in case the worker repeats its acknowledgement."""
-        if not lock.is_kafka:  # its client has no receipts
-            now_ms = self._clock.now_ms()
-            endings = [Ending(lock.token, offset, outcome, now_ms) for offset in offsets[-JOB_ENDINGS_KEPT_MAX:]]
-            self.apply(AttemptsEnded(self.state.number, lock.partition, endings))
-
     def return_unanswered(self, request_ids: Sequence[range]) -> None:
         """Give back the jobs of these requests, whose answers never reached the worker."""
         for lock in self.state.locks():
             if lock.request_id and any(lock.request_id in some for some in request_ids):
-                self.give_back(lock, list(lock.attempts))
-
-    def drop_cancelled(self, lock: Lock, offsets: list[int]) -> list[int]:
-        """Finish those of these jobs that were cancelled while they ran. Returns the others."""
-        cancellations = self.state.partitions[lock.partition].cancellations
-        if not cancellations.count or not (cancelled := set(filter(cancellations.get, offsets))):
-            return offsets
-        self.finish(
-            lock.partition, sorted(cancelled), self.records.of_attempts(lock, cancelled, "cancelled"), "cancelled"
-        )
-        return [offset for offset in offsets if offset not in cancelled]
-
-    def give_back(self, lock: Lock, offsets: Iterable[int], delay_ms: int | None = None, reason: str = "") -> None:
-        """Let jobs wait as if they had not been taken. Those that the lock no longer holds are left alone.
-
-        The `reason` is kept only if there is a delay.
-        """
-        ready_ms = self._clock.now_ms() + delay_ms if delay_ms else lock.started_ms
-        jobs = Columns()
-        for offset in self.drop_cancelled(lock, sorted(lock.attempts.keys() & offsets)):
-            jobs.append(offset, ready_ms, lock.attempts[offset] - 1)
-        if not jobs.offsets:
-            return
-
-        reason = shortened(reason, JOB_SNOOZE_REASONS_KEPT_MAX) if delay_ms else ""
-        self.apply(Requeued(self.state.number, lock.partition, jobs.pack(), bool(delay_ms), snooze_reason=reason))
-        if delay_ms:
-            self.records.note_snoozed(lock.partition, jobs.offsets)
+                self.outcomes.give_back(lock, list(lock.attempts))
 
     def extend(self, lock: Lock, offsets: list[int], duration_ms: int) -> None:
         """Let a lock hold these jobs for so long from now on."""
@@ -702,75 +657,6 @@ class Queue:
             lock = replace(lock, duration_ms=duration_ms, attempts=attempts, workers=workers)
             self.apply(Locked(self.state.number, lock))
         self._start_lock(lock)
-
-    def retry(
-        self, lock: Lock, offsets: list[int], reason: str, delay_ms: int | None, failed_ms: int, is_crash: bool = False
-    ) -> None:
-        """Schedule the next attempts, after `delay_ms` or the group's back-off. Jobs with none left fail."""
-        self.count_attempts(lock, len(offsets), failed_ms)
-        policy = RetryPolicy(self.settings.attempts_max, self.settings.backoff_ms, self.settings.backoff_max_ms)
-        jobs = Columns()
-        exhausted = []
-        for offset in self.drop_cancelled(lock, sorted(offsets)):
-            attempts = lock.attempts[offset]
-            retry = retry_after(attempts, policy, delay_ms, RANDOM.random())
-            if retry is None:
-                exhausted.append(offset)
-            else:
-                assert retry.delay_ms is not None  # a group always has a back-off
-                jobs.append(offset, failed_ms + retry.delay_ms, attempts)
-        if exhausted:
-            self.fail(lock, exhausted, reason)
-        if jobs.offsets:
-            is_delayed = max(jobs.values) > failed_ms
-            error = shortened(reason, 1)
-            self.records.store(
-                self.records.of_attempts(lock, jobs.offsets, "retried", shortened(reason, len(jobs.offsets)))
-            )
-            self.apply(Requeued(self.state.number, lock.partition, jobs.pack(), is_delayed, error, is_crash))
-
-    def fail(self, lock: Lock, offsets: list[int], reason: str) -> None:
-        """End running jobs without another attempt."""
-        records = self.records.of_attempts(lock, offsets, "failed", shortened(reason, len(offsets)))
-        if lock.user and self.settings.dead_letter_topic:
-            self.payers.update({JobId(lock.partition, offset): lock.user for offset in offsets})
-        self._make_dead(lock.partition, {offset: lock.attempts[offset] for offset in offsets}, reason, records)
-
-    def count_attempts(self, lock: Lock, count: int, ended_ms: int) -> None:
-        """Add attempts of a lock that have ended to the statistics of running times."""
-        duration_s = max(0, ended_ms - lock.started_ms) / 1000
-        self.counters.running_counts[bisect_left(JOB_BUCKETS_S, duration_s)] += count
-        self.counters.running_s += count * duration_s
-
-    # -- ending jobs ---------------------------------------------------------------------------------------------------
-
-    def finish(self, index: int, offsets: list[int], ends: list[JobResult] | None = None, outcome: str = "") -> None:
-        """Forget jobs, whatever their state. Their results and records are stored in the same row."""
-        self.apply(Finished.of(self.state.number, index, offsets, ends or [], outcome))
-
-    def end_unstarted(self, end: JobEnd) -> None:
-        """End a single job that waits for its first attempt, with this record."""
-        records = self.records.of_unstarted(end)
-        if end.outcome == "failed":
-            self._make_dead(end.partition, dict.fromkeys(end.offsets, 0), end.error, records)
-            return
-        if end.outcome == "cancelled":
-            self.counters.cancelled += 1
-            self.cancelled.add(end.partition, end.offsets)
-        self.finish(end.partition, end.offsets, records, end.outcome)
-
-    def _make_dead(self, index: int, attempts: dict[int, int], reason: str, records: list[JobResult]) -> None:
-        """`attempts` has the jobs, by their offsets."""
-        offsets = list(attempts)
-        if not self.settings.dead_letter_topic:
-            self.finish(index, offsets, records, "failed")
-            return
-        self.records.store(records)
-        now_ms = self._clock.now_ms()
-        failed_count = sum([len(jobs.failed) for jobs in self.state.partitions.values()])
-        reason = shortened(reason, failed_count + len(offsets))
-        failures = {offset: Failure(count, reason, now_ms) for offset, count in attempts.items()}
-        self.apply(Failed(self.state.number, index, failures))
 
     # -- periodic work -------------------------------------------------------------------------------------------------
 

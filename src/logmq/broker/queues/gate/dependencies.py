@@ -1,176 +1,194 @@
-"""Which jobs wait for which parents, and when each parent has to be looked up again.
-
-A parent is looked up when its first child arrives, and again when its queue says that it has ended. One that is in no
-queue yet is looked up ever less often, until it is given up. One that may be in a damaged range is never given up.
-"""
+"""The first condition: a job waits until its parents have ended, or ends as one of them has."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Hashable, Iterable, Iterator, Sequence
-from heapq import heappop, heappush
-from typing import Generic, Literal, NamedTuple, TypeVar
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from typing import Any
 
-from logmq.broker.queues.lookup.parents import Parent, find_parents, state_of
+from msgspec import Struct
+
+from logmq.broker.queues.gate import parent_watch
+from logmq.broker.queues.gate.jobs import Job, Source
+from logmq.broker.queues.gate.parent_watch import ParentWatch
+from logmq.broker.queues.gate.verdicts import Verdict, verdict_on_found
+from logmq.broker.queues.lookup.parents import find_parents
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.job_list import NEVER, Columns, DueList
+from logmq.broker.queues.state.values import JobEnd
 from logmq.clock import Clock
-from logmq.config.quantities import show_duration
-from logmq.limits import JOB_PARENT_WAIT_MS
-from logmq.wire.jobs import JobId, JobState
+from logmq.errors import LogMQError
+from logmq.limits import JOB_PARENTS_WATCHED_MAX
 
-C = TypeVar("C", bound=Hashable)
-
-_STEP_COUNT = 500
-_PAUSE_MIN_MS = 50
-_PAUSE_MAX_MS = 5_000
-"""Between these limits, the pause before a missing parent is looked up again is the time that it has been missing."""
+_PARENTS_PER_TURN = 2_000
+_VERDICTS_PER_TURN = 250
+_DEADLINE_RECHECK_MS = 60_000
+"""A child outlives its deadline if the date is set back before the last lookup."""
 
 
-class Verdict(NamedTuple):
-    """How a parent has ended. Unless it is done, its children end in the same way, for this reason."""
+class Child(Struct, eq=False, gc=False):
+    """A job that waits for its parents."""
 
-    outcome: Literal["done", "failed", "cancelled", "expired"]
-    reason: str = ""
+    job: Job
+    even_if_failed: bool
+    since_ms: int
+    """When it began to wait."""
+    parent_count: int
+    parents: set[str] = set()
+    """Those that it watches, which have not ended."""
+    unwatched_count: int = 0
+    """So many of its first parents have yet to be looked at, since there was no room to watch them."""
+    is_removed: bool = False
 
 
-class Dependencies(Generic[C]):
-    """The parents that have not ended, with their children of type `C`. Not thread-safe."""
+class Dependencies:
+    """The jobs of a group that wait for their parents. Not thread-safe."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, queues: Callable[[], list[ServedQueue]], examine: Callable[[Job], None], clock: Clock) -> None:
+        """`queues` returns those in which parents can be. `examine` has the message of a job read again."""
+        self.watch = ParentWatch[Child](clock)
+        self.children: dict[Source, dict[int, Child]] = {}
+        """By offset."""
+        self.passed: list[Child] = []
+        """For the caller to `remove`: those whose parents have all ended."""
+        self._queues = queues
+        self._examine = examine
         self._clock = clock
-        self._children: dict[str, dict[C, int]] = {}
-        """Each with the time since which it has been waiting."""
-        self._places: dict[int, dict[JobId, list[str]]] = {}
-        """By the number of their queue and their id, the parents that were found. Duplicates share a place."""
-        self._unchecked: list[str] = []
-        self._missing_since_ms: dict[str, int] = {}
-        self._next_lookups: list[tuple[int, str]] = []
-        """A heap of the missing parents."""
-        self.damage: dict[str, str] = {}
-        """For each parent that may be in an unreadable range, a description of that range."""
+        self._deadlines: dict[Source, DueList] = {}
+        """When each child gives up its missing parents."""
+        self._watched_count = 0
+        """The sum of the sizes of all children's `parents`."""
 
-    def add(self, child: C, uuids: Iterable[str], since_ms: int) -> None:
-        """Let a job wait for these parents. It has been waiting since this time."""
-        has_waited = self._clock.now_ms() - since_ms >= JOB_PARENT_WAIT_MS
-        for uuid in uuids:
-            if uuid not in self._children:
-                self._children[uuid] = {}
-                self._unchecked.append(uuid)
-                if has_waited:  # for other parents, so this one is given up unless the first lookup finds it
-                    self._missing_since_ms[uuid] = since_ms
-            self._children[uuid][child] = since_ms
+    def close(self) -> None:
+        """Let go of the children and their parents, some in each turn of the loop."""
+        _empty_in_turns([*self.children.values(), *self.watch.maps()])
 
-    def remove(self, child: C, uuids: Iterable[str]) -> None:
-        """Undo `add`. The parents are forgotten when they are next looked up."""
-        for uuid in uuids:
-            self._children.get(uuid, {}).pop(child, None)
+    async def add(self, job: Job, uuids: list[str], *, even_if_failed: bool) -> None:
+        """Watch a job's parents, or only one of them if there is no room for all.
 
-    def is_missing(self, uuid: str) -> bool:
-        """Whether a parent was in no queue when it was last looked up."""
-        return uuid in self._missing_since_ms
+        That one is the last that has not ended, since the others will then usually have ended before it.
+        """
+        child = Child(job, even_if_failed, self._clock.now_ms(), len(set(uuids)))
+        if (known := self.children.get(job.source, {}).get(job.offset)) is not None:
+            if known.parents or not known.unwatched_count:
+                return
+            child.since_ms = known.since_ms
+            uuids = uuids[: known.unwatched_count]
+        self.children.setdefault(job.source, {})[job.offset] = child
 
-    def note_ended(self, queue_number: int, index: int, offsets: Iterable[int]) -> None:
-        """Have those of these jobs looked up that are parents."""
-        if places := self._places.get(queue_number):
-            for offset in offsets:
-                self._unchecked += places.pop(JobId(index, offset), ())
+        if len(uuids) > max(1, JOB_PARENTS_WATCHED_MAX - self._watched_count):
+            child.unwatched_count = len(uuids) - 1
+            with suppress(LogMQError):  # the lookup of the watched parent reports it
+                child.unwatched_count = await _last_obstacle(self._queues(), uuids, even_if_failed=even_if_failed)
+            uuids = [uuids[child.unwatched_count]]
+        await self._watch(child, uuids)
+
+    async def _watch(self, child: Child, uuids: list[str]) -> None:
+        for start in range(0, len(uuids), _PARENTS_PER_TURN):
+            if start:
+                await asyncio.sleep(0)
+            if child.is_removed:
+                return
+            some = [
+                uuid for uuid in dict.fromkeys(uuids[start : start + _PARENTS_PER_TURN]) if uuid not in child.parents
+            ]
+            child.parents.update(some)
+            self._watched_count += len(some)
+            deadline_ms = self.watch.add(child, some, child.since_ms)
+
+        deadlines = self._deadlines.setdefault(child.job.source, DueList())
+        deadlines.update(Columns([child.job.offset], [deadline_ms], [0]))
+
+    def remove(self, source: Source, offsets: Iterable[int]) -> None:
+        """Forget those of these jobs that are children."""
+        if not (children := self.children.get(source)):
+            return
+        for offset in offsets:
+            if (child := children.pop(offset, None)) is not None:
+                child.is_removed = True
+                self._watched_count -= len(child.parents)
+                self.watch.remove(child, child.parents)
+                if source in self._deadlines:
+                    self._deadlines[source].remove([offset])
+
+    def has_child_before(self, job: Job) -> bool:
+        """Whether an earlier job of the same partition waits for its parents."""
+        return any(offset < job.offset for offset in self.children.get(job.source, ()))
+
+    def waits_for(self, source: Source, offset: int) -> str | None:
+        """The parents for which a job waits, in words; None if it watches none."""
+        child = self.children.get(source, {}).get(offset)
+        if child is None or not child.parents:
+            return None
+        some = next(iter(child.parents))
+        remark = ", which is in no queue yet" if some in self.watch.missing else ""
+        if some in self.watch.damage:
+            remark = f", which cannot be looked up: {self.watch.damage[some]}"
+        if child.parent_count == 1:
+            return f"its parent {some}{remark}"
+        count = "at least 1" if child.unwatched_count else len(child.parents)
+        return f"{count} of its {child.parent_count} parents, such as {some}{remark}"
+
+    # -- in the background ---------------------------------------------------------------------------------------------
 
     def due_ms(self) -> int:
-        """When `check` next has work."""
-        if self._unchecked:
+        """When there is work for the methods below."""
+        if self.passed:
             return 0
-        return self._next_lookups[0][0] if self._next_lookups else NEVER
+        return min(self.watch.due_ms(), *[deadlines.wake_ms() for deadlines in self._deadlines.values()], NEVER)
 
-    def steps(self) -> Iterator[list[str]]:
-        """The parents that have to be looked up by now, for `check`. Those of a step that fails stay due."""
-        while self._next_lookups and self._next_lookups[0][0] <= self._clock.now_ms():
-            self._unchecked.append(heappop(self._next_lookups)[1])
-        for _ in range(0, len(self._unchecked), _STEP_COUNT):
-            uuids = self._unchecked[:_STEP_COUNT]
-            yield uuids
-            del self._unchecked[: len(uuids)]
+    async def check_deadlines(self) -> None:
+        """Have the missing parents looked up a last time whose children have waited long enough."""
+        for source, deadlines in list(self._deadlines.items()):
+            while deadlines.wake_ms() <= (now_ms := self._clock.now_ms()):
+                for offset in deadlines.pop_due(now_ms).offsets:
+                    child = self.children[source].get(offset)
+                    if child is not None and self.watch.look_again(child.parents):
+                        deadlines.update(Columns([offset], [now_ms + _DEADLINE_RECHECK_MS], [0]))
+                        await asyncio.sleep(0)
+                await asyncio.sleep(0)
 
-    async def check(self, queues: Sequence[ServedQueue], uuids: list[str]) -> list[tuple[C, str, Verdict]]:
-        """Look parents up. Returns the children of those that have ended. Raises: as `find_parents`."""
-        wanted = {uuid for uuid in uuids if self._children.get(uuid)}
-        parents = await find_parents(queues, wanted)
-        ended = []
-        for uuid in dict.fromkeys(uuids):
-            self.damage.pop(uuid, None)
-            if uuid not in wanted:
-                self._missing_since_ms.pop(uuid, None)
-                self._children.pop(uuid, None)
-            elif parents.is_in_doubt(uuid):
-                self.damage[uuid] = str(parents.damage[0])
-                self._plan_lookup(uuid)
-            elif uuid not in parents.found:
-                ended += [(child, uuid, _never_found(uuid)) for child in self._await_missing(uuid)]
-            elif (verdict := self._await_end(uuid, parents.found[uuid])) is not None:
-                ended += [(child, uuid, verdict) for child in self._children.pop(uuid)]
-        return ended
+    async def apply_verdicts(self) -> None:
+        """Act on the ends of parents. A failure goes down a whole chain."""
+        count = 0
+        while self.watch.verdicts:
+            self._apply(*self.watch.verdicts.popleft())
+            if not (count := count + 1) % _VERDICTS_PER_TURN:
+                await asyncio.sleep(0)
 
-    def _plan_lookup(self, uuid: str) -> int:
-        """Plan the next lookup of a missing parent. Returns for how many milliseconds it has been missing."""
-        now_ms = self._clock.now_ms()
-        missing_ms = now_ms - self._missing_since_ms.setdefault(uuid, now_ms)
-        heappush(self._next_lookups, (now_ms + min(max(missing_ms, _PAUSE_MIN_MS), _PAUSE_MAX_MS), uuid))
-        return missing_ms
-
-    def _await_missing(self, uuid: str) -> list[C]:
-        """Plan the next lookup of a parent. Returns the children that give it up."""
-        if self._plan_lookup(uuid) < JOB_PARENT_WAIT_MS:
-            return []
-        now_ms = self._clock.now_ms()
-        children = self._children[uuid]
-        overdue = [child for child, since_ms in children.items() if now_ms - since_ms >= JOB_PARENT_WAIT_MS]
-        for child in overdue:
-            del children[child]
-        return overdue
-
-    def _await_end(self, uuid: str, parent: Parent) -> Verdict | None:
-        self._missing_since_ms.pop(uuid, None)
-        if parent.has_ended:
-            return _verdict_of(uuid, parent)
-        if state_of(parent.served, parent.job.id) in {None, JobState.DEAD}:  # it has ended during the lookup
-            self._unchecked.append(uuid)
-        else:
-            places = self._places.setdefault(parent.served.queue.state.number, {})
-            places.setdefault(parent.job.id, []).append(uuid)
-        return None
+    def _apply(self, child: Child, uuid: str, verdict: Verdict) -> None:
+        if child.is_removed or uuid not in child.parents:
+            return
+        job = child.job
+        child.parents.remove(uuid)
+        self._watched_count -= 1
+        if verdict.outcome != "done" and not child.even_if_failed:
+            end = JobEnd(job.source.partition, [job.offset], verdict.outcome, error=verdict.reason)
+            job.source.queue.outcomes.end_unstarted(end)
+        elif child.unwatched_count:
+            self._examine(job)  # its message has the other parents
+        elif not child.parents:
+            self.passed.append(child)
 
 
-async def last_obstacle(queues: Sequence[ServedQueue], uuids: list[str], *, even_if_failed: bool) -> int:
+def _empty_in_turns(maps: list[dict[Any, Any]]) -> None:
+    if maps := list(filter(None, maps)):
+        for _ in range(min(len(maps[0]), _PARENTS_PER_TURN)):
+            maps[0].popitem()
+        asyncio.get_running_loop().call_soon(_empty_in_turns, maps)
+
+
+async def _last_obstacle(queues: Sequence[ServedQueue], uuids: list[str], *, even_if_failed: bool) -> int:
     """The index of the last parent that keeps a job from running, or 0 if none does. Raises: as `find_parents`."""
-    for end in range(len(uuids), 0, -_STEP_COUNT):
-        start = max(0, end - _STEP_COUNT)
+    for end in range(len(uuids), 0, -parent_watch.STEP_COUNT):
+        start = max(0, end - parent_watch.STEP_COUNT)
         parents = await find_parents(queues, uuids[start:end])
         for index in reversed(range(start, end)):
             parent = parents.found.get(uuids[index])
             if parent is None or not parent.has_ended:
                 return index
-            if not even_if_failed and _verdict_of(uuids[index], parent).outcome != "done":
+            if not even_if_failed and verdict_on_found(uuids[index], parent).outcome != "done":
                 return index
         await asyncio.sleep(0)
     return 0
-
-
-def _never_found(uuid: str) -> Verdict:
-    causes = "it was never enqueued, is still in an outbox, or its record has expired"
-    return Verdict("failed", f"its parent {uuid} was not found within {show_duration(JOB_PARENT_WAIT_MS)}: {causes}")
-
-
-def _verdict_of(uuid: str, parent: Parent) -> Verdict:
-    job = parent.job
-    name = f"its parent {uuid}" + (f" of task {parent.task}" if parent.task else "")
-    outcome = job.ended and job.ended.outcome
-    if job.state is JobState.DEAD or outcome == "failed":
-        return Verdict("failed", f"{name} has failed")
-    if job.is_cancelled:
-        return Verdict("cancelled", f"{name} was cancelled")
-    if outcome == "expired":
-        return Verdict("expired", f"{name} has expired")
-    if outcome in {"done", "acknowledged"}:
-        return Verdict("done")
-    causes = "its queue was purged, or keeps no records (queue.job.records)"
-    return Verdict("failed", f"{name} has ended, but no record says how: {causes}")

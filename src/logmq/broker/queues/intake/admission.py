@@ -9,9 +9,19 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.intake.new_jobs import NewJobs
 from logmq.broker.queues.messages.scanning import Found, Message, Run
 from logmq.broker.queues.state.changes import MessagesRead
+from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.values import Failure, JobResult
 from logmq.errors import UnreadableBatch
 from logmq.wire.jobs import JobId
+
+_LAST_JOBS_COUNT = 500
+
+
+def _last_due_ms(jobs: PartitionState, queue: Queue) -> int:
+    """The latest due time that has passed, among the last gated jobs of a partition."""
+    now_ms = queue.context.clock.now_ms()
+    last = jobs.gated.get_many(jobs.gated.offsets_before(jobs.cursor, _LAST_JOBS_COUNT)[::-1])
+    return max([due_ms for due_ms in last.values if due_ms <= now_ms], default=0)
 
 
 class Admission:
@@ -24,6 +34,8 @@ class Admission:
         """For each partition, when it was last read to its end. Its unread messages have arrived since then."""
         self.read_ms: dict[int, int] = {}
         """For each partition, the time of the message that was read last."""
+        self._exclusive_ms = {index: _last_due_ms(jobs, queue) for index, jobs in queue.state.partitions.items()}
+        """For each partition, see `NewJobs.exclusive_ms`."""
         self._queue = queue
         self._state = queue.state
         self._clock = queue.context.clock
@@ -32,7 +44,7 @@ class Admission:
         """Store that a partition was read as far as `progress` says, together with the jobs that were found."""
         index = progress.partition
         now_ms = self._clock.now_ms()
-        new = NewJobs()
+        new = NewJobs(self._exclusive_ms.get(index, 0))
         was_damaged = progress.gaps is not None and not self._state.partitions[index].stretches
         arrived_ms = earliest_ms = 0 if was_damaged else self.arrived_ms.get(index, 0)
         for item in found:
@@ -59,7 +71,8 @@ class Admission:
 
         self._queue.apply(new.added_to(progress))
         if new.duplicates:
-            self._queue.finish(index, [one.first_offset for one in new.duplicates], records, "duplicate")
+            self._queue.outcomes.finish(index, [one.first_offset for one in new.duplicates], records, "duplicate")
+        self._exclusive_ms[index] = new.exclusive_ms
         self.has_gated |= bool(new.gated.offsets)
         if new.failed:
             self.report_malformed(index, min(new.failed), new.failed[min(new.failed)].reason)

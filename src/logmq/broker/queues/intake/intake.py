@@ -247,11 +247,11 @@ class Intake:
     async def read_ahead(self) -> None:
         """Do now what the background task would do for the messages stored so far. Raises: as `fill`."""
         topic = await self.refresh()
-        for index in range(topic.partition_count):
-            end = self._end(index)
-            while self._position(index) < end and self._has_capacity(topic, index):
-                await self._read([index])
-                await asyncio.sleep(0)
+        ends = {index: self._end(index) for index in range(topic.partition_count)}
+        while behind := [index for index in self._with_capacity(topic) if self._position(index) < ends[index]]:
+            await self._read(behind)
+            await asyncio.sleep(0)
+        for index in ends:
             await self.held_back.read(index)
         if self._state.has_priorities:
             await self._read_doubtful(topic)
@@ -295,7 +295,7 @@ class Intake:
         if behind := self._behind(self._with_capacity(self._queue.topic())):
             await self._read(behind)
         if self._queue.gate.has_unexamined_jobs:
-            await self._queue.gate.settle(until=lambda: not self._queue.gate.has_unexamined_jobs)
+            await self._queue.gate.settle(self._queue, until=lambda: not self._queue.gate.has_unexamined_jobs)
 
     async def read_latest(self) -> None:
         """Read the next chunk of each partition, which is all unless there is a backlog. Raises: as `fill`."""
@@ -460,26 +460,29 @@ class Intake:
 
     async def _read(self, indexes: list[int]) -> None:
         """Read one chunk of each of these partitions. If one cannot be read, the others still are."""
-        failure = None
         async with self.lock:
-            behind = self._behind(indexes)
-            prefetcher = Prefetcher(self._logs.records, behind, self._planned)
-            for number, index in enumerate(behind):
-                if number and self._catch_up_count and self._should_give_way():
-                    break
-                try:
-                    await prefetcher.before(number)
-                    await self._read_chunk(
-                        self._queue.topic(), index, self._damage.unread(index), self._should_give_way
-                    )
-                except READ_FAILURES as error:
-                    failure = error
+            with self._queue.gate.gathering(self._queue):
+                failure = await self._read_each(self._behind(indexes))
         self._queue.wake()
         if failure is not None:
             raise failure
         if self.admission.has_gated:
             self.admission.has_gated = False
-            await self._queue.gate.settle()  # or it would read the whole backlog before any of these jobs is ready
+            await self._queue.gate.settle(self._queue)  # or it would read the whole backlog before any job is ready
+
+    async def _read_each(self, indexes: list[int]) -> LogMQError | None:
+        """Returns the last failure."""
+        failure = None
+        prefetcher = Prefetcher(self._logs.records, indexes, self._planned)
+        for number, index in enumerate(indexes):
+            if number and self._catch_up_count and self._should_give_way():
+                break
+            try:
+                await prefetcher.before(number)
+                await self._read_chunk(self._queue.topic(), index, self._damage.unread(index), self._should_give_way)
+            except READ_FAILURES as error:
+                failure = error
+        return failure
 
     def _planned(self, index: int) -> PlannedRead:
         return PlannedRead(self.backlog.partition(index), self._position(index), READ_SIZE)

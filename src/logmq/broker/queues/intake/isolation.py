@@ -60,10 +60,10 @@ class Isolation:
                     self._committed[index] = batch
                 for one in hidden:
                     if aborted := [offset for offset in lock.attempts if one.start <= offset < one.end]:
-                        self._queue.finish(index, aborted)
+                        self._queue.outcomes.finish(index, aborted)
                     await self._drop_waiting(index, one)
         if stable < end and offsets[-1] >= stable:
-            self._queue.give_back(lock, [offset for offset in lock.attempts if stable <= offset < end])
+            self._queue.outcomes.give_back(lock, [offset for offset in lock.attempts if stable <= offset < end])
             while self._queue.set_some_aside(index, Range(stable, end)):
                 self._held[index] = min(self._held.get(index, NEVER), stable)
                 await asyncio.sleep(0)
@@ -112,5 +112,5 @@ class Isolation:
     async def _drop_waiting(self, index: int, aborted: Range) -> None:
         for waiting in self._partitions[index].waiting:
             while offsets := waiting.offsets_in(*aborted, JOBS_PER_STEP):
-                self._queue.finish(index, offsets)
+                self._queue.outcomes.finish(index, offsets)
                 await asyncio.sleep(0)

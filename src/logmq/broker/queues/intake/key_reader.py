@@ -92,6 +92,6 @@ class KeyReader:
 
         followers = order.followers(read)
         if len(followers) < len(read):
-            jobs.ready.add(jobs.blocked.pop(filterfalse(set(followers).__contains__, read)))
-        jobs.blocked.add(jobs.ready.pop(followers))
+            jobs.unblock(filterfalse(set(followers).__contains__, read))
+        jobs.block(followers)
         return lacking[len(read)] if len(read) < len(lacking) else end

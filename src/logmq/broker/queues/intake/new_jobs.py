@@ -15,7 +15,9 @@ from logmq.broker.queues.state.values import Failure
 class NewJobs:
     """What one step of reading has found in a partition. Messages are added in the order of their offsets."""
 
-    def __init__(self) -> None:
+    def __init__(self, exclusive_ms: int) -> None:
+        self.exclusive_ms = exclusive_ms
+        """When the last job with an exclusive key has arrived. No later one gets an earlier place behind its key."""
         self.ready = Columns()
         self.delayed = Columns()
         self.gated = Columns()
@@ -42,6 +44,9 @@ class NewJobs:
         offset = message.first_offset
         conditions = message.conditions
         due_ms = max(arrived_ms, message.due_ms or 0)
+        if conditions.exclusive is not None:
+            self.exclusive_ms = min(now_ms, max(self.exclusive_ms, arrived_ms))
+            due_ms = max(due_ms, self.exclusive_ms)
         self.messages.append(message)
         if message.priority:
             self._priorities.append(offset, message.priority)

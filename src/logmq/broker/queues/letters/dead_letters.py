@@ -150,9 +150,9 @@ class DeadLetters:
         self._queue.problems.pop("dead letters", None)
         self._release(self._waiting)
         self._waiting = []
-        self._queue.payers.clear()
+        self._queue.outcomes.payers.clear()
 
-    # -- moving ------------------------------------------------------------------------------------------------------
+    # -- moving --------------------------------------------------------------------------------------------------------
 
     async def _move_all(self) -> bool:
         """Move the jobs that have failed by now. Returns whether some have to wait for a user's quota.
@@ -165,7 +165,7 @@ class DeadLetters:
         await self.choose_name()
         if (name := self.topic_name()) is None:
             for (index, _), offsets in self._failed().items():
-                self._queue.finish(index, offsets)
+                self._queue.outcomes.finish(index, offsets)
             self._queue.wake()
             return False
         target = await self._open_target(name)
@@ -192,7 +192,7 @@ class DeadLetters:
     def _failed(self) -> dict[tuple[int, str], list[int]]:
         """The offsets of the failed jobs, by their partition and the user who pays for their letters."""
         failed: dict[tuple[int, str], list[int]] = {}
-        payers = self._queue.payers
+        payers = self._queue.outcomes.payers
         for index, jobs in self._state.partitions.items():
             for offset in sorted(jobs.failed):
                 failed.setdefault((index, payers.get(JobId(index, offset), "") if payers else ""), []).append(offset)
@@ -298,11 +298,11 @@ class DeadLetters:
         attempts = [failed[offset].attempts for offset in move.offsets]
         jobs = Columns(move.offsets, range(place.first_offset, place.next_offset), attempts)
         self._queue.apply(Buried(self._state.number, move.partition, move.destination, jobs.pack()))
-        for offset in move.offsets if self._queue.payers else ():
-            self._queue.payers.pop(JobId(move.partition, offset), None)
+        for offset in move.offsets if self._queue.outcomes.payers else ():
+            self._queue.outcomes.payers.pop(JobId(move.partition, offset), None)
         self._queue.wake()  # it hands out nothing while too many jobs have failed
 
-    # -- reading -----------------------------------------------------------------------------------------------------
+    # -- reading -------------------------------------------------------------------------------------------------------
 
     async def stand_in(self, index: int, offset: int) -> BatchRecord | None:
         """The message of a job that was sent back, from its dead letter; None for any other. Raises: Unavailable."""
@@ -336,7 +336,7 @@ class DeadLetters:
             self._damage.note(index, damaged)
         return {offset: record or await self.stand_in(index, offset) for offset, record in selection.records().items()}
 
-    # -- keeping -----------------------------------------------------------------------------------------------------
+    # -- keeping -------------------------------------------------------------------------------------------------------
 
     def needed(self, *, with_dead: bool) -> dict[str, dict[int, int]]:
         """By topic and partition, the offset of the first letter of a job that was sent back, or also of a dead one."""
@@ -379,7 +379,7 @@ class DeadLetters:
         offset = 0
         while some := list(islice(dead.entries(offset), JOBS_PER_STEP)):
             if gone := [job for job, at, _ in some if at < start]:
-                self._queue.finish(index, gone)
+                self._queue.outcomes.finish(index, gone)
             offset = some[-1][0] + 1
             await asyncio.sleep(0)
 

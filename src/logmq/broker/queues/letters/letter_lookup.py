@@ -72,7 +72,7 @@ class LetterLookup:
         for index, jobs in list(self._state.partitions.items()):
             for destination, letters in _lists(jobs):
                 if not destination.is_lost and (doubtful := await self._doubtful(destination, letters)):
-                    _relocate(jobs, doubtful, destination, destination.lost())
+                    jobs.relocate_letters(doubtful, destination, destination.lost())
                     self._queue.log.rewrite()  # new letters may get these offsets
             for destination, letters in _lists(jobs):
                 places = [(offset, at) for offset, at, _ in letters.entries()] if destination.is_lost else []
@@ -116,9 +116,9 @@ class LetterLookup:
                 lost.append(offset)
         jobs = self._state.partitions[index]
         if destination.is_lost:
-            _relocate(jobs, list(found), destination, destination._replace(topic_id=topic.id))
+            jobs.relocate_letters(list(found), destination, destination._replace(topic_id=topic.id))
         else:
-            _relocate(jobs, lost, destination, destination.lost())
+            jobs.relocate_letters(lost, destination, destination.lost())
         return found
 
     def report(self) -> None:
@@ -137,9 +137,3 @@ class LetterLookup:
 def _lists(jobs: PartitionState) -> list[tuple[Destination, JobList]]:
     """The lists that have dead letters, of dead jobs and of those that were sent back."""
     return [pair for pair in (*jobs.dead.items(), *jobs.revived.items()) if pair[1].count]
-
-
-def _relocate(jobs: PartitionState, offsets: list[int], old: Destination, new: Destination) -> None:
-    for lists in (jobs.dead, jobs.revived):
-        if old in lists and (moved := lists[old].pop(offsets)).offsets:
-            lists[new].add(moved)

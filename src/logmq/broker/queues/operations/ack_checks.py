@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from logmq.broker.queues.core.queue import shortened
+from logmq.broker.queues.core.outcomes import shortened
 from logmq.errors import InvalidJobRequest, LogMQError, MessageTooLarge
 from logmq.limits import (
     JOB_DELAY_MAX_MS,

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from itertools import groupby
 from operator import attrgetter, itemgetter
@@ -85,8 +85,13 @@ class Results:
         self._mover = queue.chore("moving results", self._run)
         self._moving = asyncio.Lock()
         self._has_moved = asyncio.Event()
+        self._listeners: list[Callable[[list[str]], object]] = []
         queue.owner.after(Finished, self._start)
         self._start()
+
+    def on_stored(self, listener: Callable[[list[str]], object]) -> None:
+        """Call `listener` with the uuids of the records that a move has appended to the topic."""
+        self._listeners.append(listener)
 
     def close(self) -> None:
         """Stop counting."""
@@ -103,7 +108,7 @@ class Results:
                 await self._queue.context.drop_topic(self._name)
             yield
 
-    # -- finding -----------------------------------------------------------------------------------------------------
+    # -- finding -------------------------------------------------------------------------------------------------------
 
     async def find(self, id: JobId, message: BatchRecord | None) -> StoredEnd | None:
         """How the job with this message has ended, unless that is unknown or has expired.
@@ -294,7 +299,7 @@ class Results:
             if self._logs.topics.get(self._name).settings.retention_ms != retention_ms:
                 await self._logs.topics.alter(self._name, overrides={"retention.ms": str(retention_ms)})
 
-    # -- moving ------------------------------------------------------------------------------------------------------
+    # -- moving --------------------------------------------------------------------------------------------------------
 
     async def wait_for_move(self) -> None:
         """Wait until the records of the jobs that have just ended are in the topic, but only for a moment."""
@@ -357,6 +362,10 @@ class Results:
         for batch, place in zip(batches, places, strict=True):
             index.add(place.first_offset, [end.keys() for end in batch])
             self.counts.count(batch)
+
+        uuids = [end.record.uuid for batch in batches for end in batch if end.record and end.record.uuid]
+        for listener in self._listeners:
+            listener(uuids)
 
     def _oldest(self) -> list[JobResult]:
         """As many as one move takes."""

@@ -59,10 +59,15 @@ class Handout:
         except READ_FAILURES as error:
             self.failure = error
 
+    def deliver(self) -> None:
+        """Start the time of the locks, since the jobs are on their way to the worker."""
+        for queue, lock in self.locks:
+            queue.deliver(lock)
+
     def give_back(self) -> None:
         """Make the jobs ready again, because the worker will not get them."""
         for queue, lock in self.locks:
-            queue.give_back(lock, list(lock.attempts))
+            queue.outcomes.give_back(lock, list(lock.attempts))
 
 
 class ServedQueue:
@@ -118,14 +123,14 @@ class ServedQueue:
         while True:
             if queue.settings.is_ordered:
                 await self._keys.read(partitions)
-            if any(jobs.conditional.count for jobs in queue.state.partitions.values()):
+            if any(jobs.conditional.count > jobs.gated.count for jobs in queue.state.partitions.values()):
                 with handout.noting_failure():
                     await self.intake.read_duplicates()
             if queue.ready_count(partitions) < handout.count_left:
                 with handout.noting_failure():
                     await self.intake.fill(partitions, handout.count_left)
                 if not queue.ready_count(partitions):
-                    await queue.gate.settle(until=lambda: queue.ready_count(partitions))
+                    await queue.gate.settle(queue, until=lambda: queue.ready_count(partitions))
                 if not queue.ready_count(partitions):
                     return
             if topic.format is Format.BATCH and queue.capacity() > 0:
@@ -199,7 +204,7 @@ class ServedQueue:
             try:
                 selection = await self._read(topic, lock, handout)
             except READ_FAILURES as error:
-                queue.give_back(lock, list(lock.attempts))
+                queue.outcomes.give_back(lock, list(lock.attempts))
                 handout.failure = error
                 return
             if selection.found:
@@ -235,7 +240,7 @@ class ServedQueue:
         if not lock.attempts.keys() >= set(selection.found):
             selection = Selection(0)
         if len(selection.found) < len(lock.attempts):
-            queue.give_back(lock, lock.attempts.keys() - selection.found)
+            queue.outcomes.give_back(lock, lock.attempts.keys() - selection.found)
         return selection
 
     def _reject_malformed(self, lock: Lock, errors: dict[int, str]) -> None:
@@ -278,11 +283,11 @@ class ServedQueue:
         if unexplained:
             self.damage.note(index, Range(unexplained[0], unexplained[-1] + 1))
         if kept := [offset for offset in kept if offset in lock.attempts]:
-            self.queue.give_back(lock, kept)
+            self.queue.outcomes.give_back(lock, kept)
             self.queue.set_aside(index, kept)
             self.damage.report()
             self.dead_letters.lookup.report()
         if lost := [offset for offset in lost if offset in lock.attempts]:
-            self.queue.finish(index, lost)
+            self.queue.outcomes.finish(index, lost)
             self.intake.admission.report_lost(len(lost), f"in partition {index}, from offset {lost[0]} to {lost[-1]}")
         return selection

@@ -181,6 +181,14 @@ class DeadlinesMoved(PartitionNote, frozen=True):
     """Packed `Columns`."""
 
 
+class Cleared(PartitionNote, frozen=True):
+    """Jobs with conditions wait for no parents any more, and are no duplicates. Both fields are packed `Columns`."""
+
+    jobs: bytes
+    """For `PartitionState.cleared`."""
+    unique_keys: bytes = b""
+
+
 class AttemptsEnded(PartitionNote, frozen=True):
     """Attempts have ended without success. Other changes say what has become of their jobs."""
 

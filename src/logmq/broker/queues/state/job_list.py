@@ -235,14 +235,15 @@ class JobList:
     def get_many(self, offsets: list[int]) -> Columns:
         """Those of these jobs that the list has. The offsets must ascend."""
         if self._has_as_run(offsets):
-            return self._range(offsets[0], offsets[-1] + 1)
+            return self.between(offsets[0], offsets[-1] + 1)
         return Columns.of(filter(None, map(self.get, offsets)))
 
     def _has_as_run(self, offsets: list[int]) -> bool:
         """Whether these are several jobs of the list with no other between them, which can be handled as slices."""
         return len(offsets) > 1 and self.offsets_in(offsets[0], NEVER, len(offsets)) == offsets
 
-    def _range(self, start: int, end: int) -> Columns:
+    def between(self, start: int, end: int) -> Columns:
+        """The jobs with offsets in `[start, end)`."""
         found = Columns()
         for number, first, stop in self._slices(start, end):
             found.extend(self._blocks[number], first, stop)
@@ -271,7 +272,7 @@ class JobList:
             self._frozen[block] = Columns().extend(block)
         return block
 
-    # -- adding ------------------------------------------------------------------------------------------------------
+    # -- adding --------------------------------------------------------------------------------------------------------
 
     def add(self, jobs: Columns, start: int = 0, end: int = NEVER) -> None:
         """Add jobs that the list does not have, or a slice of them.
@@ -291,6 +292,12 @@ class JobList:
             block.insert(index, jobs, start, stop)
             self._added(number, jobs.values[start:stop].tolist())
             start = stop
+
+    def update(self, jobs: Columns) -> None:
+        """Add jobs, or replace them."""
+        if jobs.offsets and self.first_offset(jobs.offsets[0]) <= jobs.offsets[-1]:
+            self.remove(jobs.offsets.tolist())
+        self.add(jobs)
 
     def put(self, offset: int, value: int, attempts: int) -> None:
         """Add a job that the list does not have."""
@@ -330,7 +337,7 @@ class JobList:
     def _lower(self, block: Columns, value: int) -> None:
         block.wake = min(block.wake, value)
 
-    # -- removing ----------------------------------------------------------------------------------------------------
+    # -- removing ------------------------------------------------------------------------------------------------------
 
     def remove(self, offsets: list[int]) -> list[int]:
         """Remove jobs, and return the offsets of those that the list does not have."""
@@ -372,7 +379,7 @@ class JobList:
 
     def pop_range(self, start: int, end: int = NEVER) -> Columns:
         """Remove and return the jobs with offsets in `[start, end)`."""
-        found = self._range(start, end)
+        found = self.between(start, end)
         self.remove_range(start, end)
         return found
 

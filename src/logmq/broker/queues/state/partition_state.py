@@ -27,6 +27,7 @@ class PartitionState:
         "blocked",
         "cancellations",
         "cancelled",
+        "cleared",
         "conditional",
         "cursor",
         "dead",
@@ -42,6 +43,7 @@ class PartitionState:
         "revived",
         "running",
         "stretches",
+        "unique_keys",
         "unreadable",
     )
 
@@ -78,6 +80,12 @@ class PartitionState:
         self.conditional = JobList()
         self.dead_conditional = JobList()
         """Likewise, the jobs that are or have been gated. Those with parents have their times of arrival."""
+        self.cleared = JobList()
+        """Those of `conditional` whose parents have ended, and that are no duplicates. The value is the hash of a job's
+        exclusive key, or 0, and its attempts are its `max_per_key`. It holds that key unless it is gated; until then,
+        its due time is its place in the line for that key."""
+        self.unique_keys = JobList()
+        """Those of `cleared` into which later calls can be merged, each with the hash of its `Job.call`."""
         self.deadlines = DueList()
         """When jobs expire, unless they have started."""
 
@@ -94,7 +102,7 @@ class PartitionState:
     @property
     def facts(self) -> tuple[JobList, ...]:
         """The lists that say more about some jobs, other than those in `dead`."""
-        return self.priorities, self.conditional, self.deadlines
+        return self.priorities, self.conditional, self.cleared, self.unique_keys, self.deadlines
 
     @property
     def waiting_count(self) -> int:
@@ -192,8 +200,15 @@ class PartitionState:
             self.dead_priorities.remove(self.priorities.remove(offsets))
         if self.conditional.count or self.dead_conditional.count:
             self.dead_conditional.remove(self.conditional.remove(offsets))
+        self.forget_keys(offsets)
         if self.deadlines.count:
             self.deadlines.remove(offsets)
+
+    def forget_keys(self, offsets: list[int]) -> None:
+        """Undo `Cleared`. A job that has failed meets all its conditions again if it is sent back."""
+        if self.cleared.count:
+            self.cleared.remove(offsets)
+            self.unique_keys.remove(offsets)
 
     def forget_waiting(self, start: int, end: int, facts: JobList) -> None:
         """Remove the offsets in `[start, end)` from a list of facts about jobs, except for running and failed jobs."""
@@ -204,3 +219,43 @@ class PartitionState:
     def locks(self) -> list[Lock]:
         """The locks that hold jobs."""
         return list(dict.fromkeys(self.running.values()))
+
+    # -- moves that are not stored, because they follow from the time and from the messages ----------------------------
+
+    def make_due_ready(self, now_ms: int) -> int:
+        """Make some of the delayed jobs ready that are due. Returns how many."""
+        due = self.delayed.pop_due(now_ms)
+        self.ready.add(due)
+        return len(due.offsets)
+
+    def block(self, offsets: Iterable[int]) -> bool:
+        """Block those of these jobs that are ready. Returns whether there were any."""
+        blocked = self.ready.pop(offsets)
+        self.blocked.add(blocked)
+        return bool(blocked.offsets)
+
+    def unblock(self, offsets: Iterable[int]) -> None:
+        """Make those of these jobs ready that are blocked."""
+        self.ready.add(self.blocked.pop(offsets))
+
+    def unblock_one(self, offset: int) -> None:
+        """The same for a single job, in less time."""
+        if (entry := self.blocked.pop_one(offset)) is not None:
+            self.ready.put(*entry)
+
+    def set_aside(self, offsets: list[int]) -> None:
+        """Note that the messages of these ready or blocked jobs cannot be read."""
+        self.unreadable.add(self.ready.pop(offsets))
+        self.unreadable.add(self.blocked.pop(offsets))
+
+    def take_back(self, offsets: Range) -> list[int]:
+        """Make the jobs of a range ready that were set aside, and return them."""
+        back = self.unreadable.pop_range(*offsets)
+        self.ready.add(back)
+        return back.offsets.tolist()
+
+    def relocate_letters(self, offsets: list[int], old: Destination, new: Destination) -> None:
+        """Note that the dead letters of these jobs are lost, or are back."""
+        for lists in (self.dead, self.revived):
+            if old in lists and (moved := lists[old].pop(offsets)).offsets:
+                lists[new].add(moved)

@@ -14,6 +14,7 @@ from logmq.broker.queues.state.changes import (
     Buried,
     Cancelled,
     Change,
+    Cleared,
     Created,
     DeadFactsKept,
     DeadlinesMoved,
@@ -37,7 +38,7 @@ from logmq.broker.queues.state.changes import (
     Sought,
 )
 from logmq.broker.queues.state.dedup_ids import DedupIds
-from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
+from logmq.broker.queues.state.job_list import NEVER, Columns, JobList
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.values import Anchor, Block, Ending, JobResult, Lock, Move, Range, SettingsCopy
@@ -148,8 +149,7 @@ class QueueState:
             case Requeued():
                 self._requeue(self.partitions[change.partition], change)
             case Failed():
-                self.partitions[change.partition].take_out(list(change.failures))
-                self.partitions[change.partition].failed.update(change.failures)
+                _fail(self.partitions[change.partition], change)
             case Moving():
                 self.move = change.move
             case Buried():
@@ -168,9 +168,12 @@ class QueueState:
             case AttemptsEnded():
                 self._add_endings(change.endings)
             case Cancelled():
-                _set_times(jobs.cancellations, change.jobs)
+                _set_values(jobs.cancellations, change.jobs)
+            case Cleared():
+                _set_values(jobs.cleared, change.jobs)
+                _set_values(jobs.unique_keys, change.unique_keys)
             case DeadlinesMoved():
-                _set_times(jobs.deadlines, change.deadlines)
+                _set_values(jobs.deadlines, change.deadlines)
             case Searched():
                 jobs.update_stretches(change.stretches)
             case DeadFactsKept():
@@ -386,10 +389,15 @@ class QueueState:
 def _add_conditions(jobs: PartitionState, change: MessagesRead) -> None:
     jobs.gated.add(jobs.delayed.pop(change.gated))
     jobs.conditional.add(Columns.unpack(change.conditional))
-    _set_times(jobs.deadlines, change.deadlines)
+    _set_values(jobs.deadlines, change.deadlines)
 
 
-def _set_times(times: DueList, packed: bytes) -> None:
-    columns = Columns.unpack(packed)
-    times.remove(columns.offsets.tolist())
-    times.add(columns)
+def _fail(jobs: PartitionState, change: Failed) -> None:
+    offsets = list(change.failures)
+    jobs.take_out(offsets)
+    jobs.forget_keys(offsets)
+    jobs.failed.update(change.failures)
+
+
+def _set_values(jobs: JobList, packed: bytes) -> None:
+    jobs.update(Columns.unpack(packed))

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.state.changes import (
     AttemptsEnded,
     Cancelled,
+    Cleared,
     DeadFactsKept,
     DeadlinesMoved,
     ErrorsKept,
@@ -66,6 +67,8 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     conditional: bytes = b""
     dead_conditional: bytes = b""
     deadlines: bytes = b""
+    cleared: bytes = b""
+    unique_keys: bytes = b""
 
 
 def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
@@ -101,6 +104,8 @@ def _with_partition_note(row: Scanned, change: PartitionNote) -> Scanned:
             row = replace(row, cancellations=change.jobs)
         case Searched():
             row = replace(row, stretches=change.stretches)
+        case Cleared():
+            row = replace(row, cleared=change.jobs, unique_keys=change.unique_keys)
         case DeadlinesMoved():
             row = replace(row, deadlines=change.deadlines)
         case DeadFactsKept():
@@ -154,6 +159,8 @@ def changes_in(row: Scanned) -> Iterator[Untagged]:
         yield AttemptsEnded(queue, row.partition, row.endings)
     if row.cancellations:
         yield Cancelled(queue, row.partition, row.cancellations)
+    if row.cleared or row.unique_keys:
+        yield Cleared(queue, row.partition, row.cleared, row.unique_keys)
     if row.stretches:
         yield Searched(queue, row.partition, row.stretches)
     if row.dead_priorities or row.dead_conditional:

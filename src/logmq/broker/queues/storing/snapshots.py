@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.state.changes import (
     Buried,
     Cancelled,
+    Cleared,
     Created,
     DeadFactsKept,
     ErrorsKept,
@@ -113,6 +114,8 @@ def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterato
         (read(delayed=piece, gated=packed_offsets(piece)) for piece in jobs.gated.packed()),
         (read(conditional=piece) for piece in jobs.conditional.packed()),
         (DeadFactsKept(number, index, conditional=piece) for piece in jobs.dead_conditional.packed()),
+        (Cleared(number, index, piece) for piece in jobs.cleared.packed()),
+        (Cleared(number, index, b"", piece) for piece in jobs.unique_keys.packed()),
         (read(deadlines=piece) for piece in jobs.deadlines.packed()),
         (Cancelled(number, index, piece) for piece in jobs.cancellations.packed()),
     )

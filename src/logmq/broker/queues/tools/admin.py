@@ -50,7 +50,7 @@ async def bring_up_to_date(served: ServedQueue, *, reads_ahead: bool = True) -> 
         await asyncio.sleep(0)
         served.queue.topic()
         served.queue.advance()
-    await served.queue.gate.settle()
+    await served.queue.gate.catch_up(served.queue)
     served.queue.topic()
     served.intake.tidy()
     served.dead_letters.lookup.report()

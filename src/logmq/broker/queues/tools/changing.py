@@ -102,7 +102,7 @@ def _drop(served: ServedQueue, index: int, offsets: list[int]) -> None:
     running = queue.state.partitions[index].running
     queue.cancelled.add(index, offsets)
     waiting = [offset for offset in offsets if offset not in running]
-    queue.finish(index, waiting, queue.records.of_cancelled(index, waiting), "cancelled")
+    queue.outcomes.finish(index, waiting, queue.records.of_cancelled(index, waiting), "cancelled")
     served.intake.held_back.drop(index, offsets)
 
 
@@ -110,8 +110,8 @@ async def _purge(served: ServedQueue) -> int:
     """Drop all ready and delayed jobs without naming each, and without reading the backlog."""
     queue = served.queue
     intake = served.intake
-    count = 0
     async with intake.lock:
+        count = await _drop_revived(served)
         topic = queue.topic()
         for index, partition in enumerate(topic.partitions()):
             jobs = queue.state.partitions[index]
@@ -119,6 +119,22 @@ async def _purge(served: ServedQueue) -> int:
             count += jobs.waiting_count + intake.backlog.count(topic, index)
             queue.apply(Purged(queue.state.number, index, NEVER))
             queue.apply(MessagesRead(queue.state.number, index, max(jobs.cursor, intake.backlog.end_of(bounds))))
+    return count
+
+
+async def _drop_revived(served: ServedQueue) -> int:
+    """Drop the waiting jobs that have been dead. They need records, or that of their failure would be their last."""
+    count = 0
+    for index, jobs in list(served.queue.state.partitions.items()):
+        for revived in list(jobs.revived.values()):
+            start = 0
+            while offsets := revived.offsets_in(start, NEVER, JOBS_PER_STEP):
+                served.queue.topic()
+                waiting = [one for one in offsets if jobs.state_of(one) in {JobState.READY, JobState.DELAYED}]
+                _drop(served, index, waiting)
+                count += len(waiting)
+                start = offsets[-1] + 1
+                await asyncio.sleep(0)
     return count
 
 

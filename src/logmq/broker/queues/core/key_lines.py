@@ -1,0 +1,106 @@
+"""The lines of jobs that share a key. Key order and exclusive keys are both built on them.
+
+A job is a row of numbers: the hash of its key, then its place in the line, then whatever identifies it. Jobs that have
+been admitted get the lowest place, so that a job which joins later cannot get ahead of them.
+
+All lines are one sorted sequence of rows, in blocks. So a job can join its line at any place, and no operation takes
+longer for a long line or for many keys. Keys with the same hash merely wait for each other.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from typing import TypeAlias
+
+Row: TypeAlias = tuple[int, ...]
+"""Numbers of 64 bits without a sign."""
+
+_Block: TypeAlias = "list[array[int]]"
+"""One array for each column. As tuples, a million rows would add 50 ms to a garbage collection."""
+
+_BLOCK_COUNT = 512
+
+
+class KeyLines:
+    """Rows of equal width, in ascending order."""
+
+    __slots__ = ("_blocks", "_firsts")
+
+    def __init__(self, width: int) -> None:
+        self._blocks: list[_Block] = [[array("Q") for _ in range(width)]]
+        """Only the first block may be empty."""
+        self._firsts: list[Row] = [()]
+        """For each block, a row that is above those of the previous block and not above its own."""
+
+    def first_from(self, start: Row) -> Row | None:
+        """The first row in the line of the key `start[0]` that is not below `start`, which may be shorter."""
+        number, index, _ = self._find(start)
+        block = self._blocks[number]
+        if index == len(block[0]):
+            if number + 1 == len(self._blocks):
+                return None
+            block = self._blocks[number + 1]
+            index = 0
+        return tuple([column[index] for column in block]) if block[0][index] == start[0] else None
+
+    def count_before(self, end: Row) -> int:
+        """How many rows in the line of the key `end[0]` are below `end`, which may be shorter."""
+        first_number, first_index, _ = self._find(end[:1])
+        number, index, _ = self._find(end)
+        return sum([len(block[0]) for block in self._blocks[first_number:number]]) + index - first_index
+
+    def add(self, row: Row) -> bool:
+        """Insert a row. Returns False if it is there already."""
+        number, index, is_there = self._find(row)
+        if not is_there:
+            for column, value in zip(self._blocks[number], row, strict=True):
+                column.insert(index, value)
+            self._split(number)
+        return not is_there
+
+    def add_many(self, key: int, places: list[int]) -> None:
+        """Insert rows of two columns with ascending places: as one slice, unless something lies between them."""
+        if len(places) > 1:
+            number, index, _ = self._find((key, places[0]))
+            if self._find((key, places[-1])) == (number, index, False):
+                keys, column = self._blocks[number]
+                keys[index:index] = array("Q", (key,)) * len(places)
+                column[index:index] = array("Q", places)
+                self._split(number)
+                return
+        for place in places:
+            self.add((key, place))
+
+    def discard(self, row: Row) -> bool:
+        """Remove a row. Returns whether it was there."""
+        number, index, is_there = self._find(row)
+        if is_there:
+            block = self._blocks[number]
+            for column in block:
+                del column[index]
+            if number and not block[0]:
+                del self._blocks[number], self._firsts[number]
+        return is_there
+
+    def _find(self, row: Row) -> tuple[int, int, bool]:
+        """The number of the block for a row, how many rows there are lower, and whether the next one begins with it."""
+        number = bisect_right(self._firsts, row) - 1
+        block = self._blocks[number]
+        start = 0
+        end = len(block[0])
+        for column, value in zip(block, row):  # noqa: B905 - it may be shorter, and the keyword takes time
+            start = bisect_left(column, value, start, end)
+            if start == end or column[start] != value:
+                return number, start, False
+            end = bisect_right(column, value, start, end)
+        return number, start, True
+
+    def _split(self, number: int) -> None:
+        """Divide a block that has become too long."""
+        block = self._blocks[number]
+        while len(block[0]) >= 2 * _BLOCK_COUNT:
+            rest = [column[-_BLOCK_COUNT:] for column in block]
+            block[:] = [column[:-_BLOCK_COUNT] for column in block]
+            self._blocks.insert(number + 1, rest)
+            self._firsts.insert(number + 1, tuple([column[0] for column in rest]))

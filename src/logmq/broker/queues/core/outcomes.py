@@ -1,0 +1,175 @@
+"""Decides what becomes of jobs when their attempts end, and of those that end without one.
+
+Each method turns an outcome into changes, with their records. `StateOwner` does the rest.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterable
+
+from logmq.broker.queues.core.cancelled_jobs import CancelledJobs
+from logmq.broker.queues.core.counts import counters_of
+from logmq.broker.queues.core.owner import StateOwner
+from logmq.broker.queues.core.recorder import Recorder
+from logmq.broker.queues.state.changes import AttemptsEnded, Failed, Finished, Requeued
+from logmq.broker.queues.state.job_list import Columns
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.values import Ending, Failure, JobEnd, JobResult, Lock
+from logmq.clock import Clock
+from logmq.config.groups import QueueSettings
+from logmq.limits import (
+    JOB_ENDINGS_KEPT_MAX,
+    JOB_REASON_SIZE_MAX,
+    JOB_REASON_SIZE_MIN,
+    JOB_REASONS_SIZE,
+    JOB_SNOOZE_REASONS_KEPT_MAX,
+)
+from logmq.sources import RANDOM
+from logmq.wire.jobs import JOB_BUCKETS_S, JobId, Outcome
+from logmq.wire.retries import RetryPolicy, retry_after
+
+
+def shortened(reason: str, job_count: int) -> str:
+    """A reason as it is stored while so many jobs have one."""
+    if len(reason) > JOB_REASON_SIZE_MAX:
+        reason = reason[: JOB_REASON_SIZE_MAX - 3] + "..."
+    data = reason.encode(errors="replace")
+    size_max = max(JOB_REASON_SIZE_MIN, JOB_REASONS_SIZE // job_count)
+    return (data if len(data) <= size_max else data[: size_max - 3] + b"...").decode(errors="ignore")
+
+
+class Outcomes:
+    """Ends the attempts and the jobs of one queue. Not thread-safe."""
+
+    def __init__(
+        self, state: QueueState, owner: StateOwner, clock: Clock, settings: Callable[[], QueueSettings]
+    ) -> None:
+        self.counters = counters_of(owner)
+        self.records = Recorder(state, owner, clock, lambda: settings().keeps_records)
+        self.cancelled = CancelledJobs(state, owner, clock, lambda: settings().result_retention_ms)
+        self.payers: dict[JobId, str] = {}
+        """For failed jobs, the users whose quotas pay for their dead letters."""
+        self._state = state
+        self._apply = owner.apply
+        self._clock = clock
+        self._settings = settings
+
+    # -- ending attempts -----------------------------------------------------------------------------------------------
+
+    def done(self, lock: Lock, offsets: list[int], result: JobResult | None) -> None:
+        """Finish running jobs that have succeeded. Only a single job can have a result."""
+        self._count_attempts(lock, len(offsets), self._clock.now_ms())
+        done = self._drop_cancelled(lock, offsets)
+        ends = [result] if result is not None and done else self.records.of_attempts(lock, done, "done")
+        self._apply(Finished.of(self._state.number, lock.partition, done, ends, "done"))
+
+    def reject(self, lock: Lock, offsets: list[int], reason: str) -> None:
+        """Let running jobs fail without another attempt."""
+        self._count_attempts(lock, len(offsets), self._clock.now_ms())
+        if rejected := self._drop_cancelled(lock, offsets):
+            self._fail(lock, rejected, reason)
+
+    def give_back(self, lock: Lock, offsets: Iterable[int], delay_ms: int | None = None, reason: str = "") -> None:
+        """Let jobs wait as if they had not been taken. Those that the lock no longer holds are left alone.
+
+        The `reason` is kept only if there is a delay.
+        """
+        ready_ms = self._clock.now_ms() + delay_ms if delay_ms else lock.started_ms
+        jobs = Columns()
+        for offset in self._drop_cancelled(lock, sorted(lock.attempts.keys() & offsets)):
+            jobs.append(offset, ready_ms, lock.attempts[offset] - 1)
+        if not jobs.offsets:
+            return
+
+        reason = shortened(reason, JOB_SNOOZE_REASONS_KEPT_MAX) if delay_ms else ""
+        self._apply(Requeued(self._state.number, lock.partition, jobs.pack(), bool(delay_ms), snooze_reason=reason))
+        if delay_ms:
+            self.records.note_snoozed(lock.partition, jobs.offsets)
+
+    def retry(
+        self, lock: Lock, offsets: list[int], reason: str, delay_ms: int | None, failed_ms: int, is_crash: bool = False
+    ) -> None:
+        """Schedule the next attempts, after `delay_ms` or the group's back-off. Jobs with none left fail."""
+        self._count_attempts(lock, len(offsets), failed_ms)
+        settings = self._settings()
+        policy = RetryPolicy(settings.attempts_max, settings.backoff_ms, settings.backoff_max_ms)
+        jobs = Columns()
+        exhausted = []
+        for offset in self._drop_cancelled(lock, sorted(offsets)):
+            attempts = lock.attempts[offset]
+            retry = retry_after(attempts, policy, delay_ms, RANDOM.random())
+            if retry is None:
+                exhausted.append(offset)
+            else:
+                assert retry.delay_ms is not None  # a group always has a back-off
+                jobs.append(offset, failed_ms + retry.delay_ms, attempts)
+        if exhausted:
+            self._fail(lock, exhausted, reason)
+        if jobs.offsets:
+            is_delayed = max(jobs.values) > failed_ms
+            error = shortened(reason, 1)
+            self.records.store(
+                self.records.of_attempts(lock, jobs.offsets, "retried", shortened(reason, len(jobs.offsets)))
+            )
+            self._apply(Requeued(self._state.number, lock.partition, jobs.pack(), is_delayed, error, is_crash))
+
+    def _fail(self, lock: Lock, offsets: list[int], reason: str) -> None:
+        """End running jobs without another attempt."""
+        records = self.records.of_attempts(lock, offsets, "failed", shortened(reason, len(offsets)))
+        if lock.user and self._settings().dead_letter_topic:
+            self.payers.update({JobId(lock.partition, offset): lock.user for offset in offsets})
+        self._make_dead(lock.partition, {offset: lock.attempts[offset] for offset in offsets}, reason, records)
+
+    def _count_attempts(self, lock: Lock, count: int, ended_ms: int) -> None:
+        """Add attempts of a lock that have ended to the statistics of running times."""
+        duration_s = max(0, ended_ms - lock.started_ms) / 1000
+        self.counters.running_counts[bisect_left(JOB_BUCKETS_S, duration_s)] += count
+        self.counters.running_s += count * duration_s
+
+    def note_ending(self, lock: Lock, offsets: list[int], outcome: Outcome | None) -> None:
+        """Remember how these attempts have ended, in case the worker repeats its acknowledgement."""
+        if not lock.is_kafka:  # its client has no receipts
+            now_ms = self._clock.now_ms()
+            endings = [Ending(lock.token, offset, outcome, now_ms) for offset in offsets[-JOB_ENDINGS_KEPT_MAX:]]
+            self._apply(AttemptsEnded(self._state.number, lock.partition, endings))
+
+    def _drop_cancelled(self, lock: Lock, offsets: list[int]) -> list[int]:
+        """Finish those of these jobs that were cancelled while they ran. Returns the others."""
+        cancellations = self._state.partitions[lock.partition].cancellations
+        if not cancellations.count or not (cancelled := set(filter(cancellations.get, offsets))):
+            return offsets
+        self.finish(
+            lock.partition, sorted(cancelled), self.records.of_attempts(lock, cancelled, "cancelled"), "cancelled"
+        )
+        return [offset for offset in offsets if offset not in cancelled]
+
+    # -- ending jobs ---------------------------------------------------------------------------------------------------
+
+    def finish(self, index: int, offsets: list[int], ends: list[JobResult] | None = None, outcome: str = "") -> None:
+        """Forget jobs, whatever their state. Their results and records are stored in the same row."""
+        self._apply(Finished.of(self._state.number, index, offsets, ends or [], outcome))
+
+    def end_unstarted(self, end: JobEnd) -> None:
+        """End a single job that waits for its first attempt, with this record."""
+        records = self.records.of_unstarted(end)
+        if end.outcome == "failed":
+            self._make_dead(end.partition, dict.fromkeys(end.offsets, 0), end.error, records)
+            return
+        if end.outcome == "cancelled":
+            self.counters.cancelled += 1
+            self.cancelled.add(end.partition, end.offsets)
+        self.finish(end.partition, end.offsets, records, end.outcome)
+
+    def _make_dead(self, index: int, attempts: dict[int, int], reason: str, records: list[JobResult]) -> None:
+        """`attempts` has the jobs, by their offsets."""
+        offsets = list(attempts)
+        if not self._settings().dead_letter_topic:
+            self.finish(index, offsets, records, "failed")
+            return
+        self.records.store(records)
+        now_ms = self._clock.now_ms()
+        failed_count = sum([len(jobs.failed) for jobs in self._state.partitions.values()])
+        reason = shortened(reason, failed_count + len(offsets))
+        failures = {offset: Failure(count, reason, now_ms) for offset, count in attempts.items()}
+        self._apply(Failed(self._state.number, index, failures))

@@ -1,0 +1,219 @@
+"""The last conditions: a job waits until it is due, and then until there is room behind its exclusive key.
+
+All of this follows from the state: a cleared job holds its key unless it is gated, and the place of a gated one is its
+due time. So a key is held by a job and never outlives it, whatever happens to a worker or to the broker.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import count
+
+from logmq.broker.queues.core.key_lines import KeyLines, Row
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.gate.jobs import NO_KEY, Source
+from logmq.broker.queues.state.changes import Requeued
+from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, Entry
+from logmq.clock import Clock
+from logmq.turns import in_turns
+
+_ROW_WIDTH = 5
+_HOLDING = 0
+_WAITING = 1
+"""The place of a job that waits is this plus its due time."""
+_SORTED_COUNT = 10_000
+"""So many jobs that have become due together are put in order before the first of them gets its key."""
+_JOBS_PER_TURN = 250
+
+
+class Exclusion:
+    """The cleared jobs of a group. Not thread-safe."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.early: dict[Source, DueList] = {}
+        """The jobs that are not in a line yet, with their due times."""
+        self._clock = clock
+        self._lines = KeyLines(_ROW_WIDTH)
+        """A key, a place, a turn, the number of a source, and an offset. The turn orders jobs of one millisecond.
+
+        The row of a job that ends while it waits is dropped when it gets to the front.
+        """
+        self._turns = count(1)
+        self._contended: dict[int, None] = {}
+        """The keys that have more than holders in their lines."""
+        self._sources: dict[int, Source] = {}
+        self._freed: list[int] = []
+        self._admitted = defaultdict[Source, list[Entry]](list)
+        """These two are empty between the calls that apply changes."""
+
+    def close(self) -> None:
+        """Let go of the jobs."""
+        self.early.clear()
+        self._contended.clear()
+        self._lines = KeyLines(_ROW_WIDTH)
+
+    def add(self, source: Source, cleared: Columns) -> None:
+        """Take in jobs of `PartitionState.cleared`, or note that they have other due times."""
+        self._sources[source.number] = source
+        gated = source.jobs.gated.get_many(cleared.offsets.tolist())
+        self.early.setdefault(source, DueList()).update(gated)
+        if len(gated.offsets) < len(cleared.offsets):
+            waiting = set(gated.offsets)
+            for offset, key, _ in cleared.entries():
+                if key != NO_KEY and offset not in waiting:
+                    self._lines.add(_holder(key, source, offset))
+
+    def remove(self, source: Source, offsets: list[int]) -> None:
+        """Forget jobs. Call it while the state still has them, and `pass_keys_on` afterwards."""
+        if source in self.early:
+            self.early[source].remove(offsets)
+        for offset, key, _ in filter(None, map(source.jobs.cleared.get, offsets)):
+            if key != NO_KEY:
+                self._lines.discard(_holder(key, source, offset))
+                if key in self._contended:  # also if it has only waited: the next job may have a higher limit
+                    self._freed.append(key)
+
+    def pass_keys_on(self) -> None:
+        """Release the jobs for which `remove` has made room."""
+        if self._freed:
+            while self._freed:
+                self._admit_from_line(self._freed.pop())
+            self._release()
+
+    def holder_before(self, source: Source, offset: int) -> tuple[Source, int] | None:
+        """A job that holds the key for which this one is in line."""
+        entry = source.jobs.cleared.get(offset)
+        row = None if entry is None or entry[1] == NO_KEY else self._lines.first_from((entry[1],))
+        if row is None or row[1] != _HOLDING or source.due_ms(offset) > self._clock.now_ms():
+            return None
+        return self._job_in(row)
+
+    # -- getting in line -----------------------------------------------------------------------------------------------
+
+    def due_ms(self) -> int:
+        """When `start_due` next has work."""
+        return min([early.wake_ms() for early in self.early.values()], default=NEVER)
+
+    async def start_due(self) -> None:
+        """Release the jobs that have become due, or put them in line."""
+        now_ms = self._clock.now_ms()
+        while self.due_ms() <= now_ms:
+            due = self._pop_due(now_ms)
+            async for start in in_turns(range(0, len(due), _JOBS_PER_TURN), 1):
+                for due_ms, number, offset in due[start : start + _JOBS_PER_TURN]:
+                    self._line_up(self._sources[number], offset, due_ms)
+                self._release()
+
+    def _pop_due(self, now_ms: int) -> list[tuple[int, int, int]]:
+        """The due times, the numbers of the sources and the offsets of the earliest jobs, in that order."""
+        due: list[tuple[int, int, int]] = []
+        sources = [source for source, early in self.early.items() if early.wake_ms() <= now_ms]
+        while sources and len(due) < _SORTED_COUNT:
+            source = min(sources, key=lambda one: self.early[one].wake_ms())
+            number = source.number
+            due += [(due_ms, number, offset) for offset, due_ms, _ in self.early[source].pop_due(now_ms).entries()]
+            if self.early[source].wake_ms() > now_ms:
+                sources.remove(source)
+        return sorted(due)
+
+    def _line_up(self, source: Source, offset: int, due_ms: int) -> None:
+        if (cleared := _still_waiting(source, offset, due_ms)) is None:
+            return
+        _, key, limit = cleared
+        if key == NO_KEY or (key not in self._contended and self._holder_count(key) < limit):
+            self._admit(key, source, offset)
+        else:
+            self._contended[key] = None
+            self._lines.add((key, _WAITING + due_ms, next(self._turns), source.number, offset))
+            if limit > 1:
+                self._admit_from_line(key)
+
+    # -- getting a key -------------------------------------------------------------------------------------------------
+
+    def _holder_count(self, key: int) -> int:
+        return self._lines.count_before((key, _WAITING))
+
+    def _job_in(self, row: Row) -> tuple[Source, int]:
+        return self._sources[row[-2]], row[-1]
+
+    def _admit_from_line(self, key: int) -> None:
+        """Admit each job at the front while fewer jobs hold the key than its own limit."""
+        while (row := self._lines.first_from((key, _WAITING))) is not None:
+            source, offset = self._job_in(row)
+            if (cleared := _still_waiting(source, offset, row[1] - _WAITING)) is not None:
+                if self._holder_count(key) >= cleared[2]:
+                    return
+                self._admit(key, source, offset)
+            self._lines.discard(row)
+        self._contended.pop(key, None)
+
+    def _admit(self, key: int, source: Source, offset: int) -> None:
+        gated = source.jobs.gated.get(offset)
+        if gated is not None and (key == NO_KEY or self._lines.add(_holder(key, source, offset))):
+            self._admitted[source].append((offset, self._clock.now_ms(), gated[2]))
+
+    def _release(self) -> None:
+        """Make the admitted jobs ready."""
+        while self._admitted:
+            (queue, index), entries = self._admitted.popitem()
+            queue.apply(Requeued(queue.state.number, index, Columns.of(sorted(entries)).pack(), is_delayed=False))
+            queue.wake()
+
+    # -- lending a key -------------------------------------------------------------------------------------------------
+
+    def reclaim_keys(self, queue: Queue) -> Iterator[None]:
+        """See `Gate.reclaim_keys`. It yields after each small step."""
+        for key in list(self._contended):
+            for holder in self._rows_from((key,)):
+                yield
+                if holder[1] != _HOLDING:
+                    break
+                source, offset = self._job_in(holder)
+                if source.queue is queue:
+                    yield from self._lend(key, source, offset)
+
+    def _lend(self, key: int, source: Source, offset: int) -> Iterator[None]:
+        """If key order blocks a holder, swap it with the first job in line that key order does not block."""
+        front_ms = NEVER
+        for row in self._rows_from((key, _WAITING)):
+            if (blocked := source.jobs.blocked.get(offset)) is None:
+                return
+            due_ms = row[1] - _WAITING
+            front_ms = min(front_ms, due_ms)
+            other, other_offset = self._job_in(row)
+            if _still_waiting(other, other_offset, due_ms) and not other.queue.chains.is_follower(
+                other.partition, other_offset
+            ):
+                self._lines.discard(_holder(key, source, offset))
+                self._lines.discard(row)
+                self._admit(key, other, other_offset)
+                self._release()
+                self._send_back(key, source, (offset, max(0, front_ms - 1), blocked[2]))
+                return
+            yield
+
+    def _send_back(self, key: int, source: Source, job: Entry) -> None:
+        """Put a job in line at once, so that no other gets the key before it."""
+        offset, due_ms, _ = job
+        queue, index = source
+        queue.apply(Requeued(queue.state.number, index, Columns.of([job]).pack(), is_delayed=True, is_gated=True))
+        self.early[source].remove([offset])
+        self._lines.add((key, _WAITING + due_ms, next(self._turns), source.number, offset))
+
+    def _rows_from(self, start: Row) -> Iterator[Row]:
+        """The rest of a line, which may change meanwhile."""
+        while (row := self._lines.first_from(start)) is not None:
+            yield row
+            start = (*row[:-1], row[-1] + 1)
+
+
+def _holder(key: int, source: Source, offset: int) -> Row:
+    return key, _HOLDING, 0, source.number, offset
+
+
+def _still_waiting(source: Source, offset: int, due_ms: int) -> Entry | None:
+    """A job's entry in `cleared`, unless it has been released, has ended, or has another due time by now."""
+    jobs = source.jobs
+    gated = jobs.gated.get(offset)
+    return jobs.cleared.get(offset) if gated is not None and gated[1] == due_ms else None

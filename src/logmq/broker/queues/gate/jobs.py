@@ -1,0 +1,101 @@
+"""A job at the gate: where it is, and what its message asks for."""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.records.job_headers import Conditions
+from logmq.records.records import BatchRecord
+from logmq.wire.job_records import identity_of
+from logmq.wire.jobs import JobId
+
+NO_KEY = 0
+
+_PARTITION_BITS = 32
+
+
+class Source(NamedTuple):
+    """One partition of one queue."""
+
+    queue: Queue
+    partition: int
+
+    @property
+    def jobs(self) -> PartitionState:
+        """Its state."""
+        return self.queue.state.partitions[self.partition]
+
+    @property
+    def number(self) -> int:
+        """Stands for it in arrays. No other source of the group has it."""
+        return self.queue.state.number << _PARTITION_BITS | self.partition
+
+    def due_ms(self, offset: int) -> int:
+        """When a job is due; 0 once it has passed the gate."""
+        entry = self.jobs.gated.get(offset)
+        return 0 if entry is None else entry[1]
+
+    def deadline_ms(self, offset: int) -> int:
+        """When a job expires unless it has started."""
+        entry = self.jobs.deadlines.get(offset)
+        return NEVER if entry is None else entry[1]
+
+    def can_start(self, offset: int, now_ms: int) -> bool:
+        """Whether a job waits for its first attempt, and is not certain to expire before that."""
+        return self.deadline_ms(offset) > max(now_ms, self.due_ms(offset)) and self.jobs.is_unstarted(offset)
+
+    def is_open(self, offset: int) -> bool:
+        """Whether a job has conditions, has not ended, and has yet to be cleared."""
+        jobs = self.jobs
+        return bool(jobs.conditional.get(offset)) and offset not in jobs.failed and not jobs.cleared.get(offset)
+
+
+class Job(Struct, eq=False, gc=False):
+    """A job whose message has been read. The gate keeps it only until it is cleared."""
+
+    source: Source
+    offset: int
+    uuid: str | None
+    has_parents: bool
+    has_message_key: bool
+    call: bytes | None
+    """For a unique job, a digest of its task, its key and its parents. Only jobs with the same one are merged."""
+    exclusive_key: int
+    max_per_key: int
+
+    @classmethod
+    def of(cls, source: Source, message: BatchRecord, conditions: Conditions) -> Job:
+        """The job of a message that has these conditions."""
+        task, uuid = identity_of(message)
+        unique, exclusive = conditions.unique, conditions.exclusive
+        return cls(
+            source,
+            message.offset,
+            uuid,
+            has_parents=bool(conditions.after),
+            has_message_key=message.key is not None,
+            call=None if unique is None else _digest(b"%a %b %b" % (task, conditions.after, unique)),
+            exclusive_key=NO_KEY if exclusive is None else short_hash(_digest(b"%a %b" % (task, exclusive))),
+            max_per_key=conditions.max_per_key,
+        )
+
+    @property
+    def id(self) -> JobId:
+        """Its id in its queue."""
+        return JobId(self.source.partition, self.offset)
+
+
+def _digest(data: bytes) -> bytes:
+    """These are stored, so the input and the function must never change."""
+    return blake2b(data, digest_size=16).digest()
+
+
+def short_hash(digest: bytes) -> int:
+    """The part of a digest that the state has room for. It is never `NO_KEY`."""
+    return int.from_bytes(digest[:8], "little") >> 1 or 1

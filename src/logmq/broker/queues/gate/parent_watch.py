@@ -1,0 +1,164 @@
+"""Learns how parents end, without polling.
+
+A parent is looked up once, when its first child arrives. What happens next depends on the answer:
+
+    it has ended       its children get the verdict
+    it is unfinished   its queue tells the outcome when it ends
+    it is in no queue  it is looked up again when a record with its uuid is stored, or a child is about to give it up
+    damage may hide it it is looked up again now and then, and never given up
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Hashable, Iterable, Sequence
+from itertools import islice
+from typing import Any, Generic, TypeVar
+
+from logmq.broker.queues.gate.jobs import Source
+from logmq.broker.queues.gate.verdicts import Verdict, verdict_on, verdict_on_found, verdict_on_missing
+from logmq.broker.queues.lookup.parents import Parent, find_parents, state_of
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.clock import Clock
+from logmq.limits import JOB_PARENT_WAIT_MS
+from logmq.wire.jobs import JobState
+
+C = TypeVar("C", bound=Hashable)
+
+STEP_COUNT = 500
+"""Parents that are looked up together."""
+_DAMAGE_PAUSE_MS = 5_000
+"""For each 25,000 parents that damage may hide, so that looking for them takes a small share of the time."""
+_DAMAGED_PER_PAUSE = 25_000
+
+
+class ParentWatch(Generic[C]):
+    """The parents that have not ended, with their children of type `C`. Not thread-safe."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.verdicts = deque[tuple[C, str, Verdict]]()
+        """For the caller to act on: a child, its parent, and how that has ended."""
+        self.missing: dict[str, None] = {}
+        """The parents that were in no queue when they were last looked up."""
+        self.damage: dict[str, str] = {}
+        """For each parent that may be in an unreadable range, a description of that range."""
+        self._clock = clock
+        self._children: dict[str, dict[C, int]] = {}
+        """Each with the time at which it gives up a missing parent."""
+        self._unfinished: dict[Source, dict[int, dict[str, str | None]]] = {}
+        """By offset, the uuids and tasks of the parents that were found. Duplicates share the offset of one job."""
+        self._unchecked = deque[str]()
+        self._damage_due_ms = NEVER
+
+    def add(self, child: C, uuids: Iterable[str], since_ms: int) -> int:
+        """Let a job wait for these parents. Returns when to call `look_again` for those that are still missing."""
+        deadline_ms = since_ms + JOB_PARENT_WAIT_MS
+        for uuid in uuids:
+            if uuid not in self._children:
+                self._children[uuid] = {}
+                self._unchecked.append(uuid)
+            self._children[uuid][child] = deadline_ms
+        return deadline_ms
+
+    def remove(self, child: C, uuids: Iterable[str]) -> None:
+        """Undo `add`."""
+        for uuid in uuids:
+            if (children := self._children.get(uuid)) is not None:
+                children.pop(child, None)
+                if not children:
+                    self._forget(uuid)
+
+    def _forget(self, uuid: str) -> Iterable[C]:
+        """Returns its children."""
+        self.missing.pop(uuid, None)
+        self.damage.pop(uuid, None)
+        return self._children.pop(uuid, ())
+
+    def maps(self) -> list[dict[Any, Any]]:
+        """All that takes much memory."""
+        return [self._children, self.missing, self.damage, *self._unfinished.values()]
+
+    # -- news ----------------------------------------------------------------------------------------------------------
+
+    def note_ended(self, source: Source, offsets: Iterable[int], outcome: str) -> None:
+        """Note that jobs have ended, which may be parents. Without records, their children could not read them."""
+        if not (unfinished := self._unfinished.get(source)):
+            return
+        for offset in offsets:
+            for uuid, task in unfinished.pop(offset, {}).items():
+                verdict = verdict_on(uuid, task, outcome) if source.queue.settings.keeps_records else None
+                if verdict is None:
+                    self._unchecked.append(uuid)
+                else:
+                    self._decide(uuid, verdict)
+
+    def note_recorded(self, uuids: Iterable[str]) -> None:
+        """Note that records of these jobs have been stored."""
+        if self.missing or self._unchecked:  # a lookup that is under way may be about to miss one
+            self._unchecked += [uuid for uuid in uuids if uuid in self._children]
+
+    def look_again(self, uuids: Iterable[str]) -> bool:
+        """Have those of these parents looked up that are missing. Returns whether there are any."""
+        missing = sorted(filter(self.missing.__contains__, uuids))
+        self._unchecked += missing
+        return bool(missing)
+
+    def refresh_missing(self) -> None:
+        """Have the first missing parents looked up, since someone wants to know whether they have arrived."""
+        self._unchecked += islice(self.missing, STEP_COUNT)
+
+    # -- looking up ----------------------------------------------------------------------------------------------------
+
+    def due_ms(self) -> int:
+        """When there is something to look up or to act on."""
+        return 0 if self._unchecked or self.verdicts else self._damage_due_ms
+
+    def step_count(self) -> int:
+        """How many calls of `look_up` are due."""
+        if self._damage_due_ms <= self._clock.now_ms():
+            self._damage_due_ms = NEVER
+            self._unchecked += self.damage
+        return -(-len(self._unchecked) // STEP_COUNT)
+
+    async def look_up(self, queues: Sequence[ServedQueue]) -> None:
+        """Look up the next parents. If it fails, they stay due. Raises: as `find_parents`."""
+        step = list(islice(self._unchecked, STEP_COUNT))
+        wanted = [uuid for uuid in dict.fromkeys(step) if uuid in self._children]
+        began_ms = self._clock.now_ms()
+        parents = await find_parents(queues, wanted)
+        for _ in step:
+            self._unchecked.popleft()
+
+        for uuid in filter(self._children.__contains__, wanted):
+            self.missing.pop(uuid, None)
+            self.damage.pop(uuid, None)
+            if parents.is_in_doubt(uuid):
+                self.damage[uuid] = str(parents.damage[0])
+            elif uuid in parents.found:
+                self._note_found(uuid, parents.found[uuid])
+            else:
+                self._note_missing(uuid, began_ms)
+        if self.damage:
+            pause_ms = _DAMAGE_PAUSE_MS * (1 + len(self.damage) // _DAMAGED_PER_PAUSE)
+            self._damage_due_ms = self._clock.now_ms() + pause_ms
+
+    def _note_found(self, uuid: str, parent: Parent) -> None:
+        job = parent.job
+        state = None if job.state is None else state_of(parent.served, job.id)
+        if (state in {None, JobState.DEAD}) != parent.has_ended:  # it has ended or been retried during the lookup
+            self._unchecked.append(uuid)
+        elif parent.has_ended:
+            self._decide(uuid, verdict_on_found(uuid, parent))
+        else:
+            unfinished = self._unfinished.setdefault(Source(parent.served.queue, job.id.partition), {})
+            unfinished.setdefault(job.id.offset, {})[uuid] = parent.task
+
+    def _note_missing(self, uuid: str, began_ms: int) -> None:
+        self.missing[uuid] = None
+        for child in [child for child, deadline_ms in self._children[uuid].items() if deadline_ms <= began_ms]:
+            self.verdicts.append((child, uuid, verdict_on_missing(uuid, JOB_PARENT_WAIT_MS)))
+            self.remove(child, [uuid])
+
+    def _decide(self, uuid: str, verdict: Verdict) -> None:
+        self.verdicts += [(child, uuid, verdict) for child in self._forget(uuid)]

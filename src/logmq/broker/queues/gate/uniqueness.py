@@ -1,0 +1,130 @@
+"""The second condition: of two calls that wait with the same unique key and the same parents, only one is kept.
+
+Parents are inputs of a job, like its arguments. A run after other parents would give a call the wrong result.
+
+Only a short hash of each waiting call is in memory. The message of the earlier job is read before a merge, so calls
+that merely have the same hash stay apart.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterator
+
+from logmq.broker.queues.gate.dependencies import Dependencies
+from logmq.broker.queues.gate.jobs import Job, Source, short_hash
+from logmq.broker.queues.state.job_list import Columns
+from logmq.broker.queues.state.values import JobEnd
+from logmq.clock import Clock
+
+_ROW = struct.Struct("<qqq")
+"""The hash of a call, the number of its source, and its offset."""
+_HASH_SIZE = 8
+_BUCKET_COUNT = 1 << 13
+
+
+class Uniqueness:
+    """The unique jobs of a group into which later calls can be merged. Not thread-safe."""
+
+    def __init__(
+        self,
+        read: Callable[[Source, list[int]], Awaitable[list[Job]]],
+        dependencies: Dependencies,
+        clock: Clock,
+    ) -> None:
+        """`read` returns those of some jobs whose messages can be read."""
+        self._read = read
+        self._dependencies = dependencies
+        self._clock = clock
+        self._sources: dict[int, Source] = {}
+        self._buckets = defaultdict[int, bytearray](bytearray)
+        """Packed rows. A dictionary of a million jobs would take five times the memory, and as much longer to fill."""
+
+    def close(self) -> None:
+        """Let go of the jobs."""
+        self._buckets.clear()
+
+    def add(self, source: Source, keys: Columns) -> None:
+        """Take in jobs of `PartitionState.unique_keys`."""
+        number = source.number
+        self._sources[number] = source
+        buckets, pack = self._buckets, _ROW.pack
+        for offset, key in zip(keys.offsets, keys.values, strict=True):
+            buckets[key % _BUCKET_COUNT] += pack(key, number, offset)
+
+    def remove(self, source: Source, offsets: list[int]) -> None:
+        """Forget those of these jobs that are unique. Call it while the state still has them."""
+        for offset, key, _ in filter(None, map(source.jobs.unique_keys.get, offsets)):
+            self._discard(key, source, offset)
+
+    def _discard(self, key: int, source: Source, offset: int) -> None:
+        bucket = self._buckets[key % _BUCKET_COUNT]
+        if (position := next(_positions(bucket, _ROW.pack(key, source.number, offset)), None)) is not None:
+            del bucket[position : position + _ROW.size]
+
+    def _with_key(self, key: int) -> list[tuple[Source, int]]:
+        if not (bucket := self._buckets.get(key % _BUCKET_COUNT)):
+            return []
+        rows = [_ROW.unpack_from(bucket, at) for at in _positions(bucket, key.to_bytes(_HASH_SIZE, "little"))]
+        return [(self._sources[number], offset) for _, number, offset in rows]
+
+    async def originals_for(self, jobs: list[Job]) -> dict[bytes | None, Job]:
+        """The jobs into which these might be merged, by their calls. Raises: Unavailable."""
+        now_ms = self._clock.now_ms()
+        wanted = defaultdict[Source, list[int]](list)
+        for key in dict.fromkeys([short_hash(job.call) for job in jobs if job.call is not None]):
+            for source, offset in self._with_key(key):
+                if source.can_start(offset, now_ms):
+                    wanted[source].append(offset)
+        return {
+            job.call: job for source, offsets in wanted.items() for job in await self._read(source, sorted(offsets))
+        }
+
+    def merge(self, jobs: list[Job], originals: dict[bytes | None, Job]) -> set[Job]:
+        """End the duplicates among these jobs and their `originals_for`. Returns those of them that take later calls.
+
+        Of two jobs, the one that is due first stays.
+        """
+        now_ms = self._clock.now_ms()
+        for job in jobs:
+            if job.call is None or not job.source.can_start(job.offset, now_ms):
+                continue
+            other = originals.get(job.call)
+            if other is None or not other.source.can_start(other.offset, now_ms):
+                originals[job.call] = job
+            elif other.source.due_ms(other.offset) > max(job.source.due_ms(job.offset), now_ms):
+                originals[job.call] = job
+                self._merge(other, job)
+            elif not self._merge(job, other):
+                originals[job.call] = job
+
+            if other is not None and originals[job.call] is job:
+                self._discard(short_hash(job.call), other.source, other.offset)
+        return set(originals.values())
+
+    def _merge(self, duplicate: Job, original: Job) -> bool:
+        """End a job as the duplicate of another. Returns False if both have to run."""
+        queue = original.source.queue
+        if original.uuid is None and queue is not duplicate.source.queue:  # no record could name it
+            return False
+        if queue.settings.is_ordered and original.has_message_key and self._dependencies.has_child_before(original):
+            return False  # key order may keep it behind a job that waits for the duplicate
+
+        deadline_ms = duplicate.source.deadline_ms(duplicate.offset)
+        if deadline_ms > original.source.deadline_ms(original.offset):  # or the duplicate's call would expire early
+            queue.set_deadline(original.id, deadline_ms)
+        by_id = original.id if original.uuid is None else None
+        index, offset = duplicate.id
+        duplicate.source.queue.outcomes.end_unstarted(
+            JobEnd(index, [offset], "duplicate", original=by_id, original_uuid=original.uuid)
+        )
+        return True
+
+
+def _positions(bucket: bytearray, start: bytes) -> Iterator[int]:
+    """Where the rows are that begin with these bytes."""
+    position = -1
+    while (position := bucket.find(start, position + 1)) >= 0:
+        if not position % _ROW.size:
+            yield position

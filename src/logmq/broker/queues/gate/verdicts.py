@@ -1,0 +1,54 @@
+"""What the end of a parent means for its children."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+from logmq.broker.queues.lookup.parents import Parent
+from logmq.config.quantities import show_duration
+from logmq.wire.jobs import JobState
+
+
+class Verdict(NamedTuple):
+    """How a parent has ended. Unless it is done, its children end in the same way, for this reason."""
+
+    outcome: Literal["done", "failed", "cancelled", "expired"]
+    reason: str = ""
+
+
+def verdict_on(uuid: str, task: str | None, outcome: str | None) -> Verdict | None:
+    """The verdict on a parent with this outcome; None if that does not say what has become of its work."""
+    match outcome:
+        case "done" | "acknowledged":
+            return Verdict("done")
+        case "failed":
+            return Verdict("failed", f"{_name(uuid, task)} has failed")
+        case "cancelled":
+            return Verdict("cancelled", f"{_name(uuid, task)} was cancelled")
+        case "expired":
+            return Verdict("expired", f"{_name(uuid, task)} has expired")
+    return None
+
+
+def verdict_on_found(uuid: str, parent: Parent) -> Verdict:
+    """The verdict on a parent that had ended when it was looked up."""
+    job = parent.job
+    outcome = None if job.ended is None else job.ended.outcome
+    if job.state is JobState.DEAD:
+        outcome = "failed"
+    elif job.is_cancelled:
+        outcome = "cancelled"
+
+    causes = "its queue was purged, or keeps no records (queue.job.records)"
+    unknown = Verdict("failed", f"{_name(uuid, parent.task)} has ended, but no record says how: {causes}")
+    return verdict_on(uuid, parent.task, outcome) or unknown
+
+
+def verdict_on_missing(uuid: str, waited_ms: int) -> Verdict:
+    """The verdict on a parent that is in no queue."""
+    causes = "it was never enqueued, is still in an outbox, or its record has expired"
+    return Verdict("failed", f"its parent {uuid} was not found within {show_duration(waited_ms)}: {causes}")
+
+
+def _name(uuid: str, task: str | None) -> str:
+    return f"its parent {uuid}" + (f" of task {task}" if task else "")

@@ -1,0 +1,315 @@
+"""What the gate decides about keys and parents, that it stores these decisions, and that waiting costs nothing."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
+from tests.unit.broker.queues.test_gate import OTHER, call, numbers, prepare, run_all, uuid, uuids, waits_for
+
+from logmq.broker.producing.contents import Content
+from logmq.broker.producing.rules import RecordRefused
+from logmq.broker.queues.gate import conditions, parent_watch, uniqueness
+from logmq.broker.queues.gate.jobs import Job
+from logmq.broker.queues.storing import state_log
+from logmq.broker.queues.tools import changing
+from logmq.wire.jobs import JobId, Outcome
+
+
+def record_calls(monkeypatch: pytest.MonkeyPatch, owner: Any, name: str) -> list[tuple[Any, ...]]:
+    """The arguments of each call from now on."""
+    calls, original = [], getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *arguments: calls.append(arguments) or original(*arguments))
+    return calls
+
+
+# -- the order behind an exclusive key ---------------------------------------------------------------------------------
+
+
+@on_both_engines
+async def test_exclusive_jobs_keep_their_order_across_partitions(rig: Rig) -> None:
+    await rig.configure(queue_job_records=True)
+    await rig.create(partitions=4)
+    for number in range(40):
+        await rig.send(call(number), partition=3 - number % 4, exclusive="x")
+        await asyncio.sleep(0.002)
+    assert await run_all(rig) == [[number] for number in range(40)]
+
+
+@on_both_engines
+async def test_a_place_in_line_outlasts_a_restart(rig: Rig) -> None:
+    await prepare(rig)
+    await rig.send(call(1), exclusive="x")
+    holder = await rig.take()
+    await rig.send(call(2), exclusive="x", delay="2s")
+    await rig.send(call(3), exclusive="x", delay="1s")
+    await asyncio.sleep(3)
+    await rig.restart()
+    await rig.ack(*holder)
+    assert await run_all(rig) == [[3], [2]]
+
+
+@on_one_broker
+async def test_a_slow_clock_does_not_put_a_job_ahead_of_earlier_ones_in_its_partition(rig: Rig) -> None:
+    await rig.create()
+    for number, behind_ms in enumerate([0, 5000, 9000]):
+        headers = (("logmq-job-exclusive", b"x"),)
+        await rig.send(Content(call(number), None, headers, rig.clock.now_ms() - behind_ms))
+    assert await run_all(rig) == [[0], [1], [2]]
+
+
+@on_one_broker
+async def test_a_job_that_is_retried_while_it_is_in_line_keeps_its_place(rig: Rig) -> None:
+    await prepare(rig)
+    await rig.send(call(1), call(2), call(3), exclusive="x")
+    holder = await rig.take(3)
+    await asyncio.sleep(1)
+    assert await rig.broker.queues.retry(GROUP, TOPIC, [JobId(0, 1)]) == 1
+    await rig.ack(*holder)
+    assert await run_all(rig) == [[2], [3]]
+
+
+@on_one_broker
+async def test_a_child_joins_the_line_when_its_parents_have_ended(rig: Rig) -> None:
+    await prepare(rig)
+    await rig.send(call(1))
+    await rig.send(call(2), exclusive="x")
+    await rig.send(call(3), exclusive="x", after=uuid(1))
+    await rig.send(call(4), exclusive="x")
+    await rig.broker.queues.reports(GROUP)
+    parent, holder = await rig.take(2)
+    await asyncio.sleep(1)
+    await rig.ack(parent)
+    await rig.restart()
+    await rig.ack(holder)
+    assert await run_all(rig) == [[4], [3]]
+
+
+# -- several jobs for each key -----------------------------------------------------------------------------------------
+
+
+@on_both_engines
+async def test_a_key_admits_its_number_of_jobs_and_holds_up_no_other_key(rig: Rig) -> None:
+    await prepare(rig)
+    await rig.send(*map(call, range(1, 9)), exclusive="ada", max_per_key=3)
+    await rig.send(call(9), exclusive="bob", max_per_key=3)
+    await rig.broker.queues.reports(GROUP)
+    running = await rig.take(100)
+    assert numbers(running) == [1, 2, 3, 9]
+
+    await rig.restart()
+    assert await rig.take(100, wait_ms=1000) == []
+    await rig.ack(running.pop(1), outcome=Outcome.REJECT)
+    running += await rig.take(100, wait_ms=1000)
+    assert numbers(running) == [1, 3, 9, 4]
+    await rig.ack(*running)
+    assert await run_all(rig) == [[5, 6, 7], [8]]
+
+
+@on_one_broker
+async def test_each_job_counts_by_its_own_number_and_nobody_overtakes(rig: Rig) -> None:
+    await prepare(rig)
+    await rig.send(call(1), exclusive="x", max_per_key=2)
+    await rig.send(call(2), exclusive="x")
+    await rig.send(call(3), call(4), exclusive="x", max_per_key=2)
+    await rig.broker.queues.reports(GROUP)
+    assert numbers(await rig.take(100)) == [1]
+    await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 1)])
+    assert numbers(await rig.take(100)) == [3]
+
+
+@pytest.mark.parametrize("value", ["0", "10001", "-1", "1.5", "", "٣"])
+@on_one_broker
+async def test_a_wrong_number_is_refused(rig: Rig, value: str) -> None:
+    await rig.create()
+    with pytest.raises(RecordRefused, match="from 1 to 10000"):
+        await rig.send(call(1), exclusive="x", max_per_key=value)
+    with pytest.raises(RecordRefused, match="also needs"):
+        await rig.send(call(1), max_per_key=2)
+
+
+# -- locks -------------------------------------------------------------------------------------------------------------
+
+
+@on_one_broker
+async def test_a_lock_does_not_expire_while_its_commit_is_held_up(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    flush = state_log.StateLog.flush
+    is_writable = asyncio.Event()
+
+    async def flush_late(self: state_log.StateLog) -> None:
+        await is_writable.wait()
+        await flush(self)
+
+    await prepare(rig)
+    await rig.send(call(1), exclusive="x")
+    monkeypatch.setattr(state_log.StateLog, "flush", flush_late)
+    takes = asyncio.gather(*[rig.take(worker=name, wait_ms=40_000, lock_ms=30_000) for name in "ab"])
+    await asyncio.sleep(38)
+    is_writable.set()
+    (job,) = [job for jobs in await takes for job in jobs]
+    assert job.attempt == 1
+
+    assert await rig.take(wait_ms=25_000) == []
+    assert [job.attempt for job in await rig.take(wait_ms=10_000)] == [2]
+
+
+# -- merging -----------------------------------------------------------------------------------------------------------
+
+
+@on_both_engines
+async def test_unique_calls_are_merged_only_if_they_have_the_same_parents(rig: Rig) -> None:
+    await prepare(rig)
+    await rig.send(call(1), call(2))
+    await run_all(rig)
+    for number, parent in [(3, 1), (4, 2), (5, 1)]:
+        await rig.send(call(number), unique="u", after=uuid(parent))
+        await rig.broker.queues.reports(GROUP)
+    await rig.restart()
+    await rig.send(call(6), unique="u", after=uuid(2))
+    await rig.broker.queues.reports(GROUP)
+    assert await run_all(rig) == [[3, 4]]
+
+
+@on_one_broker
+async def test_calls_with_the_same_hash_stay_apart(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (conditions, uniqueness):
+        monkeypatch.setattr(module, "short_hash", lambda _: 1)
+    await prepare(rig)
+    for number, key in enumerate("abab"):
+        await rig.send(call(number), unique=key)
+        await rig.broker.queues.reports(GROUP)
+    assert await run_all(rig) == [[0, 1]]
+
+
+@on_one_broker
+async def test_a_parent_is_not_merged_into_a_job_that_key_order_keeps_behind_its_child(rig: Rig) -> None:
+    await prepare(rig, queue_key_order=True)
+    await rig.send(call(1), key=b"a", after=uuid(3))
+    await rig.send(call(2), key=b"a", unique="u")
+    await rig.broker.queues.reports(GROUP)
+    await rig.send(call(3), unique="u")
+    assert await run_all(rig) == [[3], [1], [2]]
+
+
+# -- what is stored ----------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+@on_both_engines
+async def test_a_restart_reads_no_message_of_a_job_that_was_cleared(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, has_snapshot: bool
+) -> None:
+    if has_snapshot:
+        monkeypatch.setattr(state_log, "QUEUE_LOG_SIZE_MIN", 0)
+    await prepare(rig)
+    await rig.send(call(0))
+    await run_all(rig)
+    await rig.send(call(1), after=uuid(0), delay="1h")
+    for number in range(2, 30):
+        await rig.send(call(number), unique=number, exclusive=number, delay="1h")
+    await rig.broker.queues.reports(GROUP)
+    await asyncio.sleep(1)
+
+    examined = record_calls(monkeypatch, Job, "of")
+    await rig.restart(crash=True)
+    report, _ = await rig.broker.queues.reports(GROUP)
+    assert (report.delayed, report.waiting, examined) == (29, 0, [])
+
+    await rig.send(call(30), unique=7, exclusive=7, delay="2h")
+    job = await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 30))
+    assert job.ended.duplicate_of == uuid(7)
+
+
+@on_one_broker
+async def test_jobs_that_an_earlier_release_has_stored_keep_their_keys(
+    rig: SingleRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Such a release drops `Cleared` from the log, also if it takes the queue over during an upgrade."""
+    await prepare(rig)
+    await rig.send(call(1), exclusive="x", delay="1s")
+    await rig.send(call(2), exclusive="x")
+    await rig.send(call(3), unique="u", delay="1h")
+    holder = await rig.take()
+    changes_in = state_log.changes_in
+    monkeypatch.setattr(state_log, "changes_in", lambda row: () if row.cleared else changes_in(row))
+    await rig.restart()
+
+    await rig.send(call(4), unique="u", delay="2h")
+    assert await rig.take(wait_ms=5000) == []
+    await rig.ack(*holder)
+    assert await run_all(rig) == [[1]]
+    assert (await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 3))).ended.duplicate_of == uuid(3)
+
+
+@on_one_broker
+async def test_ordinary_jobs_do_not_wait_for_the_gate(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    await prepare(rig)
+    await rig.send(call(1), unique="u", delay="1h")
+    await rig.broker.queues.reports(GROUP)
+    monkeypatch.setattr(conditions.Conditions, "_load", lambda _: asyncio.Event().wait())
+    await rig.restart()
+
+    began_s = rig.clock.monotonic()
+    assert await rig.take(topic=OTHER) == []
+    for topic in (OTHER, TOPIC):
+        await rig.send(call(2), topic=topic)
+        assert numbers(await rig.take(topic=topic)) == [2]
+    assert rig.clock.monotonic() - began_s < 1
+
+
+@on_one_broker
+async def test_a_retried_job_that_is_purged_is_not_reported_with_its_old_failure(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(changing, "JOBS_CANCELLED_WITH_RECORDS_MAX", 0)
+    await prepare(rig)
+    await rig.send(call(1), call(2))
+    await rig.ack(*await rig.take(), outcome=Outcome.REJECT)
+    await rig.broker.queues.retry(GROUP, TOPIC, [JobId(0, 0)])
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, None) == 2
+    assert (await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 0))).ended.outcome == "cancelled"
+
+
+# -- parents that are in no queue --------------------------------------------------------------------------------------
+
+
+@on_both_engines
+async def test_missing_parents_are_looked_up_again_only_when_there_is_news(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lookups = record_calls(monkeypatch, parent_watch, "find_parents")
+    await prepare(rig)
+    await rig.send(call(3), after=uuids(1, 2))
+    assert await rig.take(wait_ms=1000) == []
+    lookups.clear()
+
+    await rig.send(call(4))
+    assert await run_all(rig) == [[4]]
+    await asyncio.sleep(30)
+    assert lookups == []
+
+    await rig.send(call(1), call(2))
+    assert await run_all(rig) == [[1, 2], [3]]
+
+
+@on_one_broker
+async def test_a_tool_sees_that_a_missing_parent_has_arrived(rig: Rig) -> None:
+    await prepare(rig)
+    await rig.send(call(2), after=uuid(1))
+    assert await waits_for(rig, 0) == f"its parent {uuid(1)}, which is in no queue yet"
+    await rig.send(call(1))
+    assert await waits_for(rig, 0) == f"its parent {uuid(1)}"
+
+
+@on_one_broker
+async def test_a_parent_that_arrives_late_and_takes_long_is_not_given_up(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(parent_watch, "JOB_PARENT_WAIT_MS", 2000)
+    await prepare(rig)
+    await rig.send(call(2), after=uuid(1))
+    assert await rig.take() == []
+    await rig.send(call(1), delay="4s")
+    assert await run_all(rig) == [[1], [2]]

@@ -1,1 +1,32 @@
-"""TODO"""
+"""One queue at work. Every decision is made and applied without an `await` in between.
+
+Changing it:
+
+    acknowledgements.py   checks a worker's acknowledgement
+    queue.py              locks jobs for workers, and moves them on as time passes
+    outcomes.py           decides what becomes of a job when an attempt ends
+    owner.py              applies and stores each change, and tells the listeners
+
+What it keeps beside its state:
+
+    recorder.py           makes the record of each attempt that ends
+    counts.py             counts the ends of jobs
+    cancelled_jobs.py     the jobs that were cancelled lately, and who still runs them
+    progress.py           what running jobs have reported, in a limited amount of memory
+    demand.py             the workers that wait, each with its credit
+    rate.py               limits the jobs that start per second
+    chores.py             background work whose failure is noticed
+    holds.py              keeps retention and compaction from deleting unfinished jobs
+
+Jobs that share a key:
+
+    key_lines.py          the lines behind keys, for key order and for the gate's exclusive keys
+    key_order.py          the chains of jobs with one message key, of which only the first may run
+    chains.py             keeps the other jobs of each chain blocked
+
+What all queues of a broker share:
+
+    context.py            all that they use of the rest of the broker
+    users.py              the rights and quotas that apply to dead letters
+    index_tables.py       the cache of records/job_index.py
+"""

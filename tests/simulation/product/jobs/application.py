@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from itertools import count
 from typing import NamedTuple
 
@@ -206,7 +207,10 @@ class Application:
         async def work() -> None:
             options = {"concurrency": settings.concurrency, "prefetch": settings.prefetch, "grace_period": 2}
             async with mq:
-                await self._simulation.work(mq, queues, name=party.name, **options, stop=stop)
+                while not stop.is_set():
+                    with suppress(logmq.TimedOut):  # weeks have passed while it was starting
+                        await self._simulation.work(mq, queues, name=party.name, **options, stop=stop)
+                        assert stop.is_set()
 
         history.workers += [Period(queue, party.name, history.now_s()) for queue in queues]
         history.note(f"{party.name} starts on {', '.join(queues)}")

@@ -313,10 +313,17 @@ def waiting_calls_are_merged(facts: Facts) -> Findings:
         if not facts.share_unique_key(first, second) or not (first.runs and second.runs):
             continue
         is_plain = not any(job.parents or job.operations or job.call.expires_s for job in (first, second))
+        is_plain &= not any(_may_be_behind_a_child(facts, job) for job in (first, second))
         runs = first.runs[0], second.runs[0]
         both_waited = all(run.attempt == 1 and run.started_s > second.confirmed_s + _PROMPT_S for run in runs)
         if is_plain and both_waited and not facts.was_worker_disturbed(second.sent_s, second.confirmed_s + _PROMPT_S):
             yield f"{first} and {second} have both waited with one unique key, and both run", [first, second]
+
+
+def _may_be_behind_a_child(facts: Facts, job: Job) -> bool:
+    """Key order could then keep it behind a job that waits for its duplicate. (reference/queues.md#conditions)"""
+    earlier = [one for one in facts.jobs if one.call.queue == job.call.queue and one.place[0] == job.place[0]]
+    return bool(job.call.key) and any(one.parents and one.place < job.place for one in earlier)
 
 
 @rule

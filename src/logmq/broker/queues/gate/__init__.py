@@ -1,10 +1,10 @@
 """Jobs that wait for other jobs.
 
-    gate.py           listens to the queues of a group, and watches the time
-    conditions.py     the steps through which each job passes; a new condition goes here
-    dependencies.py   a job waits for its parents
-    parent_watch.py   learns how parents end; verdicts.py says what that means for their children
-    uniqueness.py     equal calls are merged
-    exclusion.py      a job waits until it is due, and until its exclusive key has room
-    jobs.py           where a job is, and what its message asks for
+gate.py           listens to the queues of a group, and watches the time
+conditions.py     the steps through which each job passes; a new condition goes here
+dependencies.py   a job waits for its parents
+parent_watch.py   learns how parents end; verdicts.py says what that means for their children
+uniqueness.py     equal calls are merged
+exclusion.py      a job waits until it is due, and until its exclusive key has room
+jobs.py           where a job is, and what its message asks for
 """

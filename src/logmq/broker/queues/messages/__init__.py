@@ -1,8 +1,8 @@
 """Reads the messages of jobs. It knows nothing of a queue's state.
 
-    scanning.py     finds the jobs in a chunk of a topic
-    arrivals.py     hands each commit to the queues that wait at the end of its topic
-    coalescing.py   decides when several commits are handed over together
-    reading.py      reads messages by their offsets
-    split.py        cuts a batch into its records, and checks them
+scanning.py     finds the jobs in a chunk of a topic
+arrivals.py     hands each commit to the queues that wait at the end of its topic
+coalescing.py   decides when several commits are handed over together
+reading.py      reads messages by their offsets
+split.py        cuts a batch into its records, and checks them
 """

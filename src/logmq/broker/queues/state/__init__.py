@@ -1,10 +1,10 @@
 """The state of a queue in memory. Nothing here does I/O or reads a clock.
 
-    state.py             the durable state, and the effect of each change on it
-    partition_state.py   the unfinished jobs of one partition
-    changes.py           the changes; values.py has what they and the state are made of
-    job_list.py          millions of jobs in little memory
-    ranked_list.py       ready jobs by priority
-    stretches.py         the priorities of the messages that were searched
-    dedup_ids.py         the deduplication ids that were seen lately
+state.py             the durable state, and the effect of each change on it
+partition_state.py   the unfinished jobs of one partition
+changes.py           the changes; values.py has what they and the state are made of
+job_list.py          millions of jobs in little memory
+ranked_list.py       ready jobs by priority
+stretches.py         the priorities of the messages that were searched
+dedup_ids.py         the deduplication ids that were seen lately
 """

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Literal, TypeAlias
+from typing import Literal, Protocol, TypeAlias, cast
 
 from msgspec import Struct
 
@@ -19,6 +19,9 @@ class JobState(StrEnum):
     DEAD = "dead"
 
 
+ENDED_STATES = frozenset({None, JobState.DEAD})
+"""A job has ended if it is dead, or finished and so without a state."""
+
 TaskState: TypeAlias = Literal[
     "ready", "delayed", "waiting", "running", "done", "failed", "cancelled", "expired", "finished"
 ]
@@ -33,6 +36,42 @@ QUEUE_STATES = {
     "failed": JobState.DEAD,
 }
 """What a queue counts a task's job as, for as long as it holds the job."""
+
+
+class _Record(Protocol):
+    @property
+    def outcome(self) -> str: ...
+
+
+class DescribedJob(Protocol):
+    """A job as a broker reports it, as HTTP describes it, or as the Python API returns it."""
+
+    @property
+    def state(self) -> str | None:
+        """The queue's word for it; None or `finished` once it has left the queue."""
+
+    @property
+    def outcome(self) -> Literal["done", "cancelled"] | None:
+        """`done` if it has a result, and `cancelled` even while it still runs."""
+
+    @property
+    def ended(self) -> _Record | None:
+        """Its record, if it has ended and one is kept."""
+
+    @property
+    def waits_for(self) -> str | None:
+        """For which other jobs it waits, if any."""
+
+
+def task_state(job: DescribedJob) -> TaskState:
+    """The state of a job in the words of tasks. It is `done` only with a result."""
+    if job.outcome is not None:
+        return job.outcome
+    if job.state is not None and job.state != "finished":
+        return "waiting" if job.waits_for else cast(TaskState, as_task_word(str(job.state)))
+    if job.ended is not None and job.ended.outcome in {"failed", "cancelled", "expired"}:
+        return cast(TaskState, job.ended.outcome)
+    return "finished"
 
 
 def as_task_word(state: str) -> str:

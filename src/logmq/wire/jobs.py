@@ -29,7 +29,7 @@ from logmq.limits import (
 from logmq.records import batches
 from logmq.records.records import BatchRecord, decode, values
 from logmq.wire.job_records import JobIdentity, JobRecord, identity_of
-from logmq.wire.job_state import QUEUE_STATES, QueueCounts
+from logmq.wire.job_state import ENDED_STATES, QUEUE_STATES, QueueCounts
 from logmq.wire.job_state import JobState as JobState  # noqa: PLC0414 - exported from here too
 
 _WORKER_NAME_RULE = f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters"
@@ -332,6 +332,11 @@ class JobReport(Struct, frozen=True, array_like=True):
     """For a delayed job that waits for other jobs, which ones, in words."""
 
     @property
+    def has_ended(self) -> bool:
+        """Whether it is finished or dead."""
+        return self.state in ENDED_STATES
+
+    @property
     def outcome(self) -> Literal["done", "cancelled"] | None:
         """How it has ended, if that is known. A running job may already be cancelled."""
         if self.is_cancelled:
@@ -346,7 +351,7 @@ class JobReport(Struct, frozen=True, array_like=True):
 
 
 class ParentReport(Struct, frozen=True, array_like=True):
-    """One of the jobs that another runs after. For a duplicate, all but `uuid` are of the job that does its work."""
+    """One of the jobs that another runs after. For a duplicate, `topic` and `job` are those of its original."""
 
     uuid: str
     topic: str = ""

@@ -15,7 +15,7 @@ from logmq.model import TASK_TOPIC_PREFIX
 from logmq.wire.http.call import Call, Query
 from logmq.wire.http.queues import JobCount
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, JobRecord
-from logmq.wire.job_state import TaskState, as_task_word
+from logmq.wire.job_state import DescribedJob, TaskState, as_task_word, task_state
 
 DEFAULT_GROUP = "tasks"
 
@@ -181,6 +181,15 @@ def short_name_warning(group: str, topic: str) -> str | None:
 def offered_states(accepted: object) -> list[str]:
     """The states of one of the types above, without the other word for `failed`."""
     return [state for state in get_args(accepted) if state == as_task_word(state)]
+
+
+def found_state(group: str, job: DescribedJob) -> FoundState:
+    """As `task_state`, for any application. Those in other groups keep their results elsewhere."""
+    state = task_state(job)
+    recorded = None if state != "finished" or job.ended is None else job.ended.outcome
+    if recorded == "acknowledged":
+        return "acknowledged"
+    return "done" if recorded == "done" and group != DEFAULT_GROUP else state
 
 
 def unfinished_state(state: str, *, is_waiting: bool, is_cancelled: bool) -> FoundState:

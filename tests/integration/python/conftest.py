@@ -32,12 +32,6 @@ def name() -> str:
 
 
 @pytest.fixture
-def patient_searches(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A search waits for the records of the jobs that have just ended, however long it takes to store them."""
-    monkeypatch.setattr("logmq.broker.queues.records.results._MOVE_WAIT_S", 60)
-
-
-@pytest.fixture
 def stopped_date(logmq_own_broker: logmq.testing.Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     """The date of the test's own broker changes only with `move_time`, so that no short delay passes by itself."""
     clock = logmq_own_broker._clock

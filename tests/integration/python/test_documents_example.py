@@ -47,7 +47,6 @@ def ocr():
         server.shutdown()
 
 
-@pytest.mark.usefixtures("patient_searches")
 def test_documents_are_read_for_their_tenants_and_each_index_is_rebuilt_once(logmq_own_broker, ocr, tmp_path):
     broker = logmq_own_broker
     variables = {"BROKER": broker.address, "OCR_URL": f"http://127.0.0.1:{ocr.server_port}"}

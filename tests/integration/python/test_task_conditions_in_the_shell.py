@@ -43,7 +43,6 @@ def test_a_waiting_job_is_shown_with_the_parents_that_have_not_succeeded(broker,
     assert "PARENT" not in for_scripts
 
 
-@pytest.mark.usefixtures("patient_searches")
 def test_searches_and_the_shell_name_each_state_as_the_job_does(broker, output_of):
     divide = broker.task(name="divide", max_attempts=1)(lambda number: 1 // number)
     forget = broker.task(name="forget", keep_result=False)(lambda: 1)

@@ -23,7 +23,7 @@ _READ_AHEAD = {
 
 _LIMITS = {
     "api.jobs.state": {"ACKS_MAX": [1, 2]},
-    "broker.queues.tools.admin": {"_LISTED_PER_STEP": [1], "READ_SIZE": [1]},
+    "broker.queues.tools.listing": {"_LISTED_PER_STEP": [1], "READ_SIZE": [1]},
     "broker.queues.tools.changing": {"JOBS_CANCELLED_WITH_RECORDS_MAX": [1]},
     "broker.queues.intake.backlog": {"READ_SIZE": [1]},
     "broker.queues.gate.dependencies": {"JOB_PARENTS_WATCHED_MAX": [0, 2], "_PARENTS_PER_TURN": [1]},
@@ -69,8 +69,8 @@ _LIMITS = {
     "broker.queues.tools.search_logs": {
         "_BLOCK_COUNT_MIN": [1],
         "_BLOCK_COUNT_MAX": [2],
-        "_INDEX_PRECISION_COUNT": [1],
     },
+    "broker.queues.tools.search_records": {"_INDEX_PRECISION_COUNT": [1]},
     "broker.queues.serving.served": {"_LOCKS_PER_TURN": [1]},
     "broker.queues.storing.snapshots": {"_ITEMS_PER_ROW": [2], "_ERRORS_PER_ROW": [1], "_BLOCKS_PER_ROW": [1]},
     "broker.queues.state.state": {"JOB_ERRORS_KEPT_MAX": [1], "_TOKEN_RANGES_MAX": [2]},

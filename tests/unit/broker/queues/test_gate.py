@@ -13,8 +13,9 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, SingleRig, on_o
 
 from logmq.broker.producing.contents import Content
 from logmq.broker.queues.gate import dependencies, parent_watch
+from logmq.broker.queues.lookup import by_id
 from logmq.broker.queues.records import results
-from logmq.broker.queues.tools import admin, changing
+from logmq.broker.queues.tools import changing
 from logmq.model import TopicPartition
 from logmq.wire.jobs import JobId, JobState, Outcome
 
@@ -323,14 +324,14 @@ async def test_a_finished_job_is_found_while_retention_deletes_its_message(
     await prepare(rig)
     await rig.send(call(1))
     await rig.ack(*await rig.take(1))
-    with_message = admin._with_message
+    message_of = by_id.message_of
 
     async def read_and_delete(*arguments: Any) -> Any:
-        job = await with_message(*arguments)
+        message = await message_of(*arguments)
         await rig.maintain(20)
-        return job
+        return message
 
-    monkeypatch.setattr(admin, "_with_message", read_and_delete)
+    monkeypatch.setattr(by_id, "message_of", read_and_delete)
     job = await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 0))
     assert rig.broker.records.bounds(TopicPartition(TOPIC, 0)).log_start_offset == 1
     assert (job.state, job.ended.outcome) == (None, "done")

@@ -7,14 +7,22 @@ import json
 from unittest.mock import Mock
 
 import pytest
-from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
+from tests.unit.broker.queues.rig import (
+    GROUP,
+    TOPIC,
+    Rig,
+    SingleRig,
+    on_both_engines,
+    on_both_engines_slowly,
+    on_one_broker,
+)
 
 from logmq.broker.queues.intake import intake
 from logmq.broker.queues.operations import search
-from logmq.broker.queues.records import task_counts
-from logmq.broker.queues.tools import search_logs
+from logmq.broker.queues.records import results, task_counts
+from logmq.broker.queues.tools import search_logs, search_records
 from logmq.broker.queues.tools.arguments import arguments_of, shown
-from logmq.errors import InvalidJobRequest
+from logmq.errors import InvalidJobRequest, Unavailable
 from logmq.model import Format
 from logmq.records.records import BatchRecord
 from logmq.wire.http.tasks import FoundJob
@@ -154,6 +162,66 @@ async def test_a_page_ends_after_its_share_of_work_and_the_next_continues(
         await rig.broker.queues.search.page(GROUP, [TOPIC], JobFilter(), "nonsense", 1)
 
 
+@pytest.mark.parametrize("moved_after", [0, 1, 3, 5, None])
+@on_both_engines_slowly
+async def test_jobs_that_have_just_ended_are_found_once_whenever_their_records_are_moved(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, moved_after: int | None
+) -> None:
+    """The records are moved after so many pages of one job. The cancelled jobs share a record until then."""
+    await set_up(rig)
+    await enqueue(rig, *range(6))
+    await rig.ack(*await rig.take(wait_ms=1000))
+    await asyncio.sleep(2)
+    monkeypatch.setattr(results, "_GATHER_S", 20)
+    await rig.ack(*await rig.take(2))
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, None) == 3
+
+    jobs = []
+    cursor = ""
+    while cursor is not None:
+        if len(jobs) == moved_after:
+            await asyncio.sleep(21)
+        page = await rig.broker.queues.search.page(GROUP, [TOPIC], JobFilter(), cursor, 1)
+        jobs += [(job.id, job.state) for job in page.jobs]
+        cursor = page.next
+    assert jobs == [(f"0-{offset}", "done" if offset < 3 else "cancelled") for offset in reversed(range(6))]
+
+
+@pytest.mark.parametrize("is_appended", [False, True])
+@on_one_broker
+async def test_the_first_records_of_a_queue_are_found_once_during_their_move(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, is_appended: bool
+) -> None:
+    """Before the append there is no results topic. After it, they are both in the topic and in the queue."""
+    append = results.Results._append
+
+    async def stalling(*arguments: object) -> None:
+        if is_appended:
+            await append(*arguments)
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(results.Results, "_append", stalling)
+    await set_up(rig)
+    await enqueue(rig, 1, 2)
+    await rig.ack(*await rig.take(2))
+    await asyncio.sleep(1)
+    assert await found(rig) == await found(rig, 1) == [(2, "done"), (1, "done")]
+
+
+@on_one_broker
+async def test_an_end_that_cannot_be_stored_is_not_shown(rig: SingleRig) -> None:
+    await set_up(rig)
+    await enqueue(rig, "stored", "unstored")
+    stored, unstored = await rig.take(2)
+    await rig.ack(stored)
+    await asyncio.sleep(1)
+    rig.faults.is_full = True
+    with pytest.raises(Unavailable):
+        await rig.ack(unstored)
+
+    assert await found(rig, states=["done"]) == [("stored", "done")]
+
+
 @pytest.mark.parametrize("wanted", [{"task": 'rare "é"'}, {"states": ["failed"]}])
 @on_one_broker
 async def test_batches_of_records_without_the_task_or_the_outcome_are_not_decoded(
@@ -164,8 +232,9 @@ async def test_batches_of_records_without_the_task_or_the_outcome_are_not_decode
     await rig.ack(*await rig.take(), outcome=Outcome.REJECT)
     await enqueue(rig, *range(50))
     await rig.ack(*await rig.take(50))
+    await asyncio.sleep(1)
 
-    monkeypatch.setattr(search_logs, "stored_end_of", decode := Mock(wraps=search_logs.stored_end_of))
+    monkeypatch.setattr(search_records, "stored_end_of", decode := Mock(wraps=search_records.stored_end_of))
     assert await found(rig, **wanted) == [("rare", "failed")]
     assert decode.call_count == 1
 

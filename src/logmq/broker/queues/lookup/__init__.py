@@ -1,1 +1,13 @@
-"""TODO"""
+"""Answers what has become of a job: for its status, for those who wait for it, for its children, and for searches.
+
+    a uuid ----> an id ----> its place in the queue's state, and its last record ----> a `JobReport`
+
+    states.py     makes the report from the queue's state and the last record, without I/O
+    ends.py       finds the last record of a job, whether or not it has been moved to the results topic
+    by_id.py      looks up one job of a queue, with its message
+    by_uuid.py    looks up many jobs in all queues of a group, without their messages
+    parents.py    follows parents that were duplicates to the jobs that do their work
+
+A job can end, or be retried, while a lookup reads. So a lookup makes its reports only after its last read, and reads
+again for a job that has ended meanwhile.
+"""

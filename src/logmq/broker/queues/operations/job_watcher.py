@@ -23,7 +23,7 @@ from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.operations.queues import Queues
 from logmq.errors import LogMQError, RetriableError, Unavailable, UnknownGroup, UnknownQueue
 from logmq.limits import AWAITED_JOBS_MAX, WATCHER_UNSENT_SIZE_MAX
-from logmq.wire.jobs import JobId, JobReport, JobState
+from logmq.wire.jobs import JobId, JobReport
 from logmq.wire.key_messages import JobNews, NewJobWatch
 
 _QueueName: TypeAlias = tuple[str, str]
@@ -154,7 +154,7 @@ class JobWatcher:
         except LogMQError as error:
             self._fail([watch], error)
             return
-        if job.state not in {None, JobState.DEAD}:
+        if not job.has_ended:
             self._poll_soon(watch.queue, [watch])
         elif self._is_open(watch):
             self._report(watch, job)

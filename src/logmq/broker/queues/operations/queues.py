@@ -16,7 +16,8 @@ from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.context import QueueContext, QueueServices
 from logmq.broker.queues.core.holds import Holds, Starts
 from logmq.broker.queues.letters.letter_topics import automatic_topics_of
-from logmq.broker.queues.lookup.parents import report_parents
+from logmq.broker.queues.lookup.by_uuid import UuidLookup
+from logmq.broker.queues.lookup.parents import parents_of, report_parents
 from logmq.broker.queues.messages.arrivals import TopicEnds
 from logmq.broker.queues.messages.reading import JobReader
 from logmq.broker.queues.operations.preconditions import Preconditions
@@ -24,7 +25,10 @@ from logmq.broker.queues.operations.search import JobSearch
 from logmq.broker.queues.operations.workers import WAIT_SLICE_MS, WorkerOperations
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.storing.state_log import StateLog
-from logmq.broker.queues.tools import admin
+from logmq.broker.queues.tools.admin import bring_up_to_date
+from logmq.broker.queues.tools.listing import list_jobs
+from logmq.broker.queues.tools.reports import queue_report
+from logmq.broker.queues.tools.waiting import ended_jobs, wait_for_job
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.gaps import is_accepted, report_gaps, wait_for_rows
 from logmq.broker.tables.routing import routed, served
@@ -218,8 +222,8 @@ class Queues:
         reports = []
         async for one in in_turns(self.coordinators.of(group).of_group(group, topic), _REPORTS_PER_TURN):
             with suppress(UnknownTopic):
-                await admin.bring_up_to_date(one)
-                reports.append(admin.report(one))
+                await bring_up_to_date(one)
+                reports.append(queue_report(one))
         return reports
 
     async def all_reports(self) -> list[QueueReport]:
@@ -241,7 +245,7 @@ class Queues:
                 if self._logs.alone and not one.queue.awaits_topic:
                     await one.intake.read_latest()
                 one.queue.advance()
-                reports.append(admin.report(one))
+                reports.append(queue_report(one))
         return reports
 
     def _here(self) -> list[ServedQueue]:
@@ -263,7 +267,7 @@ class Queues:
     async def _jobs(
         self, group: str, topic: str, state: JobState, after: JobId | None, count_max: int
     ) -> list[JobReport]:
-        return await admin.list_jobs(self.coordinators.of(group).find(group, topic), state, after, count_max)
+        return await list_jobs(self.coordinators.of(group).find(group, topic), state, after, count_max)
 
     async def job(
         self, group: str, topic: str, id: JobId, wait_ms: int = 0, *, with_history: bool = False
@@ -281,15 +285,15 @@ class Queues:
         while True:
             job = await self._job(group, topic, id, min(wait_ms, WAIT_SLICE_MS), with_history)
             wait_ms = round((deadline_s - clock.monotonic()) * 1000)
-            if wait_ms <= 0 or job.state in {None, JobState.DEAD}:
+            if wait_ms <= 0 or job.has_ended:
                 return job
 
     @routed("queues.job")
     async def _job(self, group: str, topic: str, id: JobId, wait_ms: int = 0, with_history: bool = False) -> JobReport:
         coordinator = self.coordinators.of(group)
         served = coordinator.find(group, topic)
-        job = await admin.find_job(served, id, wait_ms, with_history=with_history)
-        if job.state in {None, JobState.DEAD}:
+        job = await wait_for_job(served, id, wait_ms, with_history=with_history)
+        if job.has_ended:
             await coordinator.log.flush_end(served.queue.state.number, id)
         return job
 
@@ -313,19 +317,19 @@ class Queues:
 
     @routed("queues.locate")
     async def _locate(self, group: str, topics: list[str], uuid: str) -> tuple[str, JobId]:
-        """Celery may retry a task in another queue, as a new job with the same uuid. The last job counts."""
         coordinator = self.coordinators.of(group)
-        retried = []
+        queues = []
         for topic in topics:
             with suppress(UnknownQueue, UnknownTopic):
                 served = coordinator.find(group, topic)
-                if (id := await served.uuids.find(uuid)) is None:
-                    continue
-                if len(topics) == 1 or (retried_ms := await served.results.retried_ms(id)) is None:
-                    return topic, id
-                retried.append((retried_ms, topic, id))
-        if retried:
-            return max(retried)[1:]
+                served.queue.topic()
+                queues.append(served)
+
+        lookup = UuidLookup(queues, with_results=False, with_outdated=False)
+        if (trace := (await lookup.locate([uuid])).get(uuid)) is not None:
+            return trace.served.queue.state.topic, trace.id
+        if lookup.damage:
+            raise lookup.damage[0]
         reasons = "it may be in another group or still in an outbox, or its record may have expired"
         raise UnknownJob(f"group {group} has no job {uuid}; {reasons}")
 
@@ -342,7 +346,9 @@ class Queues:
     @routed("queues.parents")
     async def _parents(self, group: str, topic: str, id: JobId, start: int, with_results: bool) -> ParentReports:
         coordinator = self.coordinators.of(group)
-        uuids = await admin.parents_of(coordinator.find(group, topic), id)
+        served = coordinator.find(group, topic)
+        await bring_up_to_date(served)
+        uuids = await parents_of(served, id)
         some = uuids[start : start + JOBS_LISTED_MAX]
         reports = await report_parents(coordinator.gate_of(group).queues(), some, with_results=with_results)
         await coordinator.log.flush()
@@ -360,7 +366,7 @@ class Queues:
 
     @routed("queues.ended_jobs")
     async def _ended_jobs(self, group: str, topic: str, ids: list[JobId], wait_ms: int) -> list[JobId]:
-        return await admin.ended_jobs(self.coordinators.of(group).find(group, topic), ids, wait_ms)
+        return await ended_jobs(self.coordinators.of(group).find(group, topic), ids, wait_ms)
 
     async def history(self, group: str, topic: str) -> QueueHistory:
         """A queue's attempts over time, since it was loaded. Raises: UnknownGroup, UnknownQueue, UnknownTopic."""

@@ -1,7 +1,7 @@
 """Searches the jobs of several queues in all states, and retries or cancels those of a task.
 
-A page merges the logs of search_logs.py by time. It ends when it is full or has used up its share of work, and its
-cursor has the offset that each log has reached, so the broker keeps nothing between pages.
+A page merges the logs of search_logs.py and search_records.py by time. It ends when it is full or has used up its share
+of work, and its cursor has the place that each log has reached, so the broker keeps nothing between pages.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from operator import attrgetter
+from itertools import groupby
+from operator import attrgetter, itemgetter
 from zlib import crc32
 
 from msgspec.structs import replace
@@ -21,21 +22,23 @@ from msgspec.structs import replace
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import JOBS_PER_STEP
+from logmq.broker.queues.lookup.by_id import with_message
+from logmq.broker.queues.lookup.states import report_of
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
-from logmq.broker.queues.tools import admin
-from logmq.broker.queues.tools.search_logs import Ended, SearchedLog, Unfinished
+from logmq.broker.queues.tools.admin import bring_up_to_date
+from logmq.broker.queues.tools.search_logs import Place, SearchedLog, Unfinished
+from logmq.broker.queues.tools.search_records import Ended
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
 from logmq.errors import InvalidJobRequest, UnknownQueue, UnknownTopic
 from logmq.limits import JOB_SEARCH_EXAMINED_MAX, JOB_SEARCH_LOGS_MAX, JOB_SEARCH_TIME_S, JOB_SEARCHES_MAX
 from logmq.turns import in_turns
 from logmq.wire.http.tasks import FoundJob, FoundJobs
-from logmq.wire.job_state import QUEUE_STATES
 from logmq.wire.jobs import JobFilter, JobId, JobState
 
 _PLACE = struct.Struct(">Iq")
-"""One log in a cursor: a hash of its topic and its number, and the offset before which the search continues."""
+"""A number of a log's `Place` in a cursor, after a hash of the log's topic and number."""
 _DESCRIBED_PER_TURN = 10
 
 
@@ -71,7 +74,7 @@ class JobSearch:
 
     @routed("queues.search")
     async def _page(
-        self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int, with_attempts: bool
+        self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int, with_reasons: bool
     ) -> FoundJobs:
         deadline_s = self._context.clock.monotonic() + JOB_SEARCH_TIME_S
         coordinator = self.coordinators.of(group)
@@ -80,12 +83,12 @@ class JobSearch:
             with suppress(UnknownQueue, UnknownTopic):  # it was deleted a moment ago
                 queues.append(coordinator.find(group, topic))
 
-        logs = await _open_logs(queues, wanted, _offsets_in(cursor) if cursor else None)
+        logs = await _open_logs(queues, wanted, _places_in(cursor) if cursor else None)
         async with self._searching:
             found = await self._merge(logs, count_max, deadline_s)
         jobs = [job for _, job in found]
-        if with_attempts:
-            jobs = [await _with_attempts(*pair) async for pair in in_turns(found, _DESCRIBED_PER_TURN)]
+        if with_reasons:
+            jobs = [await _with_reason(*pair) async for pair in in_turns(found, _DESCRIBED_PER_TURN)]
         for served in queues:
             served.queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
 
@@ -145,47 +148,37 @@ class JobSearch:
         return await change(group, topic, ids, set(states), "", skips_others=True)
 
 
-async def _open_logs(queues: list[ServedQueue], wanted: JobFilter, ends: dict[int, int] | None) -> list[SearchedLog]:
-    """The logs to search: those in the `ends` of a cursor, or all."""
-    if ends is None:
-        await asyncio.gather(*[_settle(served, wanted) for served in queues])
-    logs = [log for served in queues for log in _logs_of(served, wanted) if ends is None or _key_of(log) in ends]
+async def _open_logs(
+    queues: list[ServedQueue], wanted: JobFilter, places: dict[int, Place] | None
+) -> list[SearchedLog]:
+    """The logs to search: those in the `places` of a cursor, or all."""
+    if places is None:
+        await asyncio.gather(*map(bring_up_to_date, queues))
+    logs = [log for served in queues for log in _logs_of(served, wanted) if places is None or _key_of(log) in places]
     if len(logs) > JOB_SEARCH_LOGS_MAX:
         counted = f"{len(logs)} partitions of jobs and results, and a search covers at most {JOB_SEARCH_LOGS_MAX}"
         raise InvalidJobRequest(f"these queues have {counted}; name a queue")
-    await asyncio.gather(*[log.open(None if ends is None else ends[_key_of(log)]) for log in logs])
+    await asyncio.gather(*[log.open(None if places is None else places[_key_of(log)]) for log in logs])
     return logs
-
-
-async def _settle(served: ServedQueue, wanted: JobFilter) -> None:
-    await admin.bring_up_to_date(served)
-    if wanted.outcomes():
-        await served.results.wait_for_move()
 
 
 def _logs_of(served: ServedQueue, wanted: JobFilter) -> list[SearchedLog]:
     logs: list[SearchedLog] = []
     if wanted.job_states():
         logs += [Unfinished(served, index, wanted) for index in range(served.queue.topic().partition_count)]
-    if wanted.outcomes() and (index := served.results.index()) is not None:
-        logs.append(Ended(served, index.log.topic, wanted))
+    if wanted.outcomes() and (served.queue.state.unmoved_results or served.results.index() is not None):
+        logs.append(Ended(served, wanted))
     return logs
 
 
-async def _with_attempts(served: ServedQueue, job: FoundJob) -> FoundJob:
-    """An unfinished job with what its queue knows about its attempts."""
-    if job.ended is not None or (report := await admin.unfinished_job(served, JobId.parse(job.id))) is None:
+async def _with_reason(served: ServedQueue, job: FoundJob) -> FoundJob:
+    """A dead job with the reason from its dead letter."""
+    if job.state != "failed" or job.ended is not None:
         return job
-    if report.state is not QUEUE_STATES[job.state]:  # it has moved on since it was found
+    report = report_of(served, JobId.parse(job.id))
+    if report.state is not JobState.DEAD:  # it has moved on since it was found
         return job
-    due_ms = report.time_ms if report.state is JobState.DELAYED else None
-    return replace(
-        job,
-        attempts=report.attempts,
-        worker=report.worker or None,
-        error=report.error or None,
-        due_ms=due_ms,
-    )
+    return replace(job, error=(await with_message(served, report)).error or None)
 
 
 # -- cursors -----------------------------------------------------------------------------------------------------------
@@ -196,12 +189,14 @@ def _key_of(log: SearchedLog) -> int:
 
 
 def _cursor_of(logs: Collection[SearchedLog]) -> str:
-    return urlsafe_b64encode(b"".join([_PLACE.pack(_key_of(log), log.resume_offset) for log in logs])).decode()
+    numbers = [_PLACE.pack(_key_of(log), number) for log in logs for number in log.place]
+    return urlsafe_b64encode(b"".join(numbers)).decode()
 
 
-def _offsets_in(cursor: str) -> dict[int, int]:
+def _places_in(cursor: str) -> dict[int, Place]:
     """Raises: InvalidJobRequest."""
     with suppress(ValueError, struct.error):
-        if offsets := dict(_PLACE.iter_unpack(urlsafe_b64decode(cursor))):
-            return offsets
+        numbers = groupby(_PLACE.iter_unpack(urlsafe_b64decode(cursor)), itemgetter(0))
+        if places := {key: tuple(map(itemgetter(1), pairs)) for key, pairs in numbers}:
+            return places
     raise InvalidJobRequest("the cursor is not valid; pass the `next` of the previous page as `after`")

@@ -1,13 +1,13 @@
-"""Finds the job of a queue that has a uuid.
+"""The uuids of those jobs of a queue that cannot be found by a record in the results topic.
 
-A job that has ended is found by its record, and one that has not by its message. The queue decodes messages for that
-only when somebody asks, or when it has a lasting backlog that would take long to decode then.
+They are in their messages or dead letters. The queue decodes messages for that only when somebody asks, or when it has
+a lasting backlog that would take long to decode then.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from itertools import chain, islice
 
 from logmq.broker.queues.core.queue import Queue
@@ -47,24 +47,12 @@ class Uuids:
         """The indexes that it works on, each with its start."""
         self._backlog_since_s: float | None = None
 
-    async def find(self, uuid: str) -> JobId | None:
-        """The id of the job; None if there is none, or its record has expired. Raises: Damaged, Unavailable."""
-        move_count = self._results.move_count
-        try:
-            found = await self._results.id_of(uuid)
-        except Damaged:
-            if (found := await self._find_in_queue(uuid)) is None:
-                raise
-        found = found or await self._find_in_queue(uuid)
-        if found is None and self._results.move_count != move_count:  # it may have ended during the search
-            return await self._results.id_of(uuid)
-        return found
-
     async def find_unrecorded(
         self, uuids: Collection[str], damage: list[Damaged]
     ) -> dict[str, tuple[JobId, str | None]]:
         """The ids and tasks of those of these jobs that have no record in the results topic yet, and of some that do.
 
+        An outbox may have sent a job twice. The first copy is the one that runs.
         For `damage`, see `JobIndex.messages_of_uuids`. Raises: Unavailable.
         """
         found: dict[str, tuple[JobId, str | None]] = {}
@@ -77,24 +65,6 @@ class Uuids:
             if index.is_replaced:
                 return await self.find_unrecorded(uuids, damage)
         return found
-
-    async def _find_in_queue(self, uuid: str) -> JobId | None:
-        return await self._find_unfinished(uuid) or await self._find_dead(uuid)
-
-    async def _find_unfinished(self, uuid: str) -> JobId | None:
-        """An outbox may have sent the job twice. The first copy is the one that runs."""
-        for partition, start in self._starts().items():
-            index = self._index_of(partition)
-            async with aclosing(index.messages_of(uuid, start)) as blocks:
-                offsets = [message.offset async for messages in blocks for message in messages]
-            if offsets:
-                return JobId(partition, min(offsets))
-            if index.is_replaced:  # it has lost its blocks meanwhile
-                return await self._find_unfinished(uuid)
-        return None
-
-    async def _find_dead(self, uuid: str) -> JobId | None:
-        return (await self.dead_jobs()).get(uuid) or await self._results.id_of_formerly_dead(uuid)
 
     async def dead_jobs(self) -> dict[str | None, JobId]:
         """The dead and the revived jobs by uuid, which outlive their records and messages. Raises: Unavailable."""

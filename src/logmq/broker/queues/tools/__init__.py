@@ -1,1 +1,11 @@
-"""TODO"""
+"""What operators and clients do with one queue, other than working on its jobs.
+
+admin.py            what every tool needs: a state that is up to date, and the lists that have the jobs
+reports.py          the counts, partitions, workers and problems of a queue
+listing.py          the jobs in one state
+waiting.py          waits until jobs are finished or dead
+changing.py         retries and cancels jobs
+search_logs.py      reads a queue's unfinished jobs backwards, for a search
+search_records.py   the same for the records of its jobs
+arguments.py        the arguments of a job as text
+"""

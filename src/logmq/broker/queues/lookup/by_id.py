@@ -1,0 +1,108 @@
+"""Looks up one job of a queue by its id, with its message and its result."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.letters.dead_letters import REASON_HEADER, original_of
+from logmq.broker.queues.lookup.ends import last_end, message_of
+from logmq.broker.queues.lookup.states import report_of, state_of
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.storing.stored_ends import StoredEnd
+from logmq.errors import Damaged, OffsetOutOfRange, UnknownJob
+from logmq.model import Bounds, Format, TopicPartition
+from logmq.records.batches import CONTROL
+from logmq.records.records import BatchRecord
+from logmq.wire.job_state import ENDED_STATES
+from logmq.wire.jobs import JobId, JobReport, JobState
+
+
+async def find_job(served: ServedQueue, id: JobId, *, with_history: bool = False) -> JobReport:
+    """A job in any state, or a finished one. Raises: UnknownJob, UnknownTopic, Damaged, Unavailable."""
+    queue = served.queue
+    while True:
+        message, letter = await read_job(served, id)
+        state = state_of(served, id)
+        end = await _end_of(served, id, state, message)
+        history = await served.results.history(id, message) if with_history else []
+
+        queue.topic()  # a queue that was closed meanwhile has forgotten how the job has ended
+        job = report_of(served, id, message, end)
+        if job.state is state or job.state not in ENDED_STATES:
+            job = _with_letter(job, letter)
+            return replace(job, history=history) if with_history else job
+
+
+async def read_job(served: ServedQueue, id: JobId) -> tuple[BatchRecord | None, BatchRecord | None]:
+    """The message of a job and its dead letter, if they can be read. Raises: UnknownJob, UnknownTopic, Unavailable."""
+    queue = served.queue
+    topic = queue.topic()
+    index, offset = id
+    if index >= topic.partition_count:
+        raise _unknown(queue, id)
+    if queue.state.partitions[index].state_of(offset) is not None:
+        return await _message_and_letter(served, id)
+
+    bounds = queue.context.logs.records.bounds(TopicPartition(topic.name, index))
+    if offset >= bounds.high_watermark:
+        raise _unknown(queue, id)
+    is_finished = state_of(served, id) is None
+    message = await message_of(served, id)
+    is_readable = offset >= bounds.log_start_offset and served.damage.around(index, offset) is None
+    if message is None and is_readable and (topic.format is Format.PLAIN or not is_finished):
+        raise _unknown(queue, id)  # no message starts at this offset
+    if message is not None and topic.format is Format.BATCH and await _is_hidden(queue, id, bounds):
+        raise _unknown(queue, id)
+    return message, None
+
+
+async def with_message(served: ServedQueue, job: JobReport) -> JobReport:
+    """Add its message to the report of a job that the queue holds. Raises: Unavailable."""
+    message, letter = await _message_and_letter(served, job.id)
+    return _with_letter(replace(job, record=message), letter)
+
+
+async def _message_and_letter(served: ServedQueue, id: JobId) -> tuple[BatchRecord | None, BatchRecord | None]:
+    """The message of a dead job is taken from its letter, which is kept for longer."""
+    is_buried = any(letters.get(id.offset) for letters in served.queue.state.partitions[id.partition].dead.values())
+    if is_buried and (letter := await served.dead_letters.lookup.letter_of(id)) is not None:
+        return original_of(letter, id.offset), letter
+    return await message_of(served, id), None
+
+
+def _with_letter(job: JobReport, letter: BatchRecord | None) -> JobReport:
+    if letter is None or job.state is not JobState.DEAD:
+        return job
+    error = (dict(letter.headers).get(REASON_HEADER) or b"").decode(errors="replace")
+    return replace(job, time_ms=letter.timestamp_ms, error=error)
+
+
+async def _end_of(
+    served: ServedQueue, id: JobId, state: JobState | None, message: BatchRecord | None
+) -> StoredEnd | None:
+    """Raises: Unavailable; Damaged, unless the queue itself knows how the job has ended."""
+    queue = served.queue
+    if state not in ENDED_STATES or (state is JobState.DEAD and not queue.settings.keeps_records):
+        return None
+    try:
+        return await last_end(served, id, message)
+    except Damaged:
+        if state is JobState.DEAD or id in queue.cancelled:
+            return None
+        raise
+
+
+async def _is_hidden(queue: Queue, id: JobId, bounds: Bounds) -> bool:
+    """Whether a record is the marker of a transaction, or belongs to an aborted one that the group does not see."""
+    uncommitted = queue.settings.reads_uncommitted or id.offset >= bounds.last_stable_offset
+    try:
+        window = await queue.context.reader.read(queue.topic(), id.partition, id.offset, 1, uncommitted=uncommitted)
+    except OffsetOutOfRange:  # retention has deleted it since it was read, so the job is finished
+        return False
+    batches = [header for _, header in window.headers if not header.attributes & CONTROL]
+    return not any(header.base_offset <= id.offset < header.next_offset for header in batches)
+
+
+def _unknown(queue: Queue, id: JobId) -> UnknownJob:
+    return UnknownJob(f"there is no job {id} of topic {queue.state.topic}")

@@ -1,0 +1,196 @@
+"""Looks up jobs by their uuids, many at a time, in several queues of a group.
+
+The first of these that has a uuid gives the id of its job:
+
+    the records in the results topic  ->  the messages of jobs without a record there  ->  the dead letters
+
+A record gives no more than the id unless it is final, since its job may have gone on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+from logmq.broker.queues.lookup.ends import expired_ms, is_final, last_end, message_of, stored_ends, unmoved_ends
+from logmq.broker.queues.lookup.states import finished_report, has_ended, report_of, state_of
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.storing.stored_ends import StoredEnd
+from logmq.errors import Damaged
+from logmq.wire.job_state import ENDED_STATES
+from logmq.wire.jobs import JobId, JobReport, JobState
+
+_MAY_HAVE_SUCCESSOR = frozenset({"acknowledged", "retried"})
+
+
+@dataclass(slots=True, eq=False)
+class Trace:
+    """What a lookup has found out about a job."""
+
+    served: ServedQueue
+    id: JobId
+    uuid: str | None
+    task: str | None = None
+    end: StoredEnd | None = None
+    """The last record that was seen."""
+    checked_state: JobState | None = JobState.READY
+    """The state of the job when `end` was known to be its last record. At first, one in which it has not ended."""
+    is_displaced: bool = False
+    """Whether only its record is left, since a loss of data has freed its id for another job."""
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the job has ended, perhaps with a later record than `end`."""
+        if self.is_displaced:
+            return False
+        state = state_of(self.served, self.id)
+        return state in ENDED_STATES and state is not self.checked_state
+
+    @property
+    def handed_on_ms(self) -> int | None:
+        """When its worker retried it by sending a new job with the same uuid; None if it is not known to have."""
+        end = self.end
+        if end is None or end.record is None or end.outcome != "retried" or end.has_next_attempt:
+            return None
+        return end.record.finished_ms
+
+    def note(self, end: StoredEnd | None) -> None:
+        """Take a later record, if there is one."""
+        if end is not None and end.record is not None:
+            self.end = end
+            self.task = self.task or end.record.task
+
+    def report(self) -> JobReport:
+        """The job as it is now, without its message. It must not be stale."""
+        if self.is_displaced:
+            return finished_report(self.id, None, self.end)
+        return report_of(self.served, self.id, None, self.end)
+
+
+class UuidLookup:
+    """One lookup. Its coroutines raise Unavailable and UnknownTopic."""
+
+    def __init__(self, queues: Sequence[ServedQueue], *, with_results: bool, with_outdated: bool) -> None:
+        """`with_outdated` also finds the jobs that their ids no longer lead to, such as those with expired records."""
+        self.damage: list[Damaged] = []
+        """The ranges that had to be searched, but cannot be read."""
+        self._queues = queues
+        self._with_results = with_results
+        self._with_outdated = with_outdated
+        self._move_counts = {served: served.results.move_count for served in queues}
+
+    # -- from uuids to ids -------------------------------------------------------------------------------------------
+
+    async def locate(self, uuids: Collection[str]) -> dict[str, Trace]:
+        """Those of these jobs that any of the queues knows. Of several jobs with one uuid, the last one counts."""
+        found: dict[str, Trace] = {}
+        lacking = set(uuids)
+        steps = [(step, served) for served in self._queues for step in (self._by_record, self._by_message)]
+        steps += [(step, served) for step in (self._by_letter, self._by_new_record) for served in self._queues]
+        for step, served in steps:
+            if not lacking:
+                break
+            for uuid, trace in (await step(served, lacking)).items():
+                if trace.handed_on_ms is None and not trace.is_displaced:
+                    found[uuid] = trace
+                    lacking.remove(uuid)
+                elif uuid not in found or (trace.handed_on_ms or 0) >= (found[uuid].handed_on_ms or 0):
+                    found[uuid] = trace  # unless a later step finds its successor
+        return found
+
+    async def _by_record(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
+        found = {}
+        for uuid, newest in (await self._stored_ends(served, uuids)).items():
+            if not self._with_outdated and newest.time_ms <= expired_ms(served.queue):
+                continue
+            end = await self._end_of_last_job(served, uuid, newest)
+            trace = Trace(served, end.id, uuid)
+            trace.note(end)
+            if is_final(served.queue, end):
+                trace.checked_state = None
+            elif end.version != served.queue.state.version:
+                trace.is_displaced = await _is_displaced(served, end)
+            if self._with_outdated or not trace.is_displaced:
+                found[uuid] = trace
+        return found
+
+    async def _end_of_last_job(self, served: ServedQueue, uuid: str, end: StoredEnd) -> StoredEnd:
+        """The jobs with one uuid may run on different workers, whose reports arrive in any order."""
+        if end.outcome not in _MAY_HAVE_SUCCESSOR or end.has_next_attempt:
+            return end
+        try:
+            id = await served.results.id_of(uuid)
+            return end if id is None or id == end.id else await last_end(served, id, None) or end
+        except Damaged as error:
+            self.damage.append(error)
+            return end
+
+    async def _by_message(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
+        places = await served.uuids.find_unrecorded(uuids, self.damage)
+        return {uuid: Trace(served, id, uuid, task) for uuid, (id, task) in places.items()}
+
+    async def _by_letter(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
+        """A job that is dead or has been dead may have outlived both its message and its record."""
+        dead = await served.uuids.dead_jobs()
+        found = {uuid: Trace(served, dead[uuid], uuid) for uuid in uuids if uuid in dead}
+
+        unmoved = [one.end for one in served.queue.state.unmoved_results.values() if one.end and one.end.letters]
+        formerly_dead = [JobId(end.partition, offset) for end in unmoved for offset in end.offsets]
+        for id, end in (await unmoved_ends(served, formerly_dead)).items():
+            if end.record is not None and (uuid := end.record.uuid) is not None and uuid in uuids:
+                found.setdefault(uuid, Trace(served, id, uuid))
+        return found
+
+    async def _by_new_record(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
+        """A job that has ended during the lookup may have been missed by all other steps."""
+        return await self._by_record(served, uuids) if self._has_moved(served) else {}
+
+    # -- from ids to records -----------------------------------------------------------------------------------------
+
+    async def refresh(self, traces: Collection[Trace]) -> None:
+        """Read the last records of the jobs that have ended. No trace is stale until the caller next awaits."""
+        while stale := [trace for trace in traces if trace.is_stale]:
+            for served in dict.fromkeys([trace.served for trace in stale]):
+                await self._read_ends(served, [trace for trace in stale if trace.served is served])
+
+    async def _read_ends(self, served: ServedQueue, traces: list[Trace]) -> None:
+        """The states are noted first, so that a job that changes during the reads is stale again."""
+        for trace in traces:
+            trace.checked_state = state_of(served, trace.id)
+        unmoved = await unmoved_ends(served, [trace.id for trace in traces])
+
+        unseen: dict[str, list[Trace]] = {}
+        for trace in traces:
+            if (end := unmoved.get(trace.id)) is not None and end.record and end.record.uuid == trace.uuid:
+                trace.note(end)
+            elif trace.uuid is None:
+                await self._read_end_by_id(trace)
+            elif self._has_moved(served):
+                unseen.setdefault(trace.uuid, []).append(trace)
+        if unseen:
+            for uuid, end in (await self._stored_ends(served, unseen)).items():
+                for trace in unseen[uuid]:
+                    trace.note(end if end.id == trace.id else None)
+
+    async def _read_end_by_id(self, trace: Trace) -> None:
+        try:
+            trace.note(await last_end(trace.served, trace.id, None))
+        except Damaged as error:
+            self.damage.append(error)
+
+    async def _stored_ends(self, served: ServedQueue, uuids: Collection[str]) -> dict[str, StoredEnd]:
+        return await stored_ends(served, uuids, self.damage, with_results=self._with_results)
+
+    def _has_moved(self, served: ServedQueue) -> bool:
+        """Whether the results topic has got more records since the lookup began."""
+        return served.results.move_count != self._move_counts[served]
+
+
+async def _is_displaced(served: ServedQueue, end: StoredEnd) -> bool:
+    """Whether a record from an earlier version of the queue is about a job that no longer has its id."""
+    if end.id.partition >= served.queue.topic().partition_count:
+        return True
+    message = await message_of(served, end.id)
+    is_unread = not served.queue.state.partitions[end.id.partition].has_read(end.id.offset)
+    is_lost = message is None and is_unread and not has_ended(served, end.id)
+    return is_lost or not served.results.belongs_to(end, message)

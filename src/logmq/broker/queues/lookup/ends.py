@@ -1,0 +1,85 @@
+"""Finds the last record of a job, which is in the queue's state until it has been moved to the results topic."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import aclosing, suppress
+from itertools import takewhile
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.values import JobResult
+from logmq.broker.queues.storing.stored_ends import Enqueued, StoredEnd, ends_of, jobs_of, stored_end_of
+from logmq.errors import Damaged
+from logmq.records.records import BatchRecord
+from logmq.wire.jobs import JobId
+
+_FINAL = frozenset({"done", "cancelled", "expired", "duplicate"})
+
+
+def expired_ms(queue: Queue) -> int:
+    """The time up to which the records of a queue have expired."""
+    return queue.context.clock.now_ms() - queue.settings.result_retention_ms
+
+
+async def last_end(served: ServedQueue, id: JobId, message: BatchRecord | None) -> StoredEnd | None:
+    """How the job with this message has ended, unless that is unknown or has expired. Raises: Damaged, Unavailable."""
+    unmoved = _unmoved_before_seek(served.queue.state).get(id)
+    end = await served.results.find(id, message)
+    if unmoved is None or (end is not None and end.version == served.queue.state.version):
+        return end
+    return await _completed(served, id, unmoved) or end
+
+
+async def stored_ends(
+    served: ServedQueue, uuids: Collection[str], damage: list[Damaged], *, with_results: bool
+) -> dict[str, StoredEnd]:
+    """As `Results.last_ends`. For a single job, it stops at the first block if that has a final record."""
+    if len(uuids) == 1 and (index := served.results.index()) is not None:
+        (uuid,) = uuids
+        with suppress(Damaged):  # the full search reports it
+            async with aclosing(index.messages_of(uuid)) as blocks:
+                messages = await anext(blocks, None)
+            if messages is None:
+                return {}
+            if (end := stored_end_of(messages[0])) is not None and is_final(served.queue, end):
+                return {uuid: end}
+    return await served.results.last_ends(uuids, damage, with_results=with_results)
+
+
+def is_final(queue: Queue, end: StoredEnd) -> bool:
+    """Whether a record leaves no room for a later one with its uuid."""
+    return end.outcome in _FINAL and end.version == queue.state.version
+
+
+async def unmoved_ends(served: ServedQueue, ids: list[JobId]) -> dict[JobId, StoredEnd]:
+    """How those of these jobs have ended whose records have yet to be moved. Raises: Unavailable."""
+    before_seek = _unmoved_before_seek(served.queue.state)
+    ends = await served.results.unmoved_ends(ids)
+    for id in ids:
+        if id in before_seek and id not in ends and (end := await _completed(served, id, before_seek[id])):
+            ends[id] = end
+    return ends
+
+
+def _unmoved_before_seek(state: QueueState) -> dict[JobId, JobResult]:
+    """The unmoved records whose keys have an earlier version of the queue. They are the oldest, and usually none."""
+    version = b"@%d" % state.version
+    earlier = takewhile(lambda one: version not in one.key, state.unmoved_results.values())
+    return {JobId(one.end.partition, offset): one for one in earlier if one.end for offset in one.end.offsets}
+
+
+async def _completed(served: ServedQueue, id: JobId, unmoved: JobResult) -> StoredEnd | None:
+    """The record that a move will store for one of the jobs of `unmoved`."""
+    assert unmoved.end is not None
+    unmoved = replace(unmoved, end=replace(unmoved.end, offsets=[id.offset]))
+    messages = {one: Enqueued.of(await message_of(served, one)) for one in jobs_of(unmoved)}
+    return next(iter(ends_of(unmoved, messages)), None)
+
+
+async def message_of(served: ServedQueue, id: JobId) -> BatchRecord | None:
+    """The message of a job; None if that cannot be read any more. Raises: Unavailable."""
+    return (await served.dead_letters.messages(id.partition, [id.offset])).get(id.offset)

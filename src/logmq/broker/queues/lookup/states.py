@@ -1,0 +1,128 @@
+"""What a queue's state and the last record of a job say about that job. This module does no I/O."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.storing.stored_ends import StoredEnd
+from logmq.errors import InvalidJobHeader
+from logmq.model import TopicPartition
+from logmq.records.job_headers import read_conditions, read_job_headers
+from logmq.records.records import BatchRecord
+from logmq.wire.job_state import ENDED_STATES
+from logmq.wire.jobs import JobId, JobReport, JobState
+
+
+def state_of(served: ServedQueue, id: JobId) -> JobState | None:
+    """The state of a job that exists; None if it is finished. It is ready if the queue has not read it."""
+    queue = served.queue
+    jobs = queue.state.partitions[id.partition]
+    if (state := jobs.state_of(id.offset)) is not None:
+        return state
+    if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):
+        return None
+    bounds = queue.context.logs.records.bounds(TopicPartition(queue.state.topic, id.partition))
+    return None if id.offset < bounds.log_start_offset else JobState.READY
+
+
+def has_ended(served: ServedQueue, id: JobId) -> bool:
+    """Whether a job is finished or dead."""
+    return state_of(served, id) in ENDED_STATES
+
+
+def report_of(
+    served: ServedQueue, id: JobId, message: BatchRecord | None = None, end: StoredEnd | None = None
+) -> JobReport:
+    """A job as it is now. Its last record `end` counts only if it has ended, since a dead job can be retried.
+
+    Without its message, a job that the queue has not read is taken to be ready.
+    """
+    queue = served.queue
+    state = state_of(served, id)
+    if state is None:
+        return finished_report(id, message, end, is_cancelled=id in queue.cancelled)
+    if state is JobState.DEAD:
+        return _dead_report(queue, id, message, end)
+    if state is JobState.RUNNING:
+        return _running_report(queue, id, message)
+
+    for jobs in queue.state.partitions[id.partition].waiting:
+        if (entry := jobs.get(id.offset)) is not None:
+            _, time_ms, attempts = entry
+            return waiting_report(queue, id, state, time_ms, attempts, message)
+    return _unread_report(id, message, queue.context.clock.now_ms())
+
+
+def finished_report(
+    id: JobId, message: BatchRecord | None, end: StoredEnd | None, *, is_cancelled: bool = False
+) -> JobReport:
+    """A job that has left its queue. `is_cancelled` says whether the queue remembers that it was cancelled."""
+    if end is not None and end.outcome == "cancelled":
+        return JobReport(id, None, 0, None, message, is_cancelled=True, ended=end.record)
+    if is_cancelled or end is None or end.has_next_attempt:  # its end has left no record
+        return JobReport(id, None, 0, None, message, is_cancelled=is_cancelled)
+    return JobReport(id, None, 0, None, message, result=end.result, ended=end.record)
+
+
+def waiting_report(
+    queue: Queue, id: JobId, state: JobState, time_ms: int, attempts: int, message: BatchRecord | None = None
+) -> JobReport:
+    """A ready or delayed job, with the time and the attempts that its list has."""
+    is_gated = queue.state.partitions[id.partition].gated.get(id.offset) is not None
+    return JobReport(
+        id,
+        state,
+        attempts,
+        time_ms,
+        message,
+        error=queue.state.errors.get(id, "") if attempts else "",
+        snooze_reason=queue.state.snooze_reasons.get(id, ""),
+        waits_for=queue.gate.waits_for(queue, id) if is_gated else "",
+    )
+
+
+def _running_report(queue: Queue, id: JobId, message: BatchRecord | None) -> JobReport:
+    clock = queue.context.clock
+    lock = queue.state.partitions[id.partition].running[id.offset]
+    return JobReport(
+        id,
+        JobState.RUNNING,
+        lock.attempts[id.offset],
+        lock.started_ms,
+        message,
+        error=queue.state.errors.get(id, ""),
+        worker=lock.workers.get(id.offset, lock.worker),
+        lock_expires_ms=clock.now_ms() + round((lock.expires_s - clock.monotonic()) * 1000),
+        is_cancelled=id in queue.cancelled,
+        progress=queue.progress.get(id, lock.token),
+    )
+
+
+def _dead_report(queue: Queue, id: JobId, message: BatchRecord | None, end: StoredEnd | None) -> JobReport:
+    """Once a job has a dead letter, the queue no longer knows when and why it failed."""
+    jobs = queue.state.partitions[id.partition]
+    record = end.record if end is not None and end.outcome == "failed" else None
+    if (failure := jobs.failed.get(id.offset)) is not None:
+        return JobReport(id, JobState.DEAD, failure.attempts, failure.time_ms, message, failure.reason, ended=record)
+
+    _, _, attempts = next(filter(None, [letters.get(id.offset) for letters in jobs.dead.values()]))
+    if record is None:
+        return JobReport(id, JobState.DEAD, attempts, None, message)
+    return JobReport(id, JobState.DEAD, attempts, record.finished_ms, message, record.error or "", ended=record)
+
+
+def _unread_report(id: JobId, message: BatchRecord | None, now_ms: int) -> JobReport:
+    """A job in the backlog, in the state that its headers give it."""
+    job = JobReport(id, JobState.READY, 0, None, message)
+    if message is not None:
+        with suppress(InvalidJobHeader):
+            due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
+            if due_ms is not None and due_ms > now_ms:
+                return replace(job, state=JobState.DELAYED, time_ms=due_ms)
+            if read_conditions(message.headers, 0).after:
+                return replace(job, state=JobState.DELAYED, waits_for="the queue to get to it, and then its parents")
+    return job

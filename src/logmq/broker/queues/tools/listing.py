@@ -1,0 +1,99 @@
+"""Lists the jobs of a queue that are in one state, in the order of their ids."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import suppress
+from heapq import merge
+from itertools import islice
+from operator import attrgetter, itemgetter
+
+from logmq.broker.consuming.records import size_of
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.intake.held_back import HeldJobs
+from logmq.broker.queues.lookup.by_id import with_message
+from logmq.broker.queues.lookup.states import report_of, waiting_report
+from logmq.broker.queues.messages.scanning import scan
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.job_list import NEVER, JobList
+from logmq.broker.queues.state.stretches import stretches_within
+from logmq.broker.queues.state.values import Range
+from logmq.broker.queues.tools.admin import bring_up_to_date, lists_of
+from logmq.errors import Damaged, OffsetOutOfRange
+from logmq.limits import JOBS_LISTED_SIZE_MAX, READ_SIZE
+from logmq.turns import in_turns
+from logmq.wire.jobs import JobId, JobReport, JobState
+
+_LISTED_PER_STEP = 20
+"""Each may take a read, and the decompression of a batch."""
+
+
+async def list_jobs(served: ServedQueue, state: JobState, after: JobId | None, count_max: int) -> list[JobReport]:
+    """The next jobs in a state, in the order of their ids. Raises: UnknownTopic, Unavailable."""
+    await bring_up_to_date(served)
+    first, start = (0, 0) if after is None else (after.partition, after.offset + 1)
+    listed: list[JobReport] = []
+    for index in range(first, served.queue.topic().partition_count):
+        listed += await _page(served, index, state, start if index == first else 0, count_max - len(listed))
+    reports = []
+    size = 0
+    async for job in in_turns(listed, _LISTED_PER_STEP):
+        reports.append(await with_message(served, job))
+        size += 0 if reports[-1].record is None else size_of(reports[-1].record)
+        if size >= JOBS_LISTED_SIZE_MAX:
+            break
+    return reports
+
+
+async def _page(served: ServedQueue, index: int, state: JobState, start: int, count: int) -> list[JobReport]:
+    """The first jobs of a partition from an offset on, including those of a backlog with priorities."""
+    queue = served.queue
+    known = list(islice(_in_state(served, index, state, start), count))
+    if state is not JobState.READY or not count or not queue.state.has_priorities:
+        return known
+    end = known[-1].id.offset if len(known) == count else NEVER
+    unread = await _peek(queue, index, Range(start, end), count)
+    found = [
+        JobReport(JobId(index, offset), state, 0, time_ms) for offset, time_ms, _ in islice(unread.entries(0), count)
+    ]
+    return sorted(known + found, key=attrgetter("id"))[:count]
+
+
+async def _peek(queue: Queue, index: int, offsets: Range, count: int) -> JobList:
+    """The ready jobs in the stretches of a range, until there are at least `count`. They stay unread."""
+    jobs = queue.state.partitions[index]
+    uncommitted = queue.settings.reads_uncommitted
+    seen = HeldJobs(0)
+    for stretch in stretches_within(jobs.stretches, [offsets]):
+        start = stretch.start
+        with suppress(Damaged, OffsetOutOfRange):  # the queue deals with these when it gets there
+            while start < stretch.end:
+                window = await queue.context.reader.read(
+                    queue.topic(), index, start, READ_SIZE, uncommitted=uncommitted
+                )
+                async for found, next_offset in scan(window, Range(start, stretch.end), needs_keys=False):
+                    for item in found:
+                        seen.add(item, queue.context.clock.now_ms())
+                    seen.drop(jobs.cancelled.offsets_in(start, next_offset))
+                    if seen.ready.count >= count:
+                        return seen.ready
+                if window.chunk.next_offset <= start:
+                    break
+                start = window.chunk.next_offset
+                await asyncio.sleep(0)
+    return seen.ready
+
+
+def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> Iterator[JobReport]:
+    """The jobs from an offset on, without their messages."""
+    jobs = served.queue.state.partitions[index]
+    entries = merge(*[one.entries(start) for one in lists_of(served, index, {state})])
+    if state in {JobState.READY, JobState.DELAYED}:
+        for offset, time_ms, attempts in entries:
+            yield waiting_report(served.queue, JobId(index, offset), state, time_ms, attempts)
+        return
+
+    unlisted = jobs.running if state is JobState.RUNNING else jobs.failed
+    for offset in merge(sorted([one for one in unlisted if one >= start]), map(itemgetter(0), entries)):
+        yield report_of(served, JobId(index, offset))

@@ -1,0 +1,80 @@
+"""The report of a queue: its counts, partitions, workers and problems."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.holds import problems_of
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.ranked_list import RankedList
+from logmq.broker.queues.tools.admin import held_jobs, lists_of
+from logmq.wire.jobs import JobState, PartitionProgress, QueueReport, WorkerReport
+
+
+def queue_report(served: ServedQueue) -> QueueReport:
+    """The queue as it is known now. Raises: UnknownTopic."""
+    queue = served.queue
+    topic = None if served.queue.awaits_topic else served.queue.topic()
+    indexes = range(max(queue.state.partitions, default=0) + 1 if topic is None else topic.partition_count)
+    partitions = [queue.state.partitions[index] for index in indexes]
+    unread = [0 if topic is None else served.intake.unread_count(topic, index) for index in indexes]
+    held = [held_jobs(served, index) for index in indexes]
+    ready = [one for index in indexes for one in lists_of(served, index, {JobState.READY})]
+    delayed = [one for index in indexes for one in lists_of(served, index, {JobState.DELAYED})]
+    timed = [one for jobs in partitions for one in (jobs.ready, jobs.blocked)] + [one.ready for one in held]
+    oldest_ms = min([one.lowest_value() for one in timed if one.count], default=NEVER)
+    early = queue.gate.early_jobs(queue)
+    timers = [jobs.delayed for jobs in partitions] + [one.delayed for one in held] + early
+    due_ms = min([one.lowest_value() for one in timers])
+    not_read = [count + one.ready.count + one.delayed.count for count, one in zip(unread, held, strict=True)]
+    hold_problems = [] if topic is None else problems_of(queue, topic, oldest_ms)
+    return QueueReport(
+        group=queue.state.group,
+        topic=queue.state.topic,
+        ready=sum([one.count for one in ready]) + sum(unread),
+        delayed=sum([one.count for one in delayed]),
+        running=sum([len(jobs.running) for jobs in partitions]),
+        dead=sum([jobs.dead_count for jobs in partitions]),
+        oldest_ready_ms=None if oldest_ms == NEVER else oldest_ms,
+        next_due_ms=None if due_ms == NEVER else due_ms,
+        dead_letter_topic=served.dead_letters.topic_name(),
+        partitions=[
+            PartitionProgress(index, jobs.start_offset(), jobs.waiting_count + len(jobs.running) + not_read[index])
+            for index, jobs in enumerate(partitions)
+        ],
+        workers=_workers(queue),
+        counters=replace(queue.counters, running_counts=list(queue.counters.running_counts)),
+        problems=[*queue.problems.values(), *queue.backpressure_problems(), *hold_problems],
+        version=queue.state.version,
+        paused=queue.state.is_paused,
+        rate_limit=queue.settings.rate_max,
+        priorities=_ready_by_priority(served, partitions),
+        put_off=len(queue.state.snooze_reasons),
+        tasks=served.results.counts.report(),
+        waiting=sum([jobs.gated.count for jobs in partitions]) - sum([one.count for one in early]),
+    )
+
+
+def _ready_by_priority(served: ServedQueue, partitions: list[PartitionState]) -> dict[int, int]:
+    counts = Counter[int]()
+    for index, jobs in enumerate(partitions):
+        counts.update(served.intake.backlog.count_by_priority(index))
+        if isinstance(jobs.ready, RankedList):
+            counts.update(jobs.ready.counts())
+    return {priority: count for priority, count in sorted(counts.items(), reverse=True) if priority}
+
+
+def _workers(queue: Queue) -> list[WorkerReport]:
+    counts = dict.fromkeys([demand.request.worker for demand in queue.waiters], 0)
+    since_ms: dict[str, int] = {}
+    for lock in queue.state.locks():
+        for name, offsets in lock.by_worker().items() if lock.workers else ((lock.worker, lock.attempts),):
+            counts[name] = counts.get(name, 0) + len(offsets)
+            if lock.started_ms < since_ms.get(name, NEVER):
+                since_ms[name] = lock.started_ms
+    return [WorkerReport(name, counts[name], since_ms.get(name)) for name in sorted(counts)]

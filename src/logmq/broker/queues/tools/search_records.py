@@ -1,0 +1,252 @@
+"""Reads the records of a queue's jobs backwards for a search: first the unmoved ones, and then the results topic.
+
+Records are moved in their order, so the two make one log, whose newest part has no offsets yet. A place in that part
+names a record by its job and its time. If the record has been moved by the next page, the search continues at its
+offset, so no record is skipped or found twice.
+"""
+
+from __future__ import annotations
+
+from contextlib import aclosing, suppress
+from operator import itemgetter
+from typing import NamedTuple
+
+import msgspec
+
+from logmq.broker.queues.lookup.ends import expired_ms, last_end
+from logmq.broker.queues.lookup.states import finished_report, state_of
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.values import RESULTS_LOG, Range
+from logmq.broker.queues.storing.stored_ends import REPORTED, StoredEnd, stored_end_of
+from logmq.broker.queues.tools.arguments import arguments_of, shown
+from logmq.broker.queues.tools.search_logs import Place, SearchedLog
+from logmq.errors import Damaged, Unavailable
+from logmq.model import TopicMetadata, TopicPartition
+from logmq.records.batches import BatchHeader
+from logmq.records.records import BatchRecord
+from logmq.turns import in_turns
+from logmq.wire.http.tasks import FoundJob, FoundState, found_state
+from logmq.wire.jobs import JobFilter, JobId, JobState
+
+_MOVE_DELAY_MS = 5_000
+_INDEX_PRECISION_COUNT = 1_000
+"""Records of a time can follow the offset that is found for it by this much time, and by so many offsets."""
+
+
+class _Unmoved(NamedTuple):
+    """Identifies a record before and after its move."""
+
+    partition: int
+    offset: int
+    time_ms: int
+
+    @property
+    def id(self) -> JobId:
+        return JobId(self.partition, self.offset)
+
+
+class Ended(SearchedLog):
+    """The jobs that have records."""
+
+    def __init__(self, served: ServedQueue, wanted: JobFilter) -> None:
+        super().__init__(served, RESULTS_LOG, wanted)
+        self._outcomes = wanted.outcomes()
+        self._unmoved: list[_Unmoved] = []
+        """Those that may match and have not been searched, the oldest first."""
+        self._topic: TopicMetadata | None = None
+        self._replaced: set[bytes] = set()
+        """The keys of the acknowledgements whose reports this page has seen, which saves looking each of them up."""
+        self._expired_ms = expired_ms(served.queue)
+
+    @property
+    def is_exhausted(self) -> bool:
+        """See `SearchedLog.is_exhausted`."""
+        return not self._unmoved and super().is_exhausted
+
+    @property
+    def place(self) -> Place:
+        """See `SearchedLog.place`."""
+        return (*self._unmoved[-1], self._end) if self._unmoved and not self.found else super().place
+
+    async def open(self, place: Place | None) -> None:
+        """See `SearchedLog.open`."""
+        if place is not None and len(place) <= len(_Unmoved._fields):
+            await self._open_topic(place[-1])
+            return
+
+        unmoved = await self._list_unmoved()  # before the topic is opened, which then has all earlier records
+        if place is not None:
+            last = _Unmoved(*place[: len(_Unmoved._fields)])
+            if last not in unmoved and (offset := await self._offset_of(last)) is not None:
+                await self._open_topic(offset + 1)
+                return
+            unmoved = _up_to(unmoved, last)
+
+        await self._open_topic(None if place is None or unmoved else place[-1])
+        if unmoved and (offset := await self._offset_of(unmoved[0])) is not None:  # a move is under way
+            self._end = min(self._end, offset)
+        self._unmoved = unmoved
+
+    async def _open_topic(self, end: int | None) -> None:
+        if (index := self.served.results.index()) is None:
+            return
+        self._topic = index.log.topic
+        partition = TopicPartition(self._topic.name, 0)
+        records = self._logs.records
+        await self._logs.refresh_bounds([partition])
+        self._start = await records.find_timestamp(partition, max(self._wanted.since_ms or 0, self._expired_ms))
+        if end is None and self._wanted.until_ms is not None:
+            end = await records.find_timestamp(partition, self._wanted.until_ms + _MOVE_DELAY_MS)
+            end += _INDEX_PRECISION_COUNT
+        self._end = min(NEVER if end is None else end, records.bounds(partition).high_watermark)
+
+    async def _search(self, count: int) -> None:
+        await (self._search_unmoved(count) if self._unmoved else self._search_topic(count))
+
+    # -- unmoved records ---------------------------------------------------------------------------------------------
+
+    async def _list_unmoved(self) -> list[_Unmoved]:
+        """Those that may match. Whether a job that is done counts as acknowledged depends on its message."""
+        outcomes = self._outcomes | {"done"} if "acknowledged" in self._outcomes else self._outcomes
+        listed: list[_Unmoved] = []
+        async for result in in_turns(list(self.served.queue.state.unmoved_results.values())):
+            end = result.end
+            if end is not None and end.outcome in outcomes and self._wanted.has_time(result.time_ms):
+                listed += [_Unmoved(end.partition, offset, result.time_ms) for offset in end.offsets]
+        return list(dict.fromkeys(listed))
+
+    async def _offset_of(self, record: _Unmoved) -> int | None:
+        """Where a record is in the results topic; None if it is not, or cannot be read."""
+        if (index := self.served.results.index()) is None:
+            return None
+        with suppress(Damaged):
+            async with aclosing(index.messages_of(record.id)) as blocks:
+                async for messages in blocks:
+                    if offsets := [one.offset for one in messages if one.timestamp_ms == record.time_ms]:
+                        return max(offsets)
+        return None
+
+    async def _search_unmoved(self, count: int) -> None:
+        some = self._unmoved[-count:]
+        del self._unmoved[-count:]
+
+        jobs: dict[_Unmoved, FoundJob] = {}
+        async for id, message in self._messages_of({record.id for record in some}):
+            end = await last_end(self.served, id, message)
+            if end is None or not self._may_match(end):
+                continue
+            if (job := self._match(end, message)) is not None and await self._is_durable(id):
+                jobs[_Unmoved(*id, end.time_ms)] = job
+        self.found.extend([((*record, self._end), jobs[record]) for record in reversed(some) if record in jobs])
+        self._reached_ms = min(self._reached_ms, some[0].time_ms)
+
+    async def _is_durable(self, id: JobId) -> bool:
+        """Wait until the end of a job is stored. On a full disk, a search goes on without it."""
+        queue = self.served.queue
+        try:
+            await queue.log.flush_end(queue.state.number, id)
+        except Unavailable:
+            if not self._logs.alone:
+                raise
+            return False
+        return True
+
+    # -- the results topic -------------------------------------------------------------------------------------------
+
+    async def _search_topic(self, count: int) -> None:
+        assert self._topic is not None
+        start = max(self._start, self._end - count)
+        last: dict[JobId, tuple[int, StoredEnd]] = {}
+        async for stored in self._read(self._topic, 0, Range(start, self._end)):
+            if (end := stored_end_of(stored)) is not None:
+                self._reached_ms = min(self._reached_ms, end.time_ms)
+                if end.is_reported:
+                    self._replaced.add(end.replaced_key)
+                if self._may_match(end):
+                    end.result = end.result and b""  # it may be large, and only its presence counts
+                    last[end.id] = stored.offset, end
+
+        found: list[tuple[Place, FoundJob]] = []
+        current = [id for id, (_, end) in last.items() if end.key not in self._replaced]
+        async for id, message in self._messages_of(current):
+            offset, end = last[id]
+            if (job := self._match(end, message)) is not None and await self._is_last(end, message):
+                found.append(((offset + 1,), job))
+        self.found.extend(sorted(found, key=itemgetter(0), reverse=True))
+        self._end = start
+
+    def _is_worth_decoding(self, header: BatchHeader, batch: bytes) -> bool:
+        """Records are JSON, so a batch that lacks the wanted outcomes or task is recognized by its bytes."""
+        task = self._wanted.task
+        has_task = task is None or msgspec.json.encode(task) in batch
+        has_outcome = any(outcome.encode() in batch for outcome in self._outcomes)
+        has_reports = "acknowledged" in self._outcomes and REPORTED in batch
+        if header.compression or (has_task and (has_outcome or has_reports)):
+            return super()._is_worth_decoding(header, batch)
+        self._reached_ms = min(self._reached_ms, header.max_timestamp_ms)
+        return False
+
+    async def _is_last(self, end: StoredEnd, message: BatchRecord | None) -> bool:
+        """A dead job may have been retried or cancelled since, and an acknowledged one may have been reported."""
+        assert end.record is not None
+        may_be_replaced = end.record.outcome in {"failed", "acknowledged"} and not end.is_reported
+        if not may_be_replaced and end.version == self.served.queue.state.version:
+            return True
+        last = await last_end(self.served, end.id, message)
+        return last is not None and last.record == end.record
+
+    # -- matching ----------------------------------------------------------------------------------------------------
+
+    def _may_match(self, end: StoredEnd) -> bool:
+        record = end.record
+        if record is None or record.outcome not in self._outcomes or end.time_ms <= self._expired_ms:
+            return False
+        if end.has_next_attempt:
+            return False
+        wanted = self._wanted
+        return wanted.task in {None, record.task} and wanted.has_time(end.time_ms) and wanted.has_state(self._word(end))
+
+    def _word(self, end: StoredEnd) -> FoundState:
+        """The state of a job if this is its last record."""
+        return found_state(self.served.queue.state.group, finished_report(end.id, None, end))
+
+    def _match(self, end: StoredEnd, message: BatchRecord | None) -> FoundJob | None:
+        record = end.record
+        assert record is not None
+        arguments = [] if message is None else arguments_of(message)
+        if not self._wanted.has_words(end.id, record.uuid, record.task, arguments):
+            return None
+        if not self.served.results.belongs_to(end, message):
+            return None
+
+        held_as = state_of(self.served, end.id)
+        if held_as is not None and not self._is_old_dead_job(record.outcome, held_as, message):
+            return None
+        queue, topic = self._names()
+        return FoundJob(
+            id=record.id,
+            uuid=record.uuid,
+            task=record.task,
+            queue=queue,
+            topic=topic,
+            state=self._word(end),
+            time_ms=end.time_ms,
+            arguments=None if message is None else shown(arguments),
+            attempts=record.attempts,
+            worker=record.worker,
+            error=record.error,
+            ended=record,
+        )
+
+    def _is_old_dead_job(self, outcome: str, held_as: JobState, message: BatchRecord | None) -> bool:
+        """Whether a dead job was enqueued before the range of time. `Unfinished` finds all others in the queue."""
+        enqueued_ms = 0 if message is None else max(0, message.timestamp_ms)
+        return held_as is JobState.DEAD and outcome == "failed" and enqueued_ms < (self._wanted.since_ms or 0)
+
+
+def _up_to(unmoved: list[_Unmoved], last: _Unmoved) -> list[_Unmoved]:
+    """The records up to this one, which may have been replaced or dropped since."""
+    if last in unmoved:
+        return unmoved[: unmoved.index(last) + 1]
+    return [record for record in unmoved if record.time_ms < last.time_ms]

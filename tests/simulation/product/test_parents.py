@@ -38,6 +38,6 @@ async def test_a_parent_that_ends_during_its_lookup_releases_its_child(simulatio
 
 @on_one_broker
 async def test_some_parent_does_end_during_its_lookup(simulation: Simulation, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without the second look after a lookup, its child waits for ever."""
+    """If the answer of a lookup can be out of date, its child waits for ever."""
     a_parent_that_ends_during_its_lookup_is_missed(monkeypatch)
     assert await count_stuck_children(simulation) > 0

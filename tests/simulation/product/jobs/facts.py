@@ -11,6 +11,7 @@ from math import inf
 
 from tests.simulation.product.jobs.history import History, Job, Period, Run
 from tests.simulation.product.jobs.program import DAY_S
+from tests.simulation.product.jobs.tiny_limits import PARENT_WAIT_S
 
 ENDS = ("done", "failed", "cancelled", "expired")
 _RECOVERY_S = 12
@@ -147,7 +148,18 @@ class Facts:
             times_s += [purge.began_s for one in self.stand_ins(parent) for purge in one.operations_of("purge")]
             if self.forgotten_s(parent) <= max(arrivals_s):
                 times_s.append(job.sent_s)
+        if self._may_wait_for_itself(job):
+            times_s.append(job.sent_s + PARENT_WAIT_S - self.settings.skew_s)
         return min(times_s)
+
+    def _may_wait_for_itself(self, job: Job) -> bool:
+        """Whether an ancestor in another partition may be skipped in its favour. (reference/queues.md#conditions)"""
+        ancestors = list(job.parents)
+        for one in ancestors:
+            ancestors += [
+                parent for other in self.stand_ins(one) for parent in other.parents if parent not in ancestors
+            ]
+        return any(self.repeats(one, job) and one.place[0] != job.place[0] for one in ancestors)
 
     def forgotten_s(self, job: Job) -> float:
         """From when on the record of a job, or of one that does its work, may have expired."""

@@ -405,10 +405,20 @@ def a_job_is_known_until_its_record_expires(facts: Facts) -> Findings:
         purges_s = [purge.began_s for one in facts.stand_ins(job) for purge in one.operations_of("purge")]
         known_until_s = min([facts.forgotten_s(job), *purges_s])
         for answer in job.answers:
-            is_missing = answer.state in {"finished", "unknown"}
+            is_missing = answer.state in {"finished", "unknown"} and not _may_have_ended_in_search(facts, job, answer)
             lacks_record = answer.state == "unrecorded" and answer.asked_s >= facts.history.idle_s
             if (is_missing or lacks_record) and answer.answered_s < known_until_s:
                 yield f"{answer.way} says that {job} is {answer.state}", [job], answer
+
+
+def _may_have_ended_in_search(facts: Facts, job: Job, answer: Answer) -> bool:
+    """A job that ends during a search can be missed by it. (reference/http.md)"""
+    if answer.way != "search" or answer.asked_s >= facts.history.idle_s:
+        return False
+    ends = (*_FINAL, "failed") if not job.operations else ("done", "duplicate")
+    is_own = len(facts.stand_ins(job)) == 1
+    had_ended = is_own and any(one.state in ends and one.answered_s < answer.asked_s for one in job.answers)
+    return not had_ended and facts.earliest_own_end_s(job) <= answer.answered_s
 
 
 @rule

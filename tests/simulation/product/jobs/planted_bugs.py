@@ -12,7 +12,6 @@ import pytest
 from logmq.broker.queues.gate import parent_watch
 from logmq.broker.queues.gate.conditions import Conditions
 from logmq.broker.queues.gate.jobs import Source
-from logmq.broker.queues.lookup.parents import state_of
 from logmq.broker.queues.records.job_index import JobIndex
 from logmq.broker.queues.records.results import Results
 from logmq.protocols.http.handlers import records
@@ -49,7 +48,14 @@ def a_long_poll_is_never_woken(patch: Patch) -> None:
 
 def a_parent_that_ends_during_its_lookup_is_missed(patch: Patch) -> None:
     """Generated programs hardly ever hit that moment, so ../test_parents.py aims at it."""
-    patch.setattr(parent_watch, "state_of", lambda served, id: state_of(served, id) or "still unfinished")
+    find_parents = parent_watch.find_parents
+
+    async def find_and_pause(*arguments: Any) -> Any:
+        parents = await find_parents(*arguments)
+        await asyncio.sleep(0)
+        return parents
+
+    patch.setattr(parent_watch, "find_parents", find_and_pause)
 
 
 @planted("waiting_calls_are_merged", seed=83)

@@ -313,3 +313,17 @@ async def test_a_parent_that_arrives_late_and_takes_long_is_not_given_up(
     assert await rig.take() == []
     await rig.send(call(1), delay="4s")
     assert await run_all(rig) == [[1], [2]]
+
+
+@pytest.mark.parametrize("is_direct", [True, False])
+@on_one_broker
+async def test_a_job_that_stands_in_for_its_own_ancestor_fails(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, is_direct: bool
+) -> None:
+    monkeypatch.setattr(parent_watch, "JOB_PARENT_WAIT_MS", 2000)
+    await prepare(rig)
+    await rig.send(call(3), after=uuid(1 if is_direct else 2), dedup_id="d")
+    await rig.send(call(2), after=uuid(1))
+    await rig.send(call(1), dedup_id="d")
+    assert await run_all(rig) == []
+    assert "can only end after this job" in (await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 0))).error

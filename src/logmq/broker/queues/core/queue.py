@@ -124,6 +124,10 @@ class QueueGate(Protocol):
         """The other jobs for which a gated job waits, in words; empty if there are none."""
         ...
 
+    async def explain(self, queue: Queue, id: JobId) -> str:
+        """The same with the uuid of the job that holds its key, which takes a read; empty if there is no such uuid."""
+        ...
+
     def early_jobs(self, queue: Queue) -> list[DueList]:
         """The gated jobs of a queue that wait only for their due times."""
         ...

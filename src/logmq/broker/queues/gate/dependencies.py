@@ -12,7 +12,7 @@ from msgspec import Struct
 from logmq.broker.queues.gate import parent_watch
 from logmq.broker.queues.gate.jobs import Job, Source
 from logmq.broker.queues.gate.parent_watch import ParentWatch
-from logmq.broker.queues.gate.verdicts import Verdict, verdict_on_found
+from logmq.broker.queues.gate.verdicts import Verdict, verdict_on_cycle, verdict_on_found
 from logmq.broker.queues.lookup.parents import find_parents
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList
@@ -139,15 +139,33 @@ class Dependencies:
         return min(self.watch.due_ms(), *[deadlines.wake_ms() for deadlines in self._deadlines.values()], NEVER)
 
     async def check_deadlines(self) -> None:
-        """Have the missing parents looked up a last time whose children have waited long enough."""
+        """For the children that have waited long enough, have the missing parents looked up a last time."""
         for source, deadlines in list(self._deadlines.items()):
             while deadlines.wake_ms() <= (now_ms := self._clock.now_ms()):
                 for offset in deadlines.pop_due(now_ms).offsets:
-                    child = self.children[source].get(offset)
-                    if child is not None and self.watch.look_again(child.parents):
+                    if (child := self.children[source].get(offset)) is None:
+                        continue
+                    self._break_cycles(child)
+                    if self.watch.look_again(child.parents):
                         deadlines.update(Columns([offset], [now_ms + _DEADLINE_RECHECK_MS], [0]))
                         await asyncio.sleep(0)
                 await asyncio.sleep(0)
+
+    def _break_cycles(self, child: Child) -> None:
+        """A job waits for itself if an ancestor has the same deduplication id, and was read later and so skipped."""
+        watch = self.watch
+        job = child.job
+        if all(uuid == job.uuid for uuid in watch.uuids_at(job.source, job.offset)):
+            return
+        descendants = [child]
+        seen = {child}
+        for one in descendants:
+            for uuid in watch.uuids_at(one.job.source, one.job.offset):
+                if uuid in child.parents:
+                    watch.verdicts.append((child, uuid, verdict_on_cycle(uuid)))
+                new = [other for other in watch.children_of(uuid) if other not in seen]
+                descendants += new
+                seen.update(new)
 
     async def apply_verdicts(self) -> None:
         """Act on the ends of parents. A failure goes down a whole chain."""

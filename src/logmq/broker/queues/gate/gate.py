@@ -210,7 +210,16 @@ class Gate(QueueGate):
             return self._conditions.dependencies.waits_for(source, id.offset) or unknown
         if (holder := self._conditions.exclusion.holder_before(source, id.offset)) is None:
             return ""
-        return f"job {JobId(holder[0].partition, holder[1])}, which has the same key"
+        return _same_key(JobId(holder[0].partition, holder[1]))
+
+    async def explain(self, queue: Queue, id: JobId) -> str:
+        """See `QueueGate.explain`."""
+        conditions = self._conditions
+        holder = conditions and conditions.exclusion.holder_before(Source(queue, id.partition), id.offset)
+        if conditions is None or holder is None:
+            return ""
+        jobs = await conditions.read_jobs(holder[0], [holder[1]])
+        return _same_key(jobs[0].uuid) if jobs and jobs[0].uuid else ""
 
     def early_jobs(self, queue: Queue) -> list[DueList]:
         """See `QueueGate.early_jobs`."""
@@ -261,3 +270,7 @@ class Gate(QueueGate):
         self._announce_step()
         await asyncio.sleep(QUEUE_RETRY_S)
         self._is_pausing = False
+
+
+def _same_key(holder: str | JobId) -> str:
+    return f"job {holder}, which has the same key"

@@ -17,12 +17,11 @@ from typing import Any, Generic, TypeVar
 
 from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.gate.verdicts import Verdict, verdict_on, verdict_on_found, verdict_on_missing
-from logmq.broker.queues.lookup.parents import Parent, find_parents, state_of
+from logmq.broker.queues.lookup.parents import Parent, find_parents
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.clock import Clock
 from logmq.limits import JOB_PARENT_WAIT_MS
-from logmq.wire.jobs import JobState
 
 C = TypeVar("C", bound=Hashable)
 
@@ -108,6 +107,14 @@ class ParentWatch(Generic[C]):
         """Have the first missing parents looked up, since someone wants to know whether they have arrived."""
         self._unchecked += islice(self.missing, STEP_COUNT)
 
+    def uuids_at(self, source: Source, offset: int) -> Iterable[str]:
+        """The parents for which an unfinished job stands: itself, and its duplicates."""
+        return self._unfinished.get(source, {}).get(offset, ())
+
+    def children_of(self, uuid: str) -> Iterable[C]:
+        """The jobs that watch a parent."""
+        return self._children.get(uuid, ())
+
     # -- looking up ----------------------------------------------------------------------------------------------------
 
     def due_ms(self) -> int:
@@ -145,10 +152,7 @@ class ParentWatch(Generic[C]):
 
     def _note_found(self, uuid: str, parent: Parent) -> None:
         job = parent.job
-        state = None if job.state is None else state_of(parent.served, job.id)
-        if (state in {None, JobState.DEAD}) != parent.has_ended:  # it has ended or been retried during the lookup
-            self._unchecked.append(uuid)
-        elif parent.has_ended:
+        if parent.has_ended:
             self._decide(uuid, verdict_on_found(uuid, parent))
         else:
             unfinished = self._unfinished.setdefault(Source(parent.served.queue, job.id.partition), {})

@@ -50,5 +50,11 @@ def verdict_on_missing(uuid: str, waited_ms: int) -> Verdict:
     return Verdict("failed", f"its parent {uuid} was not found within {show_duration(waited_ms)}: {causes}")
 
 
+def verdict_on_cycle(uuid: str) -> Verdict:
+    """The verdict on a parent that cannot end before its child."""
+    cause = "an earlier job with the same deduplication id was skipped in its favour"
+    return Verdict("failed", f"its parent {uuid} can only end after this job, since {cause}")
+
+
 def _name(uuid: str, task: str | None) -> str:
     return f"its parent {uuid}" + (f" of task {task}" if task else "")

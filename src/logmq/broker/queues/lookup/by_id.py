@@ -30,7 +30,7 @@ async def find_job(served: ServedQueue, id: JobId, *, with_history: bool = False
         queue.topic()  # a queue that was closed meanwhile has forgotten how the job has ended
         job = report_of(served, id, message, end)
         if job.state is state or job.state not in ENDED_STATES:
-            job = _with_letter(job, letter)
+            job = await _with_holder(served, _with_letter(job, letter))
             return replace(job, history=history) if with_history else job
 
 
@@ -60,7 +60,14 @@ async def read_job(served: ServedQueue, id: JobId) -> tuple[BatchRecord | None, 
 async def with_message(served: ServedQueue, job: JobReport) -> JobReport:
     """Add its message to the report of a job that the queue holds. Raises: Unavailable."""
     message, letter = await _message_and_letter(served, job.id)
-    return _with_letter(replace(job, record=message), letter)
+    return await _with_holder(served, _with_letter(replace(job, record=message), letter))
+
+
+async def _with_holder(served: ServedQueue, job: JobReport) -> JobReport:
+    """If a job waits for its exclusive key, name the job that holds it by its uuid. Raises: Unavailable."""
+    if job.waits_for and (waits_for := await served.queue.gate.explain(served.queue, job.id)):
+        return replace(job, waits_for=waits_for)
+    return job
 
 
 async def _message_and_letter(served: ServedQueue, id: JobId) -> tuple[BatchRecord | None, BatchRecord | None]:

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.lookup.by_id import read_job
 from logmq.broker.queues.lookup.by_uuid import Trace, UuidLookup
-from logmq.broker.queues.lookup.states import state_of as state_of  # noqa: PLC0414 - exported from here too
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.errors import Damaged, InvalidJobHeader, InvalidJobId, UnknownJob
 from logmq.limits import JOBS_LISTED_SIZE_MAX

@@ -70,7 +70,7 @@ class JobSearch:
         if not self._context.logs.cluster.membership.keeps_records:
             raise InvalidJobRequest("cannot search for jobs until all brokers of the cluster have been upgraded")
 
-    # -- searching ---------------------------------------------------------------------------------------------------
+    # -- searching -----------------------------------------------------------------------------------------------------
 
     @routed("queues.search")
     async def _page(
@@ -116,7 +116,7 @@ class JobSearch:
             await asyncio.sleep(0)
         return found
 
-    # -- changing ----------------------------------------------------------------------------------------------------
+    # -- changing ------------------------------------------------------------------------------------------------------
 
     async def _change_all(self, group: str, topic: str, task: str, states: list[str], *, is_retry: bool) -> int:
         """Finds all jobs first, so that the oldest are changed first, and none is changed again after it has run."""
@@ -172,7 +172,11 @@ def _logs_of(served: ServedQueue, wanted: JobFilter) -> list[SearchedLog]:
 
 
 async def _with_reason(served: ServedQueue, job: FoundJob) -> FoundJob:
-    """A dead job with the reason from its dead letter."""
+    """A dead job with the reason from its dead letter, or a waiting one with the uuid of the job that has its key."""
+    if job.waits_for:
+        return replace(
+            job, waits_for=await served.queue.gate.explain(served.queue, JobId.parse(job.id)) or job.waits_for
+        )
     if job.state != "failed" or job.ended is not None:
         return job
     report = report_of(served, JobId.parse(job.id))

@@ -98,6 +98,19 @@ async def test_every_way_to_end_has_a_record(rig: Rig, pause_s: int) -> None:
 
 
 @on_one_broker
+async def test_a_listener_learns_the_uuids_of_stored_records(rig: Rig) -> None:
+    await set_up(rig)
+    stored = []
+    rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).results.on_stored(stored.extend)
+    uuids = await enqueue(rig, 2)
+    await rig.send(b"no task")
+    await rig.ack(*await rig.take(3))
+    assert stored == []
+    await asyncio.sleep(1)
+    assert stored == uuids
+
+
+@on_one_broker
 async def test_a_duplicate_names_its_original_after_a_snapshot_and_a_repeated_message_keeps_its_uuid(rig: Rig) -> None:
     await set_up(rig)
     (original,) = await enqueue(rig, dedup_id="same")

@@ -199,6 +199,9 @@ JOB_PROGRESS_TOTAL_SIZE_MAX = 32 * MIB
 JOB_INDEX_BLOCK_COUNT = 2_048
 """Messages in one block of a queue's index. The last is read again after a start; the others take 300 bytes."""
 
+JOB_INDEX_GAPS_MAX = 16
+"""Gaps that a block notes between its uuids, and as many between its ids. Each takes 16 bytes."""
+
 JOB_INDEX_CACHE_SIZE = 16 * MIB
 """Bytes of index tables that a broker keeps in memory, which is enough for a million jobs."""
 

@@ -6,9 +6,10 @@ import asyncio
 import json
 import random
 from unittest.mock import Mock
-from uuid import uuid4
+from uuid import UUID, uuid4
 
 import pytest
+from msgspec.structs import astuple
 from tests.unit.broker.queues.rig import (
     GROUP,
     TOPIC,
@@ -20,7 +21,10 @@ from tests.unit.broker.queues.rig import (
 )
 
 from logmq.broker.producing.contents import Content
+from logmq.broker.queues.lookup.parents import find_parents
 from logmq.broker.queues.records import job_index, results, task_counts
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.values import RESULTS_LOG, Block
 from logmq.broker.queues.tools import changing
 from logmq.errors import Damaged, UnknownJob
 from logmq.model import TopicPartition
@@ -46,6 +50,10 @@ async def enqueue(rig: Rig, count: int = 1, task: str = "shop.mail", **headers: 
 async def find(rig: Rig, uuid: str) -> JobReport:
     topic, id = await rig.broker.queues.locate(GROUP, ["another", TOPIC], uuid)
     return await rig.broker.queues.job(GROUP, topic, id, with_history=True)
+
+
+def served_queue(rig: Rig) -> ServedQueue:
+    return rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC)
 
 
 @pytest.fixture
@@ -101,7 +109,7 @@ async def test_every_way_to_end_has_a_record(rig: Rig, pause_s: int) -> None:
 async def test_a_listener_learns_the_uuids_of_stored_records(rig: Rig) -> None:
     await set_up(rig)
     stored = []
-    rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).results.on_stored(stored.extend)
+    served_queue(rig).results.on_stored(stored.extend)
     uuids = await enqueue(rig, 2)
     await rig.send(b"no task")
     await rig.ack(*await rig.take(3))
@@ -388,3 +396,63 @@ async def test_a_seek_during_a_lookup_hides_no_job(rig: Rig, monkeypatch: pytest
 
     assert (await find(rig, uuids[1])).id == JobId(0, 1)
     assert (await earlier).id == JobId(0, 0)
+
+
+_OUTLIERS = {
+    "a few of version 4": lambda chance, _: [str(UUID(int=chance.getrandbits(128), version=4))],
+    "many of version 4": lambda chance, _: [str(UUID(int=chance.getrandbits(128), version=4)) for _ in range(40)],
+    "wrong clocks": lambda _, now_ms: [new_uuid(now_ms + hours * 3_600_000) for hours in (-1, 1) for _ in range(10)],
+    "random times": lambda chance, _: [new_uuid(chance.getrandbits(42)) for _ in range(40)],
+}
+
+
+@pytest.mark.parametrize("case", _OUTLIERS)
+@on_one_broker
+async def test_outlying_uuids_do_not_make_a_lookup_read_other_blocks(
+    rig: Rig, case: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The delayed job keeps all messages in the index of the queue's topic, whose tables are not stored."""
+    monkeypatch.setattr(job_index, "JOB_INDEX_BLOCK_COUNT", 100)
+    chance = random.Random(1)
+    await set_up(rig)
+    await enqueue(rig, delay="1h")
+    usual, outliers = [], []
+    for _ in range(12):
+        for _ in range(5):
+            usual += await enqueue(rig, 20)
+            await asyncio.sleep(0.1)
+        outliers += (some := _OUTLIERS[case](chance, rig.clock.now_ms()))
+        await rig.send(*[json.dumps({"task": "other", "id": uuid}).encode() for uuid in some])
+        await rig.ack(*await rig.take(1000))
+    await asyncio.sleep(1)
+    assert (await find_parents([served_queue(rig)], usual[:1])).found
+    await rig.restart()
+
+    blocks = []
+    table_of = job_index.JobIndex._table_of
+    monkeypatch.setattr(job_index.JobIndex, "_table_of", lambda self, one: blocks.append(one) or table_of(self, one))
+    assert (await find_parents([served_queue(rig)], [usual[650]])).found
+    assert len(blocks) <= 3
+    blocks.clear()
+    assert (await find(rig, usual[650])).ended.uuid == usual[650]
+    assert len(blocks) <= 4
+    assert (await find_parents([served_queue(rig)], usual + outliers)).found.keys() == {*usual, *outliers}
+
+
+@pytest.mark.usefixtures("small_blocks")
+@on_one_broker
+async def test_blocks_work_without_their_gaps(rig: Rig) -> None:
+    """An earlier release ignores them, and leaves them out of its snapshots."""
+    await set_up(rig)
+    uuids = []
+    for hours in range(10):
+        uuids += await enqueue(rig, 7)
+        uuids.append(new_uuid(rig.clock.now_ms() + hours * 3_600_000))
+        await rig.send(json.dumps({"task": "other", "id": uuids[-1]}).encode())
+        await rig.ack(*await rig.take(8))
+        await asyncio.sleep(1)
+    blocks = served_queue(rig).queue.state.blocks[RESULTS_LOG]
+    assert any(block.uuid_gaps for block in blocks)
+    blocks[:] = [Block(*astuple(block)[:7]) for block in blocks]
+
+    assert [(await find(rig, uuid)).ended.uuid for uuid in uuids] == uuids

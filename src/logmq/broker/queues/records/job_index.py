@@ -1,7 +1,7 @@
 """Finds the messages of a job in a log, by the job's uuid or id, with little memory and no work at a start.
 
-The log is divided into blocks of some thousand messages. The queue's state has only the range of uuids and ids in each
-block. Both grow with time, so those ranges rule out most blocks. For the others, a table has a hash of each key:
+The log is divided into blocks of some thousand messages. The queue's state has only the ranges of uuids and ids in each
+block (key_ranges.py). Both grow with time, which rules out most blocks. For the others, a table has a hash of each key:
 
     | uuid hashes, 4 bytes each | id hashes, 4 bytes each | offsets, 8 bytes each |      all little-endian
 
@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import struct
-from bisect import bisect_left
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator
 from contextlib import suppress
 from itertools import compress
@@ -23,6 +22,7 @@ from zlib import crc32
 from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.records import page_of
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.records.key_ranges import KeyRanges, rank_of
 from logmq.broker.queues.state.changes import Indexed
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import Block, JobKeys, Range
@@ -36,7 +36,7 @@ _HASH = struct.Struct("<I")
 _OFFSET = struct.Struct("<q")
 _ROW_SIZE = 2 * _HASH.size + _OFFSET.size
 _NO_HASH = bytes(_HASH.size)
-_EVERYTHING = Range(0, NEVER)
+_EVERYTHING = KeyRanges(Range(0, NEVER))
 _BLOCKS_PER_TURN = 50
 _MESSAGES_PER_TURN = 500
 
@@ -58,9 +58,12 @@ def _hash_of(key: str | JobId) -> bytes:
     return _HASH.pack(crc32(key.encode() if isinstance(key, str) else b"%d-%d" % key))
 
 
-def _rank_of(key: str | JobId) -> int:
-    """A number that grows with time: the milliseconds in a UUID of version 7, or a job's offset."""
-    return int(key[:8] + key[9:13], 16) if isinstance(key, str) else key.offset
+def _uuid_ranges(block: Block) -> KeyRanges:
+    return KeyRanges(block.uuids, block.uuid_gaps)
+
+
+def _id_ranges(block: Block) -> KeyRanges:
+    return KeyRanges(block.ids, block.id_gaps)
 
 
 class _OpenBlock:
@@ -88,15 +91,9 @@ class _OpenBlock:
     def table(self) -> bytes:
         return b"".join((self._uuid_hashes, self._id_hashes, self._offsets))
 
-    def ranges(self) -> tuple[Range, Range]:
-        """The ranks of its uuids, and of its ids."""
-        uuids = [_rank_of(min(self._uuids)), _rank_of(max(self._uuids))] if self._uuids else []
-        offsets = [id.offset for id in self._ids]
-        return _range_of(uuids), _range_of(offsets)
-
-
-def _range_of(ranks: list[int]) -> Range:
-    return Range(min(ranks), max(ranks) + 1) if ranks else Range(0, 0)
+    def ranges(self) -> tuple[KeyRanges, KeyRanges]:
+        """Those of its uuids, and of its ids."""
+        return KeyRanges.of(self._uuids), KeyRanges.of(self._ids)
 
 
 def _offsets_in(table: bytes, key: str | JobId) -> Iterator[int]:
@@ -222,11 +219,21 @@ class JobIndex:
         if table_offset == self._cursor:
             self._cursor += 1
 
-    def _store_block(self, uuids: Range, ids: Range, table_offset: int | None = None) -> None:
+    def _store_block(self, uuids: KeyRanges, ids: KeyRanges, table_offset: int | None = None) -> None:
         """Close the open block at the cursor."""
         state = self._queue.state
         self._queue.topic()
-        block = Block(self.log.number, self.log.generation, self._open.start, self._cursor, uuids, ids, table_offset)
+        block = Block(
+            self.log.number,
+            self.log.generation,
+            self._open.start,
+            self._cursor,
+            uuids.outer,
+            ids.outer,
+            table_offset,
+            uuids.gaps,
+            ids.gaps,
+        )
         if not self.is_replaced:
             self._queue.apply(Indexed(state.number, [block]))
         self._open = _OpenBlock(self._cursor)
@@ -239,9 +246,11 @@ class JobIndex:
         Those of a block are the newest first. Raises: Unavailable; Damaged, after all that can be read.
         """
         await self.catch_up(start)
-        rank = _rank_of(key)
-        by_range = [(block.uuids if isinstance(key, str) else block.ids, block) for block in self._blocks()]
-        likely = sorted((one.end, block.start, block) for one, block in by_range if one.start <= rank < one.end)
+        ranks = [rank_of(key)]
+        ranges_of = _uuid_ranges if isinstance(key, str) else _id_ranges
+        likely = sorted(
+            (one.end, block.start, block) for block in self._blocks() for one in ranges_of(block).ranges_with(ranks)
+        )
         blocks = [None, *(block for _, _, block in likely if block.end > start)]
 
         damage = None
@@ -268,12 +277,10 @@ class JobIndex:
         ranges that may have more such messages are added to `damage`.
         """
         await self.catch_up(start)
-        ranks = sorted(map(_rank_of, uuids))
+        ranks = sorted(map(rank_of, uuids))
         hashes = {crc32(uuid.encode()) for uuid in uuids}
         open_table = self._open.table()  # now, since the block may be closed during the reads
-        likely = [
-            one for one in self._blocks() if bisect_left(ranks, one.uuids.start) < bisect_left(ranks, one.uuids.end)
-        ]
+        likely = [one for one in self._blocks() if any(_uuid_ranges(one).ranges_with(ranks))]
 
         for block in [*(one for one in likely if one.end > start), None]:
             try:

@@ -130,6 +130,9 @@ class Block(Struct, frozen=True, array_like=True, gc=False):
     uuids: Range
     ids: Range
     table_offset: int | None
+    uuid_gaps: bytes = b""
+    id_gaps: bytes = b""
+    """Parts of the two ranges in which it has no keys. See key_ranges.py."""
 
 
 class Lock(Struct, array_like=True, eq=False, gc=False):

@@ -33,6 +33,7 @@ from logmq.client.address import Address
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_jobs, needing_http
 from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownTopic
+from logmq.wire.celery_messages import CELERY_HEADER
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
 from logmq.wire.http.queues import (
@@ -53,7 +54,7 @@ from logmq.wire.http.queues import (
 from logmq.wire.http.records import RecordAnswer, bytes_of
 from logmq.wire.http.tasks import DEFAULT_GROUP, short_name_warning
 from logmq.wire.http.topics import DESCRIBE_TOPIC
-from logmq.wire.job_records import CELERY_HEADER, JobRecord
+from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import JobState, as_queue_word
 
 STATES = ("ready", "delayed", "running", "dead")

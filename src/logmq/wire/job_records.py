@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from logmq.sources import random_bytes
+from logmq.wire.celery_messages import call_in
 
 if TYPE_CHECKING:  # the command line does not load the code for batches
     from logmq.records.records import BatchRecord
@@ -25,7 +26,6 @@ _Headers: TypeAlias = Iterable[tuple[str, bytes | None]]
 TASK_NAME_LENGTH_MAX = 250
 _UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 _HEX_UUID = re.compile(r"([0-9a-f]{8})([0-9a-f]{4})([0-9a-f]{4})([0-9a-f]{4})([0-9a-f]{12})")
-CELERY_HEADER = "celery"
 
 
 class JobRecord(Struct, frozen=True, omit_defaults=True, gc=False):
@@ -83,12 +83,7 @@ class _Call(Struct, gc=False):
     id: Any = None
 
 
-class _CeleryEnvelope(Struct, gc=False):
-    headers: _Call
-
-
 _decode_call = msgspec.json.Decoder(_Call).decode
-_decode_envelope = msgspec.json.Decoder(_CeleryEnvelope).decode
 _NO_IDENTITY = JobIdentity()
 
 
@@ -99,37 +94,23 @@ def identity_of(message: BatchRecord | None) -> JobIdentity:
 
 def identity_in(value: bytes | None, headers: _Headers = ()) -> JobIdentity:
     """The same, from the parts of a message."""
-    if (call := _celery_call(headers) or _json_call(value)) is None:
+    if (call := call_in(headers) or _json_call(value)) is None:
         return _NO_IDENTITY
-    return JobIdentity(call.task[:TASK_NAME_LENGTH_MAX], as_uuid(call.id))
+    task, id = call
+    return JobIdentity(task[:TASK_NAME_LENGTH_MAX], as_uuid(id))
 
 
-def is_from_celery(message: BatchRecord) -> bool:
-    """Whether Celery's transport has sent a message."""
-    return any(name == CELERY_HEADER for name, _ in message.headers)
-
-
-def _celery_call(headers: _Headers) -> _Call | None:
-    for name, value in headers:
-        if name == CELERY_HEADER and value:
-            try:
-                return _decode_envelope(value).headers
-            except (ValueError, msgspec.DecodeError, RecursionError):  # Celery's protocol 1 has the call in the value
-                return None
-    return None
-
-
-def _json_call(value: bytes | None) -> _Call | None:
+def _json_call(value: bytes | None) -> tuple[str, object] | None:
     if not value or b'"task"' not in value:
         return None
     try:
         try:
-            return _decode_call(value)
+            call = _decode_call(value)
         except msgspec.ValidationError:
             return None
         except msgspec.DecodeError:  # Django allows NaN
             call = msgspec.convert(json.loads(value), _Call)
             call.task.encode()  # which refuses half of a surrogate pair
-            return call
     except (ValueError, msgspec.DecodeError, RecursionError):
         return None
+    return call.task, call.id

@@ -83,7 +83,7 @@ class Recorder:
         return [self._record(JobId(index, end.offsets[0]), b"!", end) for end in ends]
 
     def note_runs(self, ends: list[JobEnd]) -> None:
-        """Store what a Celery worker has reported about jobs that it had acknowledged."""
+        """Store what a worker has reported about jobs that it had acknowledged."""
         if self.is_on:
             self.store([self._record(JobId(end.partition, end.offsets[0]), REPORTED, end) for end in ends])
 

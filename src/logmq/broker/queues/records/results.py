@@ -59,7 +59,6 @@ _LETTERS_AT_ONCE = 50
 _HOLD_STEP_MAX_MS = 3_600_000
 """A hold is stored in Meta, so it moves on in steps. With a short retention, a step is about one segment."""
 _PROBLEM = "results"
-_FINAL = frozenset({"done", "cancelled", "expired", "duplicate"})
 
 
 def results_topic(group: str, topic: str) -> str:
@@ -123,17 +122,12 @@ class Results:
         found = []
         async with aclosing(self._stored_ends(id)) as stored:
             async for offset, end in stored:
-                if self._is_final(end):
+                if end.is_final(self._state.version):
                     return end
                 if self.belongs_to(end, message):
                     found.append((offset, end))
         last = max(found, key=itemgetter(0))[1] if found else None
         return None if last is None or last.has_next_attempt else last
-
-    def _is_final(self, end: StoredEnd) -> bool:
-        """Whether its job can have no later end. An earlier one may follow it, if a replaced broker was moving that."""
-        is_last = end.record is None or end.record.outcome in _FINAL or end.is_reported
-        return is_last and end.version == self._state.version
 
     def _unmoved_end(self, id: JobId) -> JobResult | None:
         """The newest one, cut down to this job if it is one of many that were cancelled together."""
@@ -156,7 +150,7 @@ class Results:
 
         ends = [end for _, end in stored] + [end for one in unmoved for end in ends_of(one, messages)]
         replaced = {end.replaced_key for end in ends if end.is_reported}
-        ends = [end for end in ends if not (end.key in replaced and end.outcome == "acknowledged")]
+        ends = [end for end in ends if not (end.is_provisional and end.key in replaced)]
         records = [end.record for end in ends if end.record is not None and self.belongs_to(end, message)]
         return list(dict.fromkeys(records))  # a move may have been repeated
 
@@ -182,27 +176,26 @@ class Results:
             end = stored_end_of(message)
             if end is None or end.record is None or (uuid := end.record.uuid) is None or uuid not in uuids:
                 continue
-            if uuid not in found or found[uuid].id != end.id or not self._is_final(found[uuid]):
+            if uuid not in found or end.replaces(found[uuid], self._state.version):
                 found[uuid] = end if with_results else replace(end, result=None)
         return found
 
     async def id_of(self, uuid: str) -> JobId | None:
         """The id of the job with this uuid, if the topic has a record of it. Raises: as `find`.
 
-        Each retry of a Celery task is a new job with the same uuid. Their reports may arrive in any order.
+        If a task was retried as new jobs, the last of them counts. Their reports may arrive in any order.
         """
         found = []
         async with aclosing(self._stored_ends(uuid)) as stored:
             async for _, end in stored:
                 if end.record is not None and await self._is_current(end):
                     found.append((end.record.enqueued_ms or 0, end.id))
-                    may_have_later_job = end.outcome == "acknowledged" or (end.is_reported and end.outcome == "retried")
-                    if not may_have_later_job:
+                    if not end.may_have_next_job:
                         break
         return max(found)[1] if found else None
 
     async def retried_ms(self, id: JobId) -> int | None:
-        """When Celery sent a new job to retry this one; None if it is not known to have. Raises: Unavailable."""
+        """When a worker sent a new job to retry this one; None if none is known to have. Raises: Unavailable."""
         with suppress(Damaged):
             end = await self.find(id, None)
             if end is not None and end.record is not None and end.record.outcome == "retried":
@@ -415,12 +408,12 @@ class Results:
         return messages
 
     async def _add_acknowledged(self, id: JobId, messages: dict[JobId, Enqueued]) -> None:
-        """Add what the record of a Celery task says, if retention has deleted its message while it ran."""
+        """Add what the provisional record of a job says, if retention has deleted its message while it ran."""
         if id in messages:
             return
         async for _, end in self._stored_ends(id):
-            if end.record is not None and end.outcome == "acknowledged" and end.version == self._state.version:
-                messages[id] = Enqueued(end.record.task, end.record.uuid, end.record.enqueued_ms, is_celery=True)
+            if end.record is not None and end.is_provisional and end.version == self._state.version:
+                messages[id] = Enqueued(end.record.task, end.record.uuid, end.record.enqueued_ms, expects_report=True)
         await asyncio.sleep(0)
 
     async def _add_letters(self, end: JobEnd, messages: dict[JobId, Enqueued]) -> None:

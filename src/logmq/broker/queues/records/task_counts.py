@@ -93,7 +93,7 @@ class TaskCounts:
         for name, counters in self._by_task.items():
             recent = [slot for slot in self._slots[name] if first <= slot.number <= last]
             failure_count = sum([slot.failures for slot in recent])
-            # A long task of Celery may fail when its acknowledgement is no longer recent.
+            # A long run may be reported as failed when its acknowledgement is no longer recent.
             attempt_count = max(failure_count, sum([slot.attempts for slot in recent]))
             report[name] = TaskCounters(
                 outcomes=dict(counters.outcomes),

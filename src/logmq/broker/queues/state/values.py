@@ -94,7 +94,7 @@ class JobEnd(Struct, frozen=True, array_like=True, gc=False):
     original_uuid: str | None = None
     """Takes the place of `original` for the duplicate of a unique job, which may be in another queue."""
     reported_finish_ms: int | None = None
-    """Only for a run that a Celery worker has reported after its acknowledgement: when the task ended."""
+    """Only for a run that a worker has reported after its acknowledgement: when the task ended."""
 
 
 class JobResult(Struct, frozen=True, array_like=True, gc=False):

@@ -3,10 +3,11 @@
     key                 value         header `logmq-record`
     0-17@<version>      the result    the `JobRecord` as JSON; none if the queue keeps no records
     0-17@<version>!     empty         that of a job which has ended without a result
-    0-17@<version>!run  empty         that of a Celery task as its worker has reported it, which replaces `acknowledged`
+    0-17@<version>!run  empty         that of a run which its worker has reported after the acknowledgement
     0-17@<version>#…    empty         that of an attempt which has failed, with the token of its lock
 
-Earlier releases look only for keys of the first kind. The topic also has the tables of job_index.py.
+A later record of a job replaces an earlier one, unless that one is final. Earlier releases look only for keys of the
+first kind. The topic also has the tables of job_index.py.
 """
 
 from __future__ import annotations
@@ -22,12 +23,14 @@ from logmq.broker.queues.state.values import JobKeys, JobResult
 from logmq.errors import InvalidJobHeader
 from logmq.records.job_headers import read_job_headers
 from logmq.records.records import BatchRecord
-from logmq.wire.job_records import JobRecord, RecordOutcome, identity_of, is_from_celery
+from logmq.wire.celery_messages import run_is_reported
+from logmq.wire.job_records import JobRecord, RecordOutcome, identity_of
 from logmq.wire.jobs import JobId
 
 HEADER = "logmq-record"
 REPORTED = b"!run"
 _KEY = re.compile(rb"([0-9]{1,9})-([0-9]{1,18})@([0-9]{1,18})([!#].*)?")
+_FINAL = frozenset({"done", "cancelled", "expired", "duplicate"})
 
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder(JobRecord).decode
@@ -40,7 +43,8 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
     uuid: str | None = None
     time_ms: int | None = None
     due_ms: int | None = None
-    is_celery: bool = False
+    expects_report: bool = False
+    """Whether its acknowledgement says nothing about the run, which its worker reports afterwards."""
 
     @classmethod
     def of(cls, message: BatchRecord | None) -> Enqueued:
@@ -49,12 +53,12 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
         if message is None or message.timestamp_ms < 0:  # as in a plain topic
             return cls(task, uuid)
         due_ms = None
-        is_celery = False
+        expects_report = False
         if message.headers:
-            is_celery = is_from_celery(message)
+            expects_report = run_is_reported(message.headers)
             with suppress(InvalidJobHeader):
                 due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
-        return cls(task, uuid, message.timestamp_ms, max(message.timestamp_ms, due_ms or 0), is_celery)
+        return cls(task, uuid, message.timestamp_ms, max(message.timestamp_ms, due_ms or 0), expects_report)
 
 
 _UNKNOWN = Enqueued()
@@ -87,7 +91,7 @@ class StoredEnd(msgspec.Struct, gc=False):
 
     @property
     def is_reported(self) -> bool:
-        """Whether it is a Celery worker's report of a run. That is the last record of its job, whatever the outcome."""
+        """Whether it is a worker's report of a run. That is the last record of its job, whatever the outcome."""
         return self.key.endswith(REPORTED)
 
     @property
@@ -99,6 +103,28 @@ class StoredEnd(msgspec.Struct, gc=False):
     def has_next_attempt(self) -> bool:
         """Whether it is about an attempt after which the same job has gone on."""
         return self.outcome == "retried" and not self.is_reported
+
+    @property
+    def is_provisional(self) -> bool:
+        """Whether it only stands in for the report of its run."""
+        return self.outcome == "acknowledged"
+
+    @property
+    def may_have_next_job(self) -> bool:
+        """Whether its task may have been retried as a new job with the same uuid."""
+        return self.is_provisional or (self.is_reported and self.outcome == "retried")
+
+    def is_final(self, version: int) -> bool:
+        """Whether its job can have no later end while the queue has this version."""
+        is_last = self.record is None or self.record.outcome in _FINAL or self.is_reported
+        return is_last and self.version == version
+
+    def replaces(self, earlier: StoredEnd, version: int) -> bool:
+        """Whether it counts instead of one that comes before it in the topic, and has the same id or uuid.
+
+        A final end may be followed by an older one of its job, if a replaced broker was still moving that.
+        """
+        return self.id != earlier.id or not earlier.is_final(version)
 
     def keys(self) -> JobKeys:
         """By which it is found."""
@@ -169,19 +195,19 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
         )
         waited_ms = None if end.is_restart else _waited_ms(record, message)
         if end.reported_finish_ms is not None:
-            if not message.is_celery:  # nobody may rewrite the outcome of another kind of job
+            if not message.expects_report:  # nobody may rewrite the outcome of another kind of job
                 continue
             record = replace(record, finished_ms=end.reported_finish_ms)
             waited_ms = None  # it was counted with the acknowledgement
-        elif message.is_celery:
-            record = _of_celery(record)
+        elif message.expects_report:
+            record = _provisional(record)
 
         key = unmoved.key if len(end.offsets) == 1 else b"%s@%s" % (text.encode(), unmoved.key.partition(b"@")[2])
         ends.append(StoredEnd(key, id, unmoved.time_ms, unmoved.value, record, waited_ms))
     return ends
 
 
-def _of_celery(record: JobRecord) -> JobRecord:
+def _provisional(record: JobRecord) -> JobRecord:
     """Without what an acknowledgement does not tell: when the task started, and whether it succeeded."""
     return replace(record, outcome="acknowledged" if record.outcome == "done" else record.outcome, started_ms=None)
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import re
-from contextlib import suppress
 from itertools import islice
 from typing import Any
 
@@ -16,14 +15,11 @@ from msgspec import Raw, Struct
 
 from logmq.limits import JOB_ARGUMENT_SEARCHED_SIZE, JOB_ARGUMENTS_SEARCHED_MAX
 from logmq.records.records import BatchRecord
+from logmq.wire.celery_messages import arguments_in
 
 _ARGUMENT_SHOWN_LENGTH = 200
 _SHOWN_LENGTH = 1_000
-_REPR_LENGTH_MAX = 4_096
-"""Celery shortens its descriptions to 1024 characters by default."""
 _ESCAPES = re.compile(r"\\\\|\\/|(?:\\u[0-9a-fA-F]{4})+")
-_REPR_TOKENS = re.compile(r"""'(?:[^'\\]|\\.)*'?|"(?:[^"\\]|\\.)*"?|[][(){},]""")
-_REPR_KEY = re.compile(r"""^['"](\w+)['"]: """)
 
 
 class _Call(Struct, gc=False):
@@ -33,27 +29,13 @@ class _Call(Struct, gc=False):
     kwargs: dict[str, Raw] | None = None
 
 
-class _CeleryHeaders(Struct, gc=False):
-    argsrepr: str
-    kwargsrepr: str
-
-
-class _CeleryEnvelope(Struct, gc=False):
-    headers: _CeleryHeaders
-
-
 _decode_call = msgspec.json.Decoder(_Call).decode
-_decode_envelope = msgspec.json.Decoder(_CeleryEnvelope).decode
 
 
 def arguments_of(message: BatchRecord) -> list[str]:
     """The text of each argument. A message that is not a call has its value as the only one."""
-    for name, envelope in message.headers:
-        if name == "celery" and envelope:
-            with suppress(ValueError, msgspec.DecodeError, RecursionError):  # protocol 1 has the call in the value
-                headers = _decode_envelope(envelope).headers
-                named = [_REPR_KEY.sub(r"\1=", item) for item in _items_of(headers.kwargsrepr)]
-                return _items_of(headers.argsrepr) + named
+    if (described := arguments_in(message.headers)) is not None:
+        return described
 
     value = message.value or b""
     try:
@@ -87,24 +69,3 @@ def _readable(data: bytes | Raw) -> str:
 def _spelled_out(escapes: re.Match[str]) -> str:
     text: str = json.loads(f'"{escapes[0]}"')
     return text if text.isprintable() and not {"\\", '"'} & set(text) else escapes[0]
-
-
-def _items_of(collection: str) -> list[str]:
-    """The items in the `repr` of a tuple, list or dict. Any other text, such as `<hidden>`, is one item."""
-    text = collection[:_REPR_LENGTH_MAX]
-    if not text.startswith(("(", "[", "{")):
-        return [text] if text else []
-
-    items = []
-    start = 1
-    depth = 0
-    for token in _REPR_TOKENS.finditer(text):
-        if token[0] in {"(", "[", "{"}:
-            depth += 1
-        elif token[0] in {")", "]", "}"}:
-            depth -= 1
-        if depth == 0 or (depth == 1 and token[0] == ","):
-            items.append(text[start : token.start()])
-            start = token.end()
-    items.append(text[start:])  # what is left if Celery has cut the text off
-    return [item.strip() for item in items if item.strip()]

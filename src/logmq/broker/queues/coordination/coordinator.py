@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from logmq.broker.groups.reports import SHARE
 from logmq.broker.queue_registry import Registration
+from logmq.broker.queues.coordination.parent_keeper import ParentKeeper
 from logmq.broker.queues.coordination.recovery import Recovery, restore_settings
 from logmq.broker.queues.core import acknowledgements
 from logmq.broker.queues.core.context import QueueContext
@@ -70,6 +71,8 @@ class QueueCoordinator:
         """By group and topic."""
         self._gates: dict[str, Gate] = {}
         """By group."""
+        self._parent_keepers: dict[str, ParentKeeper] = {}
+        """For the groups that have results."""
         self._is_loaded = False
         self._changing = asyncio.Lock()
         """Held while a queue is created, deleted or registered again."""
@@ -170,6 +173,8 @@ class QueueCoordinator:
             served.close(NotCoordinator(group))
         for gate in self._gates.values():
             gate.stop()
+        for keeper in self._parent_keepers.values():
+            keeper.close()
         self._cancellation_waiters.wake(list(self._cancellation_waiters.by_key))
 
     # -- creating and deleting -----------------------------------------------------------------------------------------
@@ -331,6 +336,7 @@ class QueueCoordinator:
         state = served.queue.state
         await self._registry.set(state.group, state.topic, None)
         del self._queues[state.group, state.topic]
+        self._drop_parent_keeper(state.group)
         if not self._registry.of_group(state.group):
             self._gates.pop(state.group)
 
@@ -392,7 +398,7 @@ class QueueCoordinator:
     async def tidy(self, topic: str | None) -> None:
         """See `Queues.tidy`. To be called every second or so."""
         keys = [key for key, served in self._queues.items() if topic is None or served.queue.state.uses(topic)]
-        oldest_child_ms = cache(Gate.oldest_child_ms)  # once for each group, since it looks at all its queues
+        tidied_keeper = cache(self._tidy_parent_keeper)  # once for each group, since it looks at all its queues
         async for key in in_turns(keys):
             with suppress(LogMQError):  # the next round tries again
                 await self._forget_if_stale(*key)
@@ -406,16 +412,36 @@ class QueueCoordinator:
                 if await served.damage.recheck():
                     served.intake.restart()
                 await self.gate_of(key[0]).reclaim_keys(served.queue)
-                child_ms = oldest_child_ms(self.gate_of(key[0]))
+                keeper = tidied_keeper(key[0])
+                needed_ms = NEVER if keeper is None else keeper.needed_from_ms(served)
+                lacks_hold = needed_ms != NEVER and served.results.has_topic and not served.results.hold
                 is_due = self._context.clock.monotonic() >= served.tidied_s + _LETTERS_INTERVAL_S
-                if topic is not None or is_due or (child_ms != NEVER and served.results.lacks_hold):
+                if topic is not None or is_due or lacks_hold:
                     served.tidied_s = self._context.clock.monotonic()
                     await served.dead_letters.choose_name()
                     await served.dead_letters.forget_deleted()
                     served.dead_letters.lookup.report()
-                    await served.results.keep_for(child_ms)
+                    await served.results.keep_from(needed_ms)
                     await self._update_entry(served)
                     await served.results.adopt_retention()
+                    if keeper is not None:
+                        await keeper.refresh(served)
+
+    def _tidy_parent_keeper(self, group: str) -> ParentKeeper | None:
+        """Returns the group's keeper, which is up to date; None if the group has no results."""
+        queues = self.of_group(group)
+        if group in self._parent_keepers and not self._parent_keepers[group].is_for(queues):
+            self._drop_parent_keeper(group)
+        if not any(served.results.has_topic for served in queues):
+            return None
+        if group not in self._parent_keepers:
+            self._parent_keepers[group] = ParentKeeper(queues)
+        self._parent_keepers[group].tidy()
+        return self._parent_keepers[group]
+
+    def _drop_parent_keeper(self, group: str) -> None:
+        if (keeper := self._parent_keepers.pop(group, None)) is not None:
+            keeper.close()
 
     # -- what Meta and the state know of each other --------------------------------------------------------------------
 
@@ -434,7 +460,7 @@ class QueueCoordinator:
             if entry is not None and served.queue.closed is None:
                 served.queue.advance()
                 letters = served.dead_letters.needed(with_dead=bool(served.retry_count))
-                if not entry.is_limited and served.queue.settings.holds_retention:
+                if served.results.may_hold:
                     letters |= served.results.hold
                 if letters != entry.letters:
                     await self._registry.update(state.group, state.topic, letters=letters)

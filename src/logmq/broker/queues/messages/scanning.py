@@ -157,17 +157,31 @@ async def stretches_of(window: Window, start: int) -> list[Stretch]:
     return _stretches_by_batch(window, start)
 
 
+async def header_names_in(window: Window, names: Sequence[str]) -> set[str]:
+    """Those of these headers that the messages of a chunk may have. No record is decoded."""
+
+    def search() -> set[str]:
+        bodies = (_searchable_body(window, position, header) for position, header in window.headers)
+        return {name for body in bodies for name in names if name.encode() in body}
+
+    return await asyncio.to_thread(search) if window.expands else search()
+
+
+def _searchable_body(window: Window, position: int, header: BatchHeader) -> bytes:
+    """The uncompressed records of a batch. It is empty if they cannot be read, and so never become jobs."""
+    try:
+        return body_of(header, window.chunk.data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
+    except (MalformedRecord, CannotDecompress):
+        return b""
+
+
 def _stretches_by_batch(window: Window, start: int) -> list[Stretch]:
     """It may run on any thread."""
     stretches: list[Stretch] = []
     for position, header in window.headers:
         if header.attributes & CONTROL or header.next_offset <= start:
             continue
-        try:
-            body = body_of(header, window.chunk.data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
-        except (MalformedRecord, CannotDecompress):
-            body = b""
-        stretch = _stretch(start, header.next_offset, body, header.record_count)
+        stretch = _stretch(start, header.next_offset, _searchable_body(window, position, header), header.record_count)
         if len(stretches) > _STRETCHES_PER_CHUNK:
             stretches[-1] = stretches[-1].merged(stretch)
         else:

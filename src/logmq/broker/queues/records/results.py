@@ -31,6 +31,7 @@ from logmq.broker.queues.storing.stored_ends import (
     Enqueued,
     Messages,
     StoredEnd,
+    copies_of,
     ends_of,
     jobs_of,
     keys_of,
@@ -167,17 +168,24 @@ class Results:
 
         For `damage`, see `JobIndex.messages_of_uuids`. Raises: Unavailable.
         """
+        found = await self._last_stored(uuids, damage, with_results=with_results)
+        return {uuid: end for uuid, (_, end) in found.items()}
+
+    async def _last_stored(
+        self, uuids: Collection[str], damage: list[Damaged], *, with_results: bool
+    ) -> dict[str, tuple[int, StoredEnd]]:
+        """The same, each with its offset."""
         try:
             index = self._index_of(await self._logs.topics.find(self._name))
         except UnknownTopic:
             return {}
-        found: dict[str, StoredEnd] = {}
+        found: dict[str, tuple[int, StoredEnd]] = {}
         async for message in index.messages_of_uuids(uuids, damage):
-            end = stored_end_of(message)
+            end = stored_end_of(message, accepts_copy=True)
             if end is None or end.record is None or (uuid := end.record.uuid) is None or uuid not in uuids:
                 continue
-            if uuid not in found or end.replaces(found[uuid], self._state.version):
-                found[uuid] = end if with_results else replace(end, result=None)
+            if uuid not in found or end.replaces(found[uuid][1], self._state.version):
+                found[uuid] = message.offset, end if with_results else replace(end, result=None)
         return found
 
     async def id_of(self, uuid: str) -> JobId | None:
@@ -261,29 +269,71 @@ class Results:
         return None if topic is None else self._index_of(topic)
 
     async def _store_table(self, key: bytes, table: bytes) -> int:
-        now_ms = self._queue.context.clock.now_ms()
-        data = encode([BatchRecord(0, now_ms, key, table)])
-        append = Append(TopicPartition(self._name, 0), data, (0,), (0,), 1, now_ms)
+        return await self._append_batch([BatchRecord(0, self._queue.context.clock.now_ms(), key, table)])
+
+    async def _append_batch(self, messages: list[BatchRecord]) -> int:
+        """Returns the offset of the first message."""
+        time_ms = max([message.timestamp_ms for message in messages])
+        append = Append(TopicPartition(self._name, 0), encode(messages), (0,), (0,), len(messages), time_ms)
         return all_stored(await self._logs.records.append([append]))[0].first_offset
 
-    @property
-    def lacks_hold(self) -> bool:
-        """Whether the topic exists, and has no hold."""
-        return not self.hold and self._name in self._logs.topics.by_name
+    # -- keeping -----------------------------------------------------------------------------------------------------
 
-    async def keep_for(self, enqueued_ms: int) -> None:
-        """Let `hold` keep all that had not expired at this time, which may be NEVER. Raises: Unavailable."""
-        if enqueued_ms == NEVER or self._name not in self._logs.topics.by_name:
+    @property
+    def has_topic(self) -> bool:
+        """Whether the topic exists."""
+        return self._name in self._logs.topics.by_name
+
+    @property
+    def may_hold(self) -> bool:
+        """Whether the queue may keep results for longer than their retention."""
+        is_limited = self._queue.context.registry.is_limited(self._state.group, self._state.topic)
+        return self._queue.settings.holds_retention and not is_limited
+
+    async def keep_from(self, time_ms: int) -> None:
+        """Let `hold` keep all that was stored from this time on, which may be NEVER. Raises: Unavailable."""
+        if time_ms == NEVER or not self.has_topic:
             self.hold = {}
             return
-        retention_ms = self._queue.settings.result_retention_ms
-        time_ms = max(0, enqueued_ms - retention_ms)
-        step_ms = min(_HOLD_STEP_MAX_MS, retention_ms // RETAINED_SEGMENTS)
+        step_ms = min(_HOLD_STEP_MAX_MS, self._queue.settings.result_retention_ms // RETAINED_SEGMENTS)
 
         partition = TopicPartition(self._name, 0)
         await self._logs.refresh_bounds([partition])
         offset = await self._logs.records.find_timestamp(partition, time_ms - time_ms % step_ms)
         self.hold = {self._name: {0: offset}}
+
+    def settled_before_ms(self) -> int:
+        """A time before which all ends have expired, and have been moved to the topic."""
+        expired_ms = self._queue.context.clock.now_ms() - self._queue.settings.result_retention_ms
+        oldest = next(iter(self._state.unmoved_results.values()), None)
+        return expired_ms if oldest is None else min(expired_ms, oldest.time_ms)
+
+    async def copy_forward(self, uuids: Collection[str], before_ms: int) -> dict[str, StoredEnd]:
+        """Copy those of the `last_ends` of these jobs that were stored before a time. Returns all, without results.
+
+        Durability: when it returns. Raises: Damaged, DiskFull, Unavailable.
+        """
+        damage: list[Damaged] = []
+        async with self._moving:  # so that no newer end gets between an end and its copy
+            found = await self._last_stored(uuids, damage, with_results=False)
+            if damage:
+                raise damage[0]
+            offsets = sorted([offset for offset, end in found.values() if (end.copied_ms or end.time_ms) < before_ms])
+            while offsets:
+                del offsets[: await self._copy_batch(offsets[:_BATCH_COUNT])]
+        return {uuid: end for uuid, (_, end) in found.items()}
+
+    async def _copy_batch(self, offsets: list[int]) -> int:
+        """Copy as many of these messages as fit into a batch, and return their number."""
+        context = self._queue.context
+        selection = await context.reader.select(self._logs.topics.get(self._name), 0, offsets, _BATCH_SIZE)
+        if unreadable := [offset for offset in selection.missing if not selection.is_deleted(offset)]:
+            raise Damaged(str(TopicPartition(self._name, 0)), unreadable[0], unreadable[-1] + 1)
+
+        messages = selection.records()
+        await wait_for_capacity(self._logs.records)
+        await self._append_batch(copies_of(filter(None, messages.values()), context.clock.now_ms()))
+        return len(messages)
 
     async def adopt_retention(self) -> None:
         """Give the topic, if there is one, the group's retention. Raises: DiskFull, Unavailable."""

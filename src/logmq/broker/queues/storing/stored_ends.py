@@ -8,12 +8,16 @@
 
 A later record of a job replaces an earlier one, unless that one is final. Earlier releases look only for keys of the
 first kind. The topic also has the tables of job_index.py.
+
+An expired end that a child still needs is copied to the end of the topic. The copy has the same key, value and time,
+and the header `logmq-copied`, with the time of the copy in milliseconds. Only the search for parents uses it.
+To earlier releases it is a repeated move, which their other lookups ignore because it has expired.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 import msgspec
@@ -29,7 +33,10 @@ from logmq.wire.jobs import JobId
 
 HEADER = "logmq-record"
 REPORTED = b"!run"
+_COPIED = "logmq-copied"
+_COPIES_KEY = b"copies"
 _KEY = re.compile(rb"([0-9]{1,9})-([0-9]{1,18})@([0-9]{1,18})([!#].*)?")
+_TIME = re.compile(rb"[0-9]{1,18}")
 _FINAL = frozenset({"done", "cancelled", "expired", "duplicate"})
 
 _encode = msgspec.json.Encoder().encode
@@ -76,6 +83,8 @@ class StoredEnd(msgspec.Struct, gc=False):
     record: JobRecord | None
     waited_ms: int | None = None
     """For a first attempt, from when the job was due until a worker took it. This is not stored."""
+    copied_ms: int | None = None
+    """For a copy, when it was made."""
 
     @property
     def version(self) -> int:
@@ -122,8 +131,10 @@ class StoredEnd(msgspec.Struct, gc=False):
     def replaces(self, earlier: StoredEnd, version: int) -> bool:
         """Whether it counts instead of one that comes before it in the topic, and has the same id or uuid.
 
-        A final end may be followed by an older one of its job, if a replaced broker was still moving that.
+        It may be the older of the two, if a broker that has been replaced was still storing it.
         """
+        if self.copied_ms is not None:
+            return self.time_ms > earlier.time_ms or (self.key, self.time_ms) == (earlier.key, earlier.time_ms)
         return self.id != earlier.id or not earlier.is_final(version)
 
     def keys(self) -> JobKeys:
@@ -135,23 +146,38 @@ class StoredEnd(msgspec.Struct, gc=False):
         return () if self.record is None else ((HEADER, _encode(self.record)),)
 
 
-def stored_end_of(message: BatchRecord) -> StoredEnd | None:
-    """What a message of a results topic says; None if it is about no job."""
+def stored_end_of(message: BatchRecord, *, accepts_copy: bool = False) -> StoredEnd | None:
+    """What a message of a results topic says; None if it is about no job, or is a copy that is not wanted."""
     if (match := _KEY.fullmatch(message.key or b"")) is None:
         return None
-    record = None
+    record = copied_ms = None
     for name, value in message.headers:
         if name == HEADER:
             with suppress(msgspec.DecodeError):  # a later release may have more outcomes
                 record = _decode(value or b"")
+        elif name == _COPIED and value and _TIME.fullmatch(value):
+            copied_ms = int(value)
+    if copied_ms is not None and not accepts_copy:
+        return None
+
+    id = JobId(int(match[1]), int(match[2]))
     result = None if match[4] else message.value
-    return StoredEnd(match[0], JobId(int(match[1]), int(match[2])), message.timestamp_ms, result, record)
+    return StoredEnd(match[0], id, message.timestamp_ms, result, record, copied_ms=copied_ms)
 
 
 def keys_of(message: BatchRecord) -> JobKeys:
     """By which a message of a results topic is found."""
-    end = stored_end_of(message)
+    end = stored_end_of(message, accepts_copy=True)
     return (None, None) if end is None else end.keys()
+
+
+def copies_of(messages: Iterable[BatchRecord], now_ms: int) -> list[BatchRecord]:
+    """A batch with copies of these messages. It starts with an empty one, so that retention and holds see it as new."""
+    batch = [BatchRecord(0, now_ms, _COPIES_KEY, b"")]
+    for message in messages:
+        headers = [(name, value) for name, value in message.headers if name != _COPIED]
+        batch.append(replace(message, offset=len(batch), headers=(*headers, (_COPIED, b"%d" % now_ms))))
+    return batch
 
 
 def jobs_of(unmoved: JobResult) -> list[JobId]:

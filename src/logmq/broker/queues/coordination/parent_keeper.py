@@ -1,0 +1,173 @@
+"""Keeps the results of parents for as long as their children wait, run or are dead, and lets all others expire.
+
+A child may need any end that had not expired when it arrived. So the results topics of its group get a hold that
+reaches back that far. Once a child is older than the retention, a pass copies the expired ends of all parents to the
+end of their topics. The hold can then move on:
+
+    before    | expired: . . P . . P . | not expired: . . . . |
+                ^ hold
+    after     | expired: . . P . . P . | not expired: . . . . | P P
+                                         ^ hold
+
+Nothing is stored about passes. After a restart, or while passes fail, the hold reaches back from the oldest child
+again, which covers the copies too. An earlier release sets the same hold, and finds parents by their copies.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
+from heapq import merge
+from itertools import islice
+
+from logmq.broker.queues.core.chores import Chore
+from logmq.broker.queues.intake.unread_children import UnreadChildren
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.errors import Damaged, LogMQError
+from logmq.limits import DEAD_JOB_PARENTS_KEPT_MS
+from logmq.model import TopicPartition
+from logmq.records.job_headers import read_conditions
+from logmq.wire.job_records import as_uuid
+
+_INTERVAL_MIN_MS = 60_000
+_INTERVAL_MAX_MS = 24 * 3_600_000
+"""Between these limits, the time between two passes is the group's shortest retention of results."""
+_JOBS_PER_TURN = 500
+_GATHERED_COUNT = 50_000
+"""Parents that are collected before they are looked up, since many children may have the same ones."""
+_PARENTS_PER_STEP = 200
+
+
+class ParentKeeper:
+    """Decides which results a group's children need. It is replaced when the group's queues change. Not thread-safe."""
+
+    def __init__(self, queues: Sequence[ServedQueue]) -> None:
+        context = queues[0].queue.context
+        self._queues = queues
+        self._versions = _versions_of(queues)
+        self._clock = context.clock
+        self._unread = {served: UnreadChildren(served.queue) for served in queues}
+        self._oldest_child_ms = 0
+        self._copied_before_ms: dict[ServedQueue, int] = {}
+        """For each queue, the time before which its results topic has nothing that lacks a copy and is needed."""
+        self._next_pass_ms = self._clock.now_ms() + _INTERVAL_MIN_MS  # a broker that has just started is busy
+        name = f"keeping the results of parents in group {queues[0].queue.state.group}"
+        self._passing = Chore(name, self._pass, context.logs.store.metrics.problems)
+
+    def is_for(self, queues: Sequence[ServedQueue]) -> bool:
+        """Whether these are its queues, and none has had its offsets set, which may bring children back."""
+        return _versions_of(queues) == self._versions
+
+    def close(self) -> None:
+        """Stop a pass that is under way."""
+        self._passing.cancel()
+
+    def needed_from_ms(self, served: ServedQueue) -> int:
+        """The time from which a queue's results topic has to be kept; NEVER if no child needs it."""
+        if self._oldest_child_ms == NEVER:
+            return NEVER
+        unexpired_ms = self._oldest_child_ms - served.queue.settings.result_retention_ms
+        return max(unexpired_ms, self._copied_before_ms.get(served, 0))
+
+    async def refresh(self, served: ServedQueue) -> None:
+        """Ask where the partitions of a queue end, since a full one does not follow them. Raises: Unavailable."""
+        if any(jobs.ready.count or jobs.blocked.count for jobs in served.queue.state.partitions.values()):
+            await served.intake.refresh()
+
+    def tidy(self) -> None:
+        """Note the oldest child, and start a pass if one is due. To be called every second or so."""
+        now_ms = self._clock.now_ms()
+        partitions = [jobs for served in self._queues for jobs in served.queue.state.partitions.values()]
+        live_ms = min([jobs.conditional.lowest_value() for jobs in partitions], default=NEVER)
+        dead_ms = min([jobs.dead_conditional.lowest_value() for jobs in partitions], default=NEVER)
+        unread_ms = min([unread.oldest_ms() for unread in self._unread.values()])
+        self._oldest_child_ms = min(live_ms, unread_ms, max(dead_ms, now_ms - DEAD_JOB_PARENTS_KEPT_MS))
+
+        retention_ms = min([served.queue.settings.result_retention_ms for served in self._queues])
+        interval_ms = min(max(retention_ms, _INTERVAL_MIN_MS), _INTERVAL_MAX_MS)
+        if now_ms >= max(self._next_pass_ms, self._oldest_child_ms + interval_ms):
+            self._next_pass_ms = now_ms + interval_ms
+            self._passing.start()
+
+    # -- a pass --------------------------------------------------------------------------------------------------------
+
+    async def _pass(self) -> None:
+        expired_before_ms = {one: one.results.settled_before_ms() for one in self._queues if one.results.may_hold}
+        if not expired_before_ms:
+            return
+        with suppress(LogMQError):  # the hold stays where it is
+            have_all_ended = True
+            async for uuids in self._parents_in_steps():
+                have_all_ended &= await _copy_ends(uuids, expired_before_ms)
+
+            # A parent that has not been read may turn out to be the duplicate of any job that has ended.
+            if have_all_ended or not any(unread.may_have_duplicates for unread in self._unread.values()):
+                self._copied_before_ms = expired_before_ms
+
+    async def _parents_in_steps(self) -> AsyncIterator[list[str]]:
+        """Each step has parents of about the same age, so that its lookup reads few blocks."""
+        gathered = set[str]()
+        async for uuids in self._parents():
+            gathered.update(uuids)
+            if len(gathered) >= _GATHERED_COUNT:
+                for step in _in_steps(gathered):
+                    yield step
+                gathered.clear()
+        for step in _in_steps(gathered):
+            yield step
+
+    async def _parents(self) -> AsyncIterator[list[str]]:
+        """Those of each child. Unread children come first, so that none is missed if it is read meanwhile."""
+        for served, unread in self._unread.items():
+            async for uuids in unread.parents():
+                yield uuids
+            for index in list(served.queue.state.partitions):
+                async for uuids in _parents_of_jobs(served, index):
+                    yield uuids
+
+
+def _versions_of(queues: Sequence[ServedQueue]) -> list[tuple[ServedQueue, int]]:
+    return [(served, served.queue.state.version) for served in queues]
+
+
+def _in_steps(uuids: set[str]) -> list[list[str]]:
+    ordered = sorted(uuids)
+    return [ordered[start : start + _PARENTS_PER_STEP] for start in range(0, len(ordered), _PARENTS_PER_STEP)]
+
+
+async def _parents_of_jobs(served: ServedQueue, index: int) -> AsyncIterator[list[str]]:
+    """The parents of each unfinished or dead job in a partition. Raises: Damaged, Unavailable."""
+    jobs = served.queue.state.partitions[index]
+    lists = (jobs.conditional, jobs.dead_conditional)  # read together, since jobs move between them
+    start = 0
+    while entries := list(islice(merge(*[one.entries(start) for one in lists]), _JOBS_PER_TURN)):
+        start = entries[-1][0] + 1
+        offsets = [offset for offset, arrived_ms, _ in entries if arrived_ms != NEVER]
+        while offsets:
+            messages = await served.dead_letters.messages(index, offsets)
+            for offset, message in messages.items():
+                if message is not None:
+                    yield read_conditions(message.headers, 0).parents()
+                elif any(one.get(offset) for one in lists):
+                    raise Damaged(str(TopicPartition(served.queue.state.topic, index)), offset, offset + 1)
+            del offsets[: len(messages)]
+            await asyncio.sleep(0)
+        await asyncio.sleep(0)
+
+
+async def _copy_ends(uuids: list[str], expired_before_ms: dict[ServedQueue, int]) -> bool:
+    """Copy the expired ends of these jobs, and of those that did their work. Returns whether each job has an end."""
+    seen = set[str]()
+    ended = set[str]()
+    wanted = set(uuids)
+    while wanted:
+        originals = set[str]()
+        for served, before_ms in expired_before_ms.items():
+            ends = await served.results.copy_forward(wanted, before_ms)
+            ended.update(ends)
+            originals.update(filter(None, [end.record and as_uuid(end.record.duplicate_of) for end in ends.values()]))
+        seen |= wanted
+        wanted = originals - seen
+    return ended == seen

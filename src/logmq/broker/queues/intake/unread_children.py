@@ -1,0 +1,112 @@
+"""Finds the jobs with parents among the messages that a queue has not read.
+
+Until a backlog has been searched, any of its messages may have parents whose results have to be kept. The search goes
+by bytes, and decodes only the chunks that name parents. Nothing is stored, so it starts again when the queue is loaded.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import NamedTuple
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.messages.reading import Window
+from logmq.broker.queues.messages.scanning import Message, header_names_in, scan
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.values import Range
+from logmq.errors import LogMQError, OffsetOutOfRange
+from logmq.limits import READ_SIZE
+from logmq.model import Format
+from logmq.records.job_headers import AFTER, DEDUP_ID
+
+
+class _Mark(NamedTuple):
+    """Where the partitions ended at some time."""
+
+    time_ms: int
+    ends: dict[int, int]
+
+
+class UnreadChildren:
+    """The unread messages of one version of a queue. Not thread-safe."""
+
+    def __init__(self, queue: Queue) -> None:
+        self.may_have_duplicates = False
+        """Whether any message that was unread at the last search may have a deduplication id."""
+        self._queue = queue
+        self._logs = queue.context.logs
+        self._partitions = queue.state.partitions
+        self._mark = _Mark(0, {})
+        self._read_ms = 0
+        """All messages that arrived before this time have been read."""
+        self._is_behind = True
+        self._childless_ends: dict[int, int] = {}
+        """By partition, an offset before which no unread message has parents."""
+        self._dedup_ends: dict[int, int] = {}
+        """By partition, an offset from which no message that was searched has a deduplication id."""
+
+    def oldest_ms(self) -> int:
+        """The earliest time at which any of them may have arrived. To be called every second or so.
+
+        It is NEVER while the queue reads its messages by the next call, so a busy queue needs no hold.
+        """
+        try:
+            if self._has_read(self._mark):
+                self._read_ms = self._mark.time_ms
+                self._mark = _Mark(self._queue.context.clock.now_ms(), self._ends())
+                self._is_behind &= not self._has_read(self._mark)
+            else:
+                self._is_behind = True
+        except LogMQError:  # it is unknown where a partition ends
+            self._is_behind = True
+        return self._read_ms if self._is_behind else NEVER
+
+    async def parents(self) -> AsyncIterator[list[str]]:
+        """The parents of all that are unread now, even in open transactions. Raises: Damaged, Unavailable."""
+        await self._logs.refresh_bounds(self._queue.topic().partitions())
+        self.may_have_duplicates = any(self._first_unread(index) < end for index, end in self._dedup_ends.items())
+        for index, end in self._ends().items():
+            jobs = self._partitions[index]
+            has_children = False
+            for gap in [*jobs.gaps, Range(jobs.cursor, end)]:
+                offset = max(gap.start, self._childless_ends.get(index, 0))
+                while offset < gap.end:
+                    try:
+                        window = await self._read(index, offset)
+                    except OffsetOutOfRange as error:
+                        offset = max(offset + 1, error.log_start_offset)
+                        continue
+
+                    names = await header_names_in(window, [AFTER, DEDUP_ID])
+                    if AFTER in names:
+                        has_children = True
+                        async for found, _ in scan(window, Range(offset, gap.end), needs_keys=False):
+                            for message in found:
+                                if isinstance(message, Message):
+                                    yield message.conditions.parents()
+
+                    offset = max(offset + 1, window.chunk.next_offset)
+                    if DEDUP_ID in names:
+                        self.may_have_duplicates = True
+                        self._dedup_ends[index] = offset
+                    if not has_children:
+                        self._childless_ends[index] = offset
+
+    async def _read(self, index: int, offset: int) -> Window:
+        await asyncio.sleep(0)
+        return await self._queue.context.reader.read(self._queue.topic(), index, offset, READ_SIZE, uncommitted=True)
+
+    def _ends(self) -> dict[int, int]:
+        """Those of the partitions, unless the topic is plain and so has no headers. Raises: LogMQError."""
+        topic = self._queue.topic()
+        if topic.format is Format.PLAIN:
+            return {}
+        return {one.index: self._logs.records.bounds(one).high_watermark for one in topic.partitions()}
+
+    def _has_read(self, mark: _Mark) -> bool:
+        return all(self._first_unread(index) >= end for index, end in mark.ends.items())
+
+    def _first_unread(self, index: int) -> int:
+        jobs = self._partitions[index]
+        return jobs.gaps[0].start if jobs.gaps else jobs.cursor

@@ -16,12 +16,12 @@ from tests.unit.broker.queues.rig import (
     on_one_broker,
 )
 
-from logmq.broker.producing.contents import Content
 from logmq.broker.queues.intake import intake
 from logmq.broker.queues.records.results import Results, results_topic
 from logmq.broker.queues.storing.stored_ends import stored_end_of
 from logmq.errors import UnknownJob
 from logmq.model import TopicPartition
+from logmq.records.batches import Compression
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import Append
 from logmq.wire.job_records import new_uuid
@@ -91,19 +91,18 @@ async def parents_results(rig: Rig, offset: int = 0) -> list[bytes | None]:
 
 
 async def fill_backlog(rig: Rig) -> None:
-    """The queue reads only the first of these jobs."""
-    for _ in range(3):
-        await enqueue(rig, CHILDREN)
+    """The queue reads no later message until these three jobs have been taken."""
+    await rig.send(b"a", b"b", b"c", topic=CHILDREN)
+    await asyncio.sleep(1)
 
 
 def results_of(rig: Rig) -> Results:
     return rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).results
 
 
-async def append(rig: Rig, messages: list[BatchRecord]) -> None:
-    for message in messages:
-        data = encode([message])
-        await rig.broker.records.append([Append(TopicPartition(RESULTS, 0), data, (0,), (0,), 1, message.timestamp_ms)])
+async def append(rig: Rig, topic: str, message: BatchRecord, compression: Compression = Compression.NONE) -> None:
+    data = encode([message], compression)
+    await rig.broker.records.append([Append(TopicPartition(topic, 0), data, (0,), (0,), 1, message.timestamp_ms)])
 
 
 @on_both_engines_slowly
@@ -236,7 +235,7 @@ async def test_a_child_is_noticed_in_a_compressed_batch_behind_a_backlog_that_wa
     await assert_others_have_expired(rig)
 
     after = (("logmq-job-after", (await run(rig, b"1")).encode()),)
-    await rig.send(Content(b"x" * 100_000, None, after), topic=CHILDREN)
+    await append(rig, CHILDREN, BatchRecord(0, rig.clock.now_ms(), None, b"x" * 1_000_000, after), Compression.ZSTD)
     await keep_busy(rig)
     await assert_others_have_expired(rig)
     assert b"1" in await stored_results(rig)
@@ -311,6 +310,6 @@ async def test_a_late_copy_does_not_hide_a_newer_end(rig: Rig) -> None:
     await rig.broker.queues.retry(GROUP, TOPIC, None, [JobState.DEAD])
     await rig.ack(*await rig.take(), outcome=Outcome.REJECT, reason="again")
     await asyncio.sleep(1)
-    await append(rig, copies)
+    await append(rig, RESULTS, copies[-1])
     ends = await results_of(rig).last_ends([parent], [], with_results=False)
     assert ends[parent].record.error == "again"

@@ -164,7 +164,7 @@ JOB_PARENT_WAIT_MS = 10 * 60_000
 """How long a job waits for a parent that is in no queue, since that may still be in an outbox."""
 
 DEAD_JOB_PARENTS_KEPT_MS = 14 * 24 * 3_600_000
-"""How long a dead job keeps the results of its parents from expiring, in case it is retried."""
+"""How long a dead job keeps all results of its group from expiring, if those of its parents cannot be copied."""
 
 STUCK_TIMEOUT_S = 1200
 """How long a worker with too many stuck threads waits for one. Linux gives up a dead connection after 16 minutes."""

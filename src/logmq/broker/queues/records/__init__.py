@@ -1,1 +1,8 @@
-"""TODO"""
+"""The results and records of jobs, after their attempts have ended.
+
+results.py      moves results and records to their topic, keeps them there, and finds them again
+task_counts.py  outcomes and durations by task
+uuids.py        finds a job by its uuid
+job_index.py    finds the messages of a job in a log
+key_ranges.py   rules out most blocks of that index
+"""

@@ -167,7 +167,8 @@ async def _copy_ends(uuids: list[str], expired_before_ms: dict[ServedQueue, int]
         for served, before_ms in expired_before_ms.items():
             ends = await served.results.copy_forward(wanted, before_ms)
             ended.update(ends)
-            originals.update(filter(None, [end.record and as_uuid(end.record.duplicate_of) for end in ends.values()]))
+            records = filter(None, [end.record for end in ends.values()])
+            originals.update(filter(None, [as_uuid(record.duplicate_of) for record in records]))
         seen |= wanted
         wanted = originals - seen
     return ended == seen

@@ -1,12 +1,13 @@
 """Turns the messages of a topic into jobs.
 
-intake.py       follows the topic, and decides which messages to read when
-admission.py    enters them as jobs: due times, priorities and duplicates
-new_jobs.py     sorts new jobs into the lists of the state
-lookahead.py    searches unread messages for priorities, and chooses what to read first
-backlog.py      counts the unread messages
-held_back.py    the jobs behind an open transaction
-isolation.py    hides aborted messages that were read ahead uncommitted
-damage.py       keeps the jobs whose messages cannot be read
-key_reader.py   rebuilds the chains of key order after a queue is loaded
+intake.py            follows the topic, and decides which messages to read when
+admission.py         enters them as jobs: due times, priorities and duplicates
+new_jobs.py          sorts new jobs into the lists of the state
+lookahead.py         searches unread messages for priorities, and chooses what to read first
+backlog.py           counts the unread messages
+held_back.py         the jobs behind an open transaction
+isolation.py         hides aborted messages that were read ahead uncommitted
+damage.py            keeps the jobs whose messages cannot be read
+unread_children.py   finds the jobs with parents among the unread messages
+key_reader.py        rebuilds the chains of key order after a queue is loaded
 """

@@ -18,7 +18,6 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from heapq import nlargest
 from itertools import chain, pairwise
-from operator import sub
 from typing import NamedTuple
 
 from logmq.broker.queues.state.values import Range
@@ -63,7 +62,7 @@ class KeyRanges(NamedTuple):
 
 def _useful_gaps(ranks: list[int]) -> list[Range]:
     """The gaps between these ascending ranks that are the most likely to rule the block out."""
-    spans = list(map(sub, ranks[len(ranks) // _PART_COUNT :], ranks))
+    spans = [last - first for first, last in zip(ranks, ranks[len(ranks) // _PART_COUNT :], strict=False)]
     densest = ranks[spans.index(min(spans))]
     usual_width = _PART_COUNT * (min(spans) + 1)  # that of a block without outliers
 

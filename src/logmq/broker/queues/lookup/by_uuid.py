@@ -101,7 +101,8 @@ class UuidLookup:
     async def _by_record(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
         found = {}
         for uuid, newest in (await self._stored_ends(served, uuids)).items():
-            if not self._with_outdated and newest.time_ms <= expired_ms(served.queue):
+            has_expired = newest.copied_ms is not None or newest.time_ms <= expired_ms(served.queue)
+            if has_expired and not self._with_outdated:
                 continue
             end = await self._end_of_last_job(served, uuid, newest)
             trace = Trace(served, end.id, uuid)

@@ -202,26 +202,12 @@ class Results:
                         break
         return max(found)[1] if found else None
 
-    async def retried_ms(self, id: JobId) -> int | None:
-        """When a worker sent a new job to retry this one; None if none is known to have. Raises: Unavailable."""
-        with suppress(Damaged):
-            end = await self.find(id, None)
-            if end is not None and end.record is not None and end.record.outcome == "retried":
-                return end.record.finished_ms
-        return None
-
     async def _is_current(self, end: StoredEnd) -> bool:
         """Whether something in the topic is about the job that has its id now."""
         if end.version == self._state.version:
             return True
         messages = await self._dead_letters.messages(end.id.partition, [end.id.offset])
         return self.belongs_to(end, messages.get(end.id.offset))
-
-    async def id_of_formerly_dead(self, uuid: str) -> JobId | None:
-        """The id of the job with this uuid, if it has been dead, and its record has yet to be moved."""
-        unmoved = [one for one in self._state.unmoved_results.values() if one.end is not None and one.end.letters]
-        messages = await self._messages(unmoved)
-        return next((id for id, message in messages.items() if message.uuid == uuid), None)
 
     async def _stored_ends(self, key: str | JobId) -> AsyncGenerator[tuple[int, StoredEnd], None]:
         """What the topic has for a job and has not expired, each with its offset."""

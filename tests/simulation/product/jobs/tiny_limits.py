@@ -26,8 +26,23 @@ _LIMITS = {
     "broker.queues.tools.listing": {"_LISTED_PER_STEP": [1], "READ_SIZE": [1]},
     "broker.queues.tools.changing": {"JOBS_CANCELLED_WITH_RECORDS_MAX": [1]},
     "broker.queues.intake.backlog": {"READ_SIZE": [1]},
-    "broker.queues.gate.dependencies": {"JOB_PARENTS_WATCHED_MAX": [0, 2], "_PARENTS_PER_TURN": [1]},
+    "broker.queues.gate.dependencies": {
+        "JOB_PARENTS_WATCHED_MAX": [0, 2],
+        "_PARENTS_PER_TURN": [1],
+        "_VERDICTS_PER_TURN": [1],
+    },
     "broker.queues.coordination.coordinator": {"_LOADED_PER_TURN": [1]},
+    "broker.queues.coordination.parent_keeper": {
+        "_INTERVAL_MIN_MS": [1000],
+        "_INTERVAL_MAX_MS": [5000],
+        "_PARENTS_PER_STEP": [1],
+        "_GATHERED_COUNT": [2],
+        "_JOBS_PER_TURN": [1],
+    },
+    "broker.queues.intake.unread_children": {"READ_SIZE": [1]},
+    "broker.queues.records.key_ranges": {"JOB_INDEX_GAPS_MAX": [0, 1]},
+    "broker.queues.gate.exclusion": {"_JOBS_PER_TURN": [1]},
+    "broker.queues.gate.uniqueness": {"_BUCKET_COUNT": [1]},
     "broker.queues.letters.dead_letters": {"DEAD_LETTERS_AT_ONCE": [1], "READ_SIZE": [1]},
     "broker.queues.state.dedup_ids": {"_OLDEST_COUNT": [1]},
     "broker.queues.gate.parent_watch": {"STEP_COUNT": [1, 2]},
@@ -106,9 +121,12 @@ class TinyLimits:
 
 
 def _drawn(table: dict[str, dict[str, list]], random: Random, share: float) -> dict[tuple[str, str], object]:
-    return {
-        (module, name): random.choice(values)
-        for module, limits in table.items()
-        for name, values in limits.items()
-        if random.random() < share
-    }
+    """Each constant has a generator of its own, so that a new or moved one changes nothing else about a seed."""
+    seed = random.getrandbits(64)
+    drawn = {}
+    for module, limits in table.items():
+        for name, values in limits.items():
+            own = Random(f"{seed} {module.rpartition('.')[2]} {name}")
+            if own.random() < share:
+                drawn[module, name] = own.choice(values)
+    return drawn

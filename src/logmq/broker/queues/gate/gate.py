@@ -21,7 +21,7 @@ from logmq.broker.queues.state.job_list import NEVER, DueList, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.clock import Clock
 from logmq.errors import LogMQError
-from logmq.limits import DEAD_JOB_PARENTS_KEPT_MS, QUEUE_CATCH_UP_S, QUEUE_RETRY_S
+from logmq.limits import QUEUE_CATCH_UP_S, QUEUE_RETRY_S
 from logmq.problems import Problems
 from logmq.turns import in_turns
 from logmq.wire.jobs import JobId
@@ -225,13 +225,6 @@ class Gate(QueueGate):
         """See `QueueGate.early_jobs`."""
         early = {} if self._conditions is None else self._conditions.exclusion.early
         return [jobs for source, jobs in early.items() if source.queue is queue]
-
-    def oldest_child_ms(self) -> int:
-        """When the oldest job arrived whose parents' results have to be kept; NEVER if there is none."""
-        partitions = self._partitions()
-        live_ms = min([jobs.conditional.lowest_value() for jobs in partitions], default=NEVER)
-        dead_ms = min([jobs.dead_conditional.lowest_value() for jobs in partitions], default=NEVER)
-        return min(live_ms, max(dead_ms, self._clock.now_ms() - DEAD_JOB_PARENTS_KEPT_MS))
 
     # -- in the background ---------------------------------------------------------------------------------------------
 

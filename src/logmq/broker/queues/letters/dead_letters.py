@@ -86,7 +86,7 @@ class DeadLetters:
         self._has_usual_name = False
         """Whether the usual name of the automatic topic is known to be this queue's."""
         queue.owner.after(Failed, lambda _: self._start())
-        queue.owner.after(MessagesRead, lambda change: change.failed and self._start())
+        queue.owner.after(MessagesRead, self._note_malformed)
         self._start()
 
     def close(self) -> None:
@@ -109,6 +109,10 @@ class DeadLetters:
             self._has_usual_name = not await is_name_taken(self._context, group, topic)
             if not self._has_usual_name:
                 await self._context.registry.update(group, topic, has_unique_name=True)
+
+    def _note_malformed(self, change: MessagesRead) -> None:
+        if change.failed:
+            self._start()
 
     def _start(self) -> None:
         if self._has_work():

@@ -20,8 +20,6 @@ from logmq.errors import Damaged
 from logmq.wire.job_state import ENDED_STATES
 from logmq.wire.jobs import JobId, JobReport, JobState
 
-_MAY_HAVE_SUCCESSOR = frozenset({"acknowledged", "retried"})
-
 
 @dataclass(slots=True, eq=False)
 class Trace:
@@ -79,7 +77,7 @@ class UuidLookup:
         self._with_outdated = with_outdated
         self._move_counts = {served: served.results.move_count for served in queues}
 
-    # -- from uuids to ids -------------------------------------------------------------------------------------------
+    # -- from uuids to ids ---------------------------------------------------------------------------------------------
 
     async def locate(self, uuids: Collection[str]) -> dict[str, Trace]:
         """Those of these jobs that any of the queues knows. Of several jobs with one uuid, the last one counts."""
@@ -117,7 +115,7 @@ class UuidLookup:
 
     async def _end_of_last_job(self, served: ServedQueue, uuid: str, end: StoredEnd) -> StoredEnd:
         """The jobs with one uuid may run on different workers, whose reports arrive in any order."""
-        if end.outcome not in _MAY_HAVE_SUCCESSOR or end.has_next_attempt:
+        if not end.may_have_next_job:
             return end
         try:
             id = await served.results.id_of(uuid)
@@ -146,7 +144,7 @@ class UuidLookup:
         """A job that has ended during the lookup may have been missed by all other steps."""
         return await self._by_record(served, uuids) if self._has_moved(served) else {}
 
-    # -- from ids to records -----------------------------------------------------------------------------------------
+    # -- from ids to records -------------------------------------------------------------------------------------------
 
     async def refresh(self, traces: Collection[Trace]) -> None:
         """Read the last records of the jobs that have ended. No trace is stale until the caller next awaits."""

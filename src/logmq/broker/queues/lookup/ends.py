@@ -17,8 +17,6 @@ from logmq.errors import Damaged
 from logmq.records.records import BatchRecord
 from logmq.wire.jobs import JobId
 
-_FINAL = frozenset({"done", "cancelled", "expired", "duplicate"})
-
 
 def expired_ms(queue: Queue) -> int:
     """The time up to which the records of a queue have expired."""
@@ -52,7 +50,7 @@ async def stored_ends(
 
 def is_final(queue: Queue, end: StoredEnd) -> bool:
     """Whether a record leaves no room for a later one with its uuid."""
-    return end.outcome in _FINAL and end.version == queue.state.version
+    return end.record is not None and end.is_final(queue.state.version) and not end.may_have_next_job
 
 
 async def unmoved_ends(served: ServedQueue, ids: list[JobId]) -> dict[JobId, StoredEnd]:

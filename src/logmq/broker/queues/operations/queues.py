@@ -209,16 +209,24 @@ class Queues:
 
     # -- looking at queues ---------------------------------------------------------------------------------------------
 
-    async def reports(self, group: str, topic: str | None = None) -> list[QueueReport]:
-        """The queues of a group in the order of their topics, or only the one for `topic`; empty if there is none."""
+    async def reports(self, group: str, topic: str | None = None, *, counts_latest: bool = False) -> list[QueueReport]:
+        """The queues of a group in the order of their topics, or only the one for `topic`; empty if there is none.
+
+        With `counts_latest`, it waits a moment until the counts by task include the jobs that have just ended.
+        """
         try:
             await self.preconditions.check_exists(group)
         except UnknownGroup:
             return []
-        return [one for one in await self._reports(group, topic) if topic in {None, one.topic}]  # for older brokers
+        reports = await self._reports(group, topic, counts_latest)
+        return [one for one in reports if topic in {None, one.topic}]  # for older brokers
 
     @routed("queues.reports")
-    async def _reports(self, group: str, topic: str | None = None) -> list[QueueReport]:
+    async def _reports(self, group: str, topic: str | None = None, counts_latest: bool = False) -> list[QueueReport]:
+        if counts_latest:
+            await asyncio.gather(
+                *[one.results.wait_for_move() for one in self.coordinators.of(group).of_group(group, topic)]
+            )
         reports = []
         async for one in in_turns(self.coordinators.of(group).of_group(group, topic), _REPORTS_PER_TURN):
             with suppress(UnknownTopic):

@@ -44,7 +44,7 @@ _QUANTILE = 0.95
 async def list_tasks(request: Request) -> Response:
     """List the tasks of an application with their outcomes, recent rates, durations and waiting times."""
     by_task: defaultdict[str, dict[str, TaskCounters]] = defaultdict(dict)
-    for report in await _reports(request):
+    for report in await _reports(request, counts_latest=True):
         for task, counters in report.tasks.items():
             by_task[task][queue_name(report.group, report.topic)] = counters
     return answer_json(TaskList([_task_line(task, by_task[task]) async for task in in_turns(sorted(by_task))]))
@@ -148,13 +148,14 @@ async def _chosen(
     return await _topics(request, body.group, body.queue, Operation.READ, Operation.READ), states
 
 
-async def _reports(request: Request) -> list[QueueReport]:
+async def _reports(request: Request, *, counts_latest: bool = False) -> list[QueueReport]:
     query = query_of(request, ApplicationQuery)
     topics = set(await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.DESCRIBE))
     if not topics:
         return []
     only = None if len(topics) > 1 else next(iter(topics))
-    return [one for one in await context_of(request).broker.queues.reports(query.group, only) if one.topic in topics]
+    reports = await context_of(request).broker.queues.reports(query.group, only, counts_latest=counts_latest)
+    return [one for one in reports if one.topic in topics]
 
 
 async def _topics(

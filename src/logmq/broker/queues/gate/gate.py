@@ -214,9 +214,9 @@ class Gate(QueueGate):
 
     async def explain(self, queue: Queue, id: JobId) -> str:
         """See `QueueGate.explain`."""
-        conditions = self._conditions
-        holder = conditions and conditions.exclusion.holder_before(Source(queue, id.partition), id.offset)
-        if conditions is None or holder is None:
+        if (conditions := self._conditions) is None:
+            return ""
+        if (holder := conditions.exclusion.holder_before(Source(queue, id.partition), id.offset)) is None:
             return ""
         jobs = await conditions.read_jobs(holder[0], [holder[1]])
         return _same_key(jobs[0].uuid) if jobs and jobs[0].uuid else ""

@@ -83,7 +83,7 @@ def _parent(chain: list[Trace]) -> Parent:
 
 def _next_original(job: JobReport, chain: list[Trace]) -> str | None:
     """The uuid or the id of the job that does the work of a duplicate, unless the chain has been there already."""
-    name = job.ended and job.ended.duplicate_of
+    name = None if job.ended is None else job.ended.duplicate_of
     return None if any(name == (trace.uuid or str(trace.id)) for trace in chain) else name
 
 

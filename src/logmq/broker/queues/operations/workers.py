@@ -213,7 +213,7 @@ class WorkerOperations:
         return [None if error is None else failure_of(error) for error in errors]
 
     async def report_runs(self, group: str, report: RunReport) -> None:
-        """Record how some of Celery's tasks have run. Runs that fit no finished job are ignored.
+        """Record how some tasks have run after they were acknowledged. Runs that fit no finished job are ignored.
 
         Durability: none yet. Raises: InvalidJobRequest, UnknownGroup.
         """

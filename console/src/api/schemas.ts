@@ -725,6 +725,7 @@ export interface components {
             cluster: components["schemas"]["InCluster"] | null;
             backup: components["schemas"]["BackupStatistics"] | null;
             problems: string[];
+            features: string[];
         };
         Status: "draining" | "failed" | "ready" | "unavailable";
         Tls: {

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, Protocol, TypeVar
 
 import msgspec
 
-from logmq.api import hooks
+from logmq.api import hooks, job_features
 from logmq.api.arguments.values import header_bytes
 from logmq.api.outbox_databases import is_conflict
 from logmq.api.record import Record
@@ -35,7 +35,7 @@ from logmq.client.errors import SendError, ServerError
 from logmq.clock import monotonic
 from logmq.errors import RequestError, UnknownTopic
 from logmq.log_relay import logger
-from logmq.records.job_headers import DEDUP_ID, has_conditions
+from logmq.records.job_headers import DEDUP_ID
 from logmq.sources import random_below
 
 if TYPE_CHECKING:
@@ -351,16 +351,14 @@ class Relay(ABC):
         """Send the jobs in order, and return the errors of those that the broker does not take, by the row's id."""
         # The search relies on this, even if our clock is behind that of the relay that tried first.
         timestamp_ms = max([self._now_ms(), *(row.first_try_ms for row in rows)])
-        messages = {row.id: decode_message(row.message) for row in rows}
-        refusals: dict[int, BaseException] = {}
-        try:
-            self._log._tasks.require_conditions(self._log, list(messages.values()))
-        except RequestError as error:
-            refusals = {id: error for id, message in messages.items() if has_conditions(message.headers)}
+        messages = [decode_message(row.message) for row in rows]
+        runner = self._log._runner()
+        too_new = runner.call(job_features.refusals(runner.session, messages))
 
-        ids = [id for id in messages if id not in refusals]
-        by_index = send_all(self._topic(topic), [messages[id] for id in ids], _time(timestamp_ms))
-        return refusals | {ids[index]: error for index, error in by_index.items()}
+        indexes = [index for index in range(len(rows)) if index not in too_new]
+        refused = send_all(self._topic(topic), [messages[index] for index in indexes], _time(timestamp_ms))
+        errors = {**too_new, **{indexes[number]: error for number, error in refused.items()}}
+        return {rows[index].id: error for index, error in errors.items()}
 
     def _topic(self, name: str) -> Topic[bytes]:
         topic = self._log.topic(name)

@@ -13,7 +13,8 @@ from logmq.cli.messages import Messages, RawRecord, header_pairs, keys, values
 from logmq.cli.source import HttpRecord
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S
-from logmq.client.records import can_decode
+from logmq.client.features import decodes_records
+from logmq.client.http_link import HttpLink
 from logmq.client.replies import Message
 from logmq.wire.http.records import DecodedAnswer
 
@@ -37,7 +38,10 @@ class Decoding:
 
     async def asks_broker(self, address: Address, topic: str) -> bool:
         """Whether the broker should decode: there is no local decoder, and the broker supports it."""
-        return self._decoder is None and await can_decode(address, topic, CONNECT_TIMEOUT_S)
+        if self._decoder is not None:
+            return False
+        async with HttpLink(address, CONNECT_TIMEOUT_S) as link:
+            return await decodes_records(link, topic)
 
     async def decode(self, messages: Messages) -> Messages:
         """The messages with decoded keys and values."""

@@ -32,6 +32,7 @@ from logmq.cli.terminal import Cell, print_json, print_table, text_of, visible_t
 from logmq.client.address import Address
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_jobs, needing_http
+from logmq.client.older_brokers import refused_as_too_old
 from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownTopic
 from logmq.wire.celery_messages import CELERY_HEADER
 from logmq.wire.http.decoding import decode_answer
@@ -460,8 +461,6 @@ def cancel(
 
     request = CANCEL_JOBS(chosen, group=name, topic=topic)
     if running:
-        from logmq.api.admin.queues import refused_as_too_old  # noqa: PLC0415 - it loads the Python API
-
         with refused_as_too_old("cancel a running job"):
             count = call(server, request).count
     else:

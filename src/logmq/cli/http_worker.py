@@ -11,7 +11,6 @@ from typing import Any
 import msgspec
 
 from logmq.api.jobs.asynchronous import AsyncJob
-from logmq.api.jobs.handles import too_old
 from logmq.api.work.options import WorkOptions
 from logmq.background import Tasks
 from logmq.cli.job_attempts import JobAttempts, say
@@ -20,7 +19,8 @@ from logmq.cli.source import from_http
 from logmq.cli.standard_output import is_output_closed
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S
-from logmq.client.errors import ServerError, TimedOut
+from logmq.client.errors import ServerError, TimedOut, too_old
+from logmq.client.features import keeps_results
 from logmq.client.http_link import HttpLink
 from logmq.clock import monotonic
 from logmq.errors import (
@@ -131,12 +131,9 @@ class HttpWorker:
 
     async def require_results(self) -> None:
         """Check that the broker can store results. Raises: ClientError."""
-        try:
-            await self._send("reach the broker", self._timeout_s, calls.REPORT_PROGRESS, calls.Progress(receipts=[]))
-        except ServerError as error:
-            if error.code == "NOT_FOUND":  # the call is as new as results are
-                raise too_old("store a result") from error
-            raise
+        async with HttpLink(self._server, CONNECT_TIMEOUT_S) as link:
+            if not await retried("reach the broker", self._timeout_s, lambda: keeps_results(link, **self._queue)):
+                raise too_old("store a result")
 
     async def run(self) -> None:
         """Work until it is stopped, idle or has done enough. Afterwards, `error` is set if it has failed."""

@@ -9,12 +9,12 @@ from math import ceil
 import click
 from msgspec import Raw
 
-from logmq.api.admin.queues import refused_as_too_old
 from logmq.api.arguments.settings import TIMEOUT_S
 from logmq.cli.reconnecting import retried
 from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.errors import ConnectionLost
 from logmq.client.http_link import HttpLink
+from logmq.client.older_brokers import refused_as_too_old
 from logmq.clock import monotonic
 from logmq.errors import UnknownGroup, UnknownQueue
 from logmq.wire.http.decoding import decode_answer

@@ -220,3 +220,8 @@ def _restored(declared: type[ClientError], args: tuple[object, ...], fields: dic
     error = kind.__new__(kind, *args)
     error.__dict__.update(fields)
     return error
+
+
+def too_old(action: str) -> ServerError:
+    """The error for a broker that lacks a feature. `action` completes the sentence "the broker is too old to ..."."""
+    return ServerError("BAD_REQUEST", f"the broker is too old to {action}; upgrade it, or all brokers of its cluster")

@@ -77,18 +77,6 @@ async def takes_http(address: Address, topic: str, timeout_s: float) -> bool:
     return True
 
 
-async def can_decode(address: Address, topic: str, timeout_s: float) -> bool:
-    """Whether this broker decodes records: older ones do not. Raises: as `produce_records`."""
-    try:
-        async with HttpLink(address, timeout_s) as link:
-            await link.call(READ_RECORDS(ReadQuery(offset="latest", decode=True), topic=topic))
-    except RequestRefused as error:
-        if error.field == "decode":
-            return False
-        raise
-    return True
-
-
 async def record_batches(stream: MessageStream, *, decodes: bool) -> AsyncGenerator[list[RecordAnswer], None]:
     """Read what `stream.batches` would, but as whole records. With `decodes`, the broker decodes keys and values.
 

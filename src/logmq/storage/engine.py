@@ -672,6 +672,11 @@ class Membership(Protocol):
         ...
 
     @property
+    def knows_max_per_key(self) -> bool:
+        """Whether all running brokers let several jobs share an exclusive key."""
+        ...
+
+    @property
     def outage(self) -> str | None:
         """Which service of the cluster this broker cannot use at the moment, in words; None if all work."""
         ...

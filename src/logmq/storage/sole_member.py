@@ -45,6 +45,11 @@ class SoleMember:
         return True
 
     @property
+    def knows_max_per_key(self) -> bool:
+        """See `Membership.knows_max_per_key`."""
+        return True
+
+    @property
     def is_upgraded(self) -> bool:
         """See `Membership.is_upgraded`."""
         return True

@@ -17,16 +17,16 @@ import msgspec
 from logmq.api.admin.topics import Admin, record_of
 from logmq.api.arguments.values import duration_ms, group_name
 from logmq.api.job_reports import JobInfo, JobRecord, QueueInfo, QueueSettings, WorkerInfo
-from logmq.api.jobs.handles import too_old
 from logmq.api.reading.direct import record_from
 from logmq.api.reading.key_watches import JobWatch
 from logmq.api.record import Receipt, Record, time_of
 from logmq.arguments import check_count, check_number, checked
 from logmq.client.errors import ServerError, TimedOut
 from logmq.client.listings import listed_jobs, listed_queues
+from logmq.client.older_brokers import needing_uuids, refused_as_too_old
 from logmq.clock import monotonic
 from logmq.config.groups import DEAD_LETTER_TOPIC, QUEUE_SETTINGS, for_queue, limit_name
-from logmq.errors import InvalidJobId, InvalidSetting, LogMQError, NotAuthorized, UnknownGroup, UnknownJob, UnknownQueue
+from logmq.errors import InvalidJobId, InvalidSetting, LogMQError, UnknownGroup, UnknownQueue
 from logmq.limits import JOB_DELAY_MAX_MS, JOBS_TAKEN_MAX
 from logmq.log_relay import logger
 from logmq.wire import job_records
@@ -87,7 +87,6 @@ _UNATTENDED_S = 5.0
 """How long a wait lasts before it asks whether the queue has a worker."""
 _WORKER_CHECK_S = 60.0
 """The shortest time between two such questions of a client about one queue."""
-_NO_UUID = str(UUID(int=0))
 _ENDED = frozenset({"finished", "dead"})
 _STATES = {"retry": ("dead", "delayed"), "cancel": ("ready", "delayed", "dead"), "list": tuple(map(str, JobState))}
 
@@ -123,18 +122,6 @@ async def all_queues(admin: Admin, group: str | None) -> list[QueueInfo]:
         with suppress(UnknownGroup):
             found += await admin.queues_of(name)
     return list(map(_queue_info, found))
-
-
-async def require_conditions(admin: Admin, group: str) -> None:
-    """Check that no broker would ignore the conditions of a job. They came in the same release as lookups by uuid."""
-    try:
-        await admin.call("ask for the broker's features", FIND_JOB(group=group, job=_NO_UUID))
-    except (UnknownJob, UnknownGroup, NotAuthorized):
-        return
-    except ServerError as error:
-        if error.code in {"NOT_FOUND", "INVALID_JOB_REQUEST"}:
-            raise too_old("run jobs with after=, unique=, exclusive= or expires=") from error
-        raise
 
 
 class QueueAdmin:
@@ -177,7 +164,7 @@ class QueueAdmin:
     async def job(self, job: JobReference) -> JobInfo[Any]:
         """One job, with bytes as its value."""
         id = self._id_of(job)
-        with _by_uuids([id]):
+        with needing_uuids([id]):
             return self._job_info(await self._call(f"find job {id} in {self._name}", self._describe(id, JobQuery())))
 
     async def history(self, job: JobReference) -> list[JobRecord]:
@@ -193,7 +180,7 @@ class QueueAdmin:
         if not self._decodes_results:
             request = request.with_answer(_JobWithRawResult)
         try:
-            with _by_uuids([uuid]):
+            with needing_uuids([uuid]):
                 found = await self._admin.call(f"find job {uuid}", request)
         except UnknownGroup:
             raise ServerError("UNKNOWN_JOB", f"group {self._group} has no job {uuid}") from None
@@ -322,9 +309,9 @@ class QueueAdmin:
             raise ValueError(f"{action} takes at most {JOBS_TAKEN_MAX} jobs at once, not {len(ids)}; see {action}_all")
         if checked(running, bool, "running") and ids:
             request = CANCEL_JOBS(JobsToCancel(ids, running=True), **self._queue)
-            with refused_as_too_old("cancel a running job"), _by_uuids(ids):
+            with refused_as_too_old("cancel a running job"), needing_uuids(ids):
                 return (await self._call(f"cancel jobs in {self._name}", request)).count
-        with _by_uuids(ids):
+        with needing_uuids(ids):
             return await self._change_jobs(action, ids, None) if ids else 0
 
     async def change_all(self, action: str, states: Sequence[str]) -> int:
@@ -463,28 +450,6 @@ def job_record_of(record: job_records.JobRecord) -> JobRecord:
         error=record.error,
         duplicate_of=record.duplicate_of,
     )
-
-
-@contextmanager
-def _by_uuids(ids: Sequence[str]) -> Iterator[None]:
-    """For a request about these jobs. An older broker takes a uuid for a malformed id, and lacks the path for one."""
-    try:
-        yield
-    except ServerError as error:
-        if error.code in {"INVALID_JOB_ID", "NOT_FOUND"} and any(map(job_records.as_uuid, ids)):
-            raise too_old("find a job by its uuid") from error
-        raise
-
-
-@contextmanager
-def refused_as_too_old(action: str) -> Iterator[None]:
-    """For a request with valid arguments, which only a broker that does not know one of its fields finds invalid."""
-    try:
-        yield
-    except ServerError as error:
-        if error.code == "INVALID_INPUT":
-            raise too_old(action) from error
-        raise
 
 
 def _checked_states(states: Sequence[str], action: str) -> list[str]:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, TypedDict, TypeVar
@@ -15,9 +15,8 @@ from logmq.api.admin.topics import Admin
 from logmq.api.arguments import positions
 from logmq.api.arguments.values import group_name
 from logmq.api.job_reports import FoundJob, TaskInfo, WorkerInfo
-from logmq.api.jobs.handles import too_old
 from logmq.arguments import check_count, checked
-from logmq.client.errors import ServerError
+from logmq.client.older_brokers import needing_records
 from logmq.errors import UnknownGroup
 from logmq.limits import JOB_SEARCH_PAGE_MAX
 from logmq.wire.http import tasks as calls
@@ -37,17 +36,6 @@ class SearchArguments(TypedDict, total=False):
     since: datetime | timedelta | None
     until: datetime | timedelta | None
     limit: int
-
-
-@contextmanager
-def needing_records() -> Iterator[None]:
-    """For a request whose path an older broker lacks."""
-    try:
-        yield
-    except ServerError as error:
-        if error.code == "NOT_FOUND":
-            raise too_old("look at jobs by their tasks") from error
-        raise
 
 
 async def found_jobs(

@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
+from logmq.api.admin.features import BrokerFeatures
 from logmq.api.admin.restoring import Restorer
 from logmq.api.admin.retrying import RetryingCaller
 from logmq.api.arguments import positions
@@ -64,6 +65,7 @@ class Admin:
         self._routes = routes
         self._now_ms = now_ms
         self.restorer = Restorer(self.caller, has_workers)
+        self.features = BrokerFeatures(cluster)
         self.watches = watches
         self.last_looks = asyncio.Semaphore(_LAST_LOOKS_MAX)
         """Held by a wait for a job that asks for its state, since thousands may run out of time together."""

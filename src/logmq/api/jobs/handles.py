@@ -20,7 +20,7 @@ from logmq.api.kafka.link import process_name
 from logmq.api.record import Record, UndecodableMessage
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.arguments import check_count, checked
-from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut
+from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut, too_old
 from logmq.errors import JobFinished, LockLost, LogMQError, MessageTooLarge, UnknownJob
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOB_PROGRESS_SIZE_MAX, JOBS_TAKEN_MAX
 from logmq.log_relay import logger
@@ -73,11 +73,6 @@ def codecs_of(topics: Iterable[str | TopicHandle[Any]]) -> dict[str, ValueCodec]
     if isinstance(topics, str | TopicHandle):
         raise TypeError(f"topics must be a list, such as [{topics!r}]")
     return {codec.topic: codec for codec in map(codec_of, topics)}
-
-
-def too_old(action: str) -> ServerError:
-    """The error for a broker that has no results, progress, snoozing or cancelling of running jobs."""
-    return ServerError("BAD_REQUEST", f"the broker is too old to {action}; upgrade it, or all brokers of its cluster")
 
 
 @cache

@@ -3,6 +3,7 @@
 member.py     a member of a consumer group (KIP-848)
 cluster.py    which broker to ask
 retry.py      back-off and deadlines
+api_versions.py asks a broker for its features
 link.py       connections
 batches.py    record batches, encoded and decoded in bulk
 key_hashes.py the partitions of many keys at once

@@ -14,7 +14,7 @@ from functools import partial
 from math import inf
 from typing import Any, NamedTuple
 
-from logmq.api.kafka.link import Links, connection_lost, discard_links
+from logmq.api.kafka.link import KafkaLink, Links, connection_lost, discard_links
 from logmq.api.kafka.requests import FIND_COORDINATOR, METADATA, Code, RequestType, check, refusal
 from logmq.api.kafka.retry import Retry, full_attempt_s, is_transient
 from logmq.api.kafka.watchdog import SUSPICION_S, Wait, Watchdog
@@ -196,6 +196,10 @@ class ClusterClient:
                     self._idle_http.append((address, link))
                 else:
                     await link.close()
+
+    def current_link(self) -> KafkaLink | None:
+        """The connection to the broker that `any_broker` would choose, if it is open. For any thread."""
+        return self.links.open(self._current)
 
     @contextmanager
     def any_broker(self) -> Iterator[Address]:

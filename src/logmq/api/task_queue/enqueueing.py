@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from logmq.api import hooks
 from logmq.api.arguments.values import Outgoing, header_bytes
+from logmq.api.job_features import require_features_async
 from logmq.api.sending.buffer import SendBuffer
 from logmq.api.session.handles import TopicHandle, one_call
 from logmq.api.task_queue.conditions import NO_CONDITIONS
@@ -159,7 +160,7 @@ class _Bulk:
         """Set up the queues, and check that the broker supports the jobs' conditions."""
         for topic in self.topics:
             await self._registry.prepare_async(session, topic.name)
-        await self._registry.require_conditions_async(session, self._messages)
+        await require_features_async(session, self._messages)
 
     async def send(self, session: ClientSession, topic: TopicHandle[bytes], trace_headers: object) -> int:
         """Store the messages for one topic, and return their number. Raises: SendError."""

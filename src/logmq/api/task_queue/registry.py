@@ -6,23 +6,21 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakKeyDictionary
 
-from logmq.api.admin.queues import QueueAdmin, require_conditions
+from logmq.api.admin.queues import QueueAdmin
 from logmq.api.admin.restoring import KeptTopic
 from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS, MissingSettings, as_it_is, describe_or_create
 from logmq.api.task_queue.options import GROUP
-from logmq.api.task_queue.schedules import QueueSchedules, Schedule
+from logmq.api.task_queue.schedules import QueueSchedules
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.log_relay import logger
 from logmq.model import TASK_TOPIC_PREFIX
-from logmq.records.job_headers import has_conditions
 
 if TYPE_CHECKING:
     from logmq.api.outbox import Message, Relay
     from logmq.api.session.session import ClientSession
     from logmq.api.task_queue.clients import TaskClient, WorkerClient
-    from logmq.api.task_queue.messages import TaskMessage
     from logmq.api.task_queue.middleware import Middleware
     from logmq.api.task_queue.task import TaskDefinition
 
@@ -47,8 +45,6 @@ class Registry:
         self.outbox_lookups: list[Callable[[str], Message | None]] = []
         """For each, a blocking function that finds a committed job that has not been relayed, by its uuid."""
         self._prepared: WeakKeyDictionary[ClientSession, set[str]] = WeakKeyDictionary()
-        self._knowing_conditions = WeakSet["ClientSession"]()
-        """The sessions whose brokers are new enough for them."""
         self._preparing: dict[tuple[ClientSession, str], asyncio.Future[LogMQError | None]] = {}
         """The set-ups in progress. Other calls wait for them, since each would need a connection of its own."""
 
@@ -115,28 +111,10 @@ class Registry:
             del self._preparing[session, topic]
             ended.set_result(failure)
 
-    def require_conditions(self, log: TaskClient, messages: Sequence[TaskMessage | Message | Schedule]) -> None:
-        """As `require_conditions_async`, for a blocking client."""
-        runner = log._runner()
-        if runner.session not in self._knowing_conditions and _have_conditions(messages):
-            runner.call(self.require_conditions_async(runner.session, messages))
-
-    async def require_conditions_async(
-        self, session: ClientSession, messages: Sequence[TaskMessage | Message | Schedule]
-    ) -> None:
-        """Refuse messages with conditions if the broker would ignore those. Call it after `prepare_async`."""
-        if session not in self._knowing_conditions and _have_conditions(messages):
-            await require_conditions(session.admin, GROUP)
-            self._knowing_conditions.add(session)
-
 
 def _are_different(earlier: TaskDefinition[..., Any], later: TaskDefinition[..., Any]) -> bool:
     """Whether two tasks may have the same name only by accident."""
     return not later._options.has_own_name and later._identity.wraps_other_functions_than(earlier._identity)
-
-
-def _have_conditions(messages: Sequence[TaskMessage | Message | Schedule]) -> bool:
-    return any(has_conditions(message.headers) for message in messages if message.headers)
 
 
 async def _warn_if_unserved(session: ClientSession, topic: str) -> None:

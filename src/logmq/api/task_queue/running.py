@@ -12,7 +12,6 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from logmq.api.arguments.values import Duration, duration_ms
-from logmq.api.jobs.handles import too_old
 from logmq.api.task_queue import failures
 from logmq.api.task_queue.current import AnyJob, Attempt, running_attempt
 from logmq.api.task_queue.deployments import DEPLOYMENT_WAIT_S, Waits, can_snooze, next_delay_s
@@ -22,6 +21,7 @@ from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.work.options import WrongHandler
 from logmq.api.work.rules import JobRules
 from logmq.arguments import check_seconds
+from logmq.client.errors import too_old
 from logmq.errors import MessageTooLarge
 from logmq.limits import JOB_DELAY_MAX_MS
 from logmq.log_relay import logger

@@ -6,6 +6,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from logmq.api.job_features import require_features
 from logmq.api.task_queue.declared import Declarations, allow_attempts, delete_other_schedules
 from logmq.api.task_queue.messages import Call, encode
 from logmq.api.task_queue.middleware import TaskCall
@@ -98,7 +99,7 @@ class QueueSchedules(QueueDeclarations):
 
     def _apply_entries(self) -> None:
         allow_attempts(self._log.queue(GROUP, self._topic.name), self._attempts_max)
-        self._log._tasks.require_conditions(self._log, self._schedules)
+        require_features(self._log._runner(), self._schedules)
         set_schedules(self._topic, SCHEDULE_PREFIX, self._schedules, self._logger)
 
 

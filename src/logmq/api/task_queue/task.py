@@ -10,6 +10,7 @@ from uuid import UUID
 
 from logmq.api.arguments.values import Duration, bytes_of, header_bytes, with_job_headers
 from logmq.api.async_topic import AsyncTopic
+from logmq.api.job_features import require_features, require_features_async
 from logmq.api.task_queue.conditions import KeyRule, Parent
 from logmq.api.task_queue.current import must_be_awaited
 from logmq.api.task_queue.enqueueing import BoundTask, bound_for_later, enqueueing
@@ -212,7 +213,7 @@ class TaskDefinition(Generic[P, R_co]):
         with enqueueing(log, [BoundTask(self, args, kwargs)]) as (message,):
             log._tasks.prepare(log, message.topic)
             if message.headers:
-                log._tasks.require_conditions(log, [message])
+                require_features(log._runner(), [message])
             topic: Topic[bytes] = Topic(message.topic, bytes, log._time_source(), log._runner)
             receipt = topic.send(message.value, key=message.key, headers=message.headers)
         return TaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
@@ -222,7 +223,7 @@ class TaskDefinition(Generic[P, R_co]):
         with enqueueing(log, [BoundTask(self, args, kwargs)]) as (message,):
             await log._tasks.prepare_async(log._session(), message.topic)
             if message.headers:
-                await log._tasks.require_conditions_async(log._session(), [message])
+                await require_features_async(log._session(), [message])
             topic: AsyncTopic[bytes] = AsyncTopic(message.topic, bytes, log._time_source(), log._session)
             receipt = await topic.send(message.value, key=message.key, headers=message.headers)
         return AsyncTaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 import click
 import msgspec
 
-from logmq.api.admin.tasks import found_jobs, needing_records
+from logmq.api.admin.tasks import found_jobs
 from logmq.cli import group_queues
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option
@@ -28,6 +28,7 @@ from logmq.cli.options import (
 from logmq.cli.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
 from logmq.client.listings import needing_http
+from logmq.client.older_brokers import needing_records
 from logmq.clock import monotonic
 from logmq.errors import InvalidJobId
 from logmq.records.job_headers import AFTER, UNIQUE

@@ -50,7 +50,7 @@ REMARKS: Mapping[str, str] = {
     "list_transactions": "the transactions that this broker coordinates; patterns use RE2 syntax, without `\\b` and"
     " Unicode classes",
     "api_versions": "the Java client also gets the features of Kafka 4.4: `metadata.version`, `group.version`,"
-    " `share.version` and `transaction.version`",
+    " `share.version` and `transaction.version`. LogMQ's Python API gets [LogMQ's own](http.md#features) instead",
     "offset_for_leader_epoch": "each start of a single broker opens an epoch; in a cluster, only a loss of data",
     "describe_acls": "SECURITY_DISABLED if `authentication` is off",
     "create_acls": "`*` matches all names or all users, never part of a name; hosts must be IP addresses",

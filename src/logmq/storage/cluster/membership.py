@@ -108,6 +108,11 @@ class ClusterMembership:
         return self._view is not None and all(one.keeps_records for one in self._view.brokers.values())
 
     @property
+    def knows_max_per_key(self) -> bool:
+        """See `Membership.knows_max_per_key`."""
+        return self._view is not None and all(one.knows_max_per_key for one in self._view.brokers.values())
+
+    @property
     def outage(self) -> str | None:
         """See `Membership.outage`."""
         if self.is_etcd_silent:

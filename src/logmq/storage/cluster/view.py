@@ -22,6 +22,15 @@ from logmq.storage.cluster.formats import (
 from logmq.storage.cluster.services.services import Keys, StoredValue
 from logmq.storage.engine import Node
 
+_ABILITIES = (
+    "reads_compacted",
+    "converts_topics",
+    "answers_suspicion",
+    "keeps_results",
+    "keeps_records",
+    "knows_max_per_key",
+)
+
 
 @dataclass(frozen=True, slots=True)
 class Announcement:
@@ -43,6 +52,8 @@ class Announcement:
     """Whether it knows the results of jobs. Earlier versions read the rows that have them, but drop them."""
     keeps_records: bool = False
     """The same for the records of jobs."""
+    knows_max_per_key: bool = False
+    """Whether it lets several jobs share an exclusive key. Earlier versions run them one at a time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,8 +116,7 @@ async def look(keys: Keys) -> ClusterView:
 def announcement(node: Node, version: str, machine: str = "") -> bytes:
     """The value of a broker's key."""
     facts = {"node_id": node.node_id, "host": node.host, "port": node.port, "version": version, "machine": machine}
-    names = ["reads_compacted", "converts_topics", "answers_suspicion", "keeps_results", "keeps_records"]
-    abilities = dict.fromkeys(names, True)
+    abilities = dict.fromkeys(_ABILITIES, True)
     return json.dumps(facts | abilities | {"format": FORMAT}).encode()
 
 
@@ -124,4 +134,5 @@ def announced(stored: StoredValue) -> Announcement:
         facts.get("format", OLDEST_FORMAT),
         facts.get("keeps_results", False),
         facts.get("keeps_records", False),
+        facts.get("knows_max_per_key", False),
     )

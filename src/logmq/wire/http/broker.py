@@ -48,7 +48,7 @@ class BrokerAnswer(Struct, frozen=True):
     """The broker, with counts of the topics that the client may know about; `cluster` is null on local files.
 
     `connections` are the open ones by protocol, with their `total` and the `max`. `problems` are this broker's lasting
-    problems, for clients that may describe the cluster.
+    problems, for clients that may describe the cluster. `features` are those that all running brokers have.
     """
 
     version: str
@@ -69,6 +69,7 @@ class BrokerAnswer(Struct, frozen=True):
     cluster: InCluster | None
     backup: BackupStatistics | None
     problems: list[str]
+    features: list[str]
 
 
 class SettingLine(Struct, frozen=True):

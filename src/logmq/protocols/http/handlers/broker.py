@@ -11,6 +11,7 @@ from starlette.responses import Response
 from logmq.broker.broker import BrokerCore
 from logmq.config import SETTINGS, Config, Setting, show_address
 from logmq.metrics import Histogram
+from logmq.protocols.features import features_of
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.metrics.scrape import scrape
@@ -73,6 +74,7 @@ async def describe_broker(request: Request) -> Response:
             cluster=None if held.cluster is None else InCluster(held.cluster.lanes_led),
             backup=held.backup if is_operator else None,
             problems=broker.metrics.storage.problems.messages() if is_operator else [],
+            features=list(features_of(broker.cluster.membership)),
         )
     )
 

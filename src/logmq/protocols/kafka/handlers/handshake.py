@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from datetime import timedelta
 from functools import cache
 from typing import TYPE_CHECKING
@@ -9,6 +10,7 @@ from typing import TYPE_CHECKING
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError
+from logmq.protocols.features import features_of
 from logmq.protocols.kafka.api import API_VERSIONS, APIS, PRODUCE, SASL_HANDSHAKE
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import count_error
@@ -17,6 +19,7 @@ from logmq.protocols.kafka.framing import Frame, respond
 from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields, read_request, write_response
 from logmq.protocols.kafka.sasl import MECHANISMS
+from logmq.wire.features import CLIENT_SOFTWARE, KAFKA_PREFIX, Feature
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests
@@ -41,8 +44,8 @@ _LEVEL_0_SINCE = 4
 """Clients that send an older version fail on a supported feature whose lowest level is 0 (KAFKA-17011)."""
 _NO_NODE = -1
 _JAVA = "apache-kafka-java"
-"""The client that uses features. They are in tagged fields, which librdkafka before 2.1 mistakes for a truncated
-response; programs give it many names."""
+"""The client that uses Kafka's features. They are in tagged fields, which librdkafka before 2.1 mistakes for a
+truncated response; programs give it many names."""
 
 
 # -- ApiVersions -------------------------------------------------------------------------------------------------------
@@ -52,7 +55,7 @@ def api_versions_frame(frame: Frame, context: KafkaContext) -> Answer:
     """Return the APIs and versions that the broker supports. Any version is answered, so that client and broker can
     find a common one.
 
-    Return the table of APIs, and the features for the client that uses them (KIP-584).
+    Return the table of APIs, and the features for the clients that use them (KIP-584).
     """
     request: requests.ApiVersions = read_request(frame.key, frame.version, frame.data, frame.position)
     if (code := _check_destination(request, context)) is not ErrorCode.none:
@@ -60,6 +63,8 @@ def api_versions_frame(frame: Frame, context: KafkaContext) -> Answer:
         return respond(frame, write_response(API_VERSIONS, frame.version, {"error_code": code, "api_keys": ()}))
     client = getattr(request, "client_software_name", "")
     context.software.identify(client, getattr(request, "client_software_version", ""))
+    if client == CLIENT_SOFTWARE:
+        return respond(frame, _own_versions_body(frame.version, features_of(context.broker.cluster.membership)))
     return respond(frame, _versions_body(frame.version, client == _JAVA))
 
 
@@ -75,21 +80,27 @@ def _check_destination(request: requests.ApiVersions, context: KafkaContext) -> 
 
 @cache
 def _versions_body(version: int, with_features: bool) -> bytes:
-    features = _features(version) if with_features else {}
+    features = _features(version, _FEATURES) if with_features else {}
     return write_response(API_VERSIONS, version, {**versions_response(ErrorCode.none), **features})
 
 
-def _features(version: int) -> Fields:
+@cache
+def _own_versions_body(version: int, features: tuple[Feature, ...]) -> bytes:
+    levels = {KAFKA_PREFIX + feature: (1, 1) for feature in features}
+    return write_response(API_VERSIONS, version, {**versions_response(ErrorCode.none), **_features(version, levels)})
+
+
+def _features(version: int, levels: Mapping[str, tuple[int, int]]) -> Fields:
     return {
         "supported_features": [
             {"name": name, "min_version": lowest, "max_version": level}
-            for name, (lowest, level) in _FEATURES.items()
+            for name, (lowest, level) in levels.items()
             if lowest > 0 or version >= _LEVEL_0_SINCE
         ],
         "finalized_features_epoch": 0,
         "finalized_features": [
             {"name": name, "max_version_level": level, "min_version_level": level}
-            for name, (_, level) in _FEATURES.items()
+            for name, (_, level) in levels.items()
         ],
     }
 

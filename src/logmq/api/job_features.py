@@ -1,0 +1,62 @@
+"""Keeps a job away from brokers that would ignore one of its headers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Protocol
+
+from logmq.client.errors import ServerError, too_old
+from logmq.records.job_headers import MAX_PER_KEY, has_conditions
+from logmq.wire.features import Feature
+
+if TYPE_CHECKING:
+    from logmq.api.session.runner import SessionThread
+    from logmq.api.session.session import ClientSession
+
+_ACTIONS = {
+    Feature.JOB_CONDITIONS: "run jobs with after=, unique=, exclusive= or expires=",
+    Feature.MAX_PER_KEY: "run jobs with max_per_key=",
+}
+
+
+class NewJob(Protocol):
+    """A message or a schedule that is about to be sent."""
+
+    @property
+    def headers(self) -> Sequence[tuple[str, bytes | None]]:
+        """Those of its job."""
+
+
+def require_features(runner: SessionThread, jobs: Sequence[NewJob]) -> None:
+    """As `require_features_async`, for a blocking client."""
+    if not runner.session.admin.features.are_known(_needed_by(jobs)):
+        runner.call(require_features_async(runner.session, jobs))
+
+
+async def require_features_async(session: ClientSession, jobs: Sequence[NewJob]) -> None:
+    """Raise the first of the `refusals`, if there is any."""
+    for error in (await refusals(session, jobs)).values():
+        raise error
+
+
+async def refusals(session: ClientSession, jobs: Sequence[NewJob]) -> dict[int, ServerError]:
+    """By index, an error for each job that the brokers are too old for. Create its queue first. Raises: LogMQError."""
+    lacking = await session.admin.features.lacking(_needed_by(jobs))
+    if not lacking:
+        return {}
+
+    errors = {}
+    for index, job in enumerate(jobs):
+        if missed := lacking & _needed_by([job]):
+            errors[index] = too_old(next(action for feature, action in _ACTIONS.items() if feature in missed))
+    return errors
+
+
+def _needed_by(jobs: Iterable[NewJob]) -> set[Feature]:
+    needed = set()
+    for job in jobs:
+        if job.headers and has_conditions(job.headers):
+            needed.add(Feature.JOB_CONDITIONS)
+            if any(name == MAX_PER_KEY for name, _ in job.headers):
+                needed.add(Feature.MAX_PER_KEY)
+    return needed

@@ -1,0 +1,98 @@
+"""What clients do about brokers up to 0.2.1, which do not announce their features (`wire/features.py`).
+
+A probe finds out about one feature, with a request that has no effect. No new feature needs a probe, since a broker
+that announces nothing lacks it. The other functions recognize how such a broker refuses what it does not know.
+
+The text protocol has no place for an announcement, so `Connection.send` has a check of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from uuid import UUID
+
+from logmq.client.errors import ServerError, too_old
+from logmq.client.http_link import Caller, RequestRefused
+from logmq.errors import NotAuthorized, UnknownGroup, UnknownJob
+from logmq.wire.http.queues import FIND_JOB
+from logmq.wire.http.records import READ_RECORDS, ReadQuery
+from logmq.wire.http.tasks import DEFAULT_GROUP
+from logmq.wire.http.workers import REPORT_PROGRESS, Progress
+from logmq.wire.job_records import as_uuid
+
+_NO_UUID = str(UUID(int=0))
+
+
+# -- probes ------------------------------------------------------------------------------------------------------------
+
+
+async def probe_job_conditions(caller: Caller) -> bool:
+    """They came in the same release as lookups by uuid. Create a queue of tasks first. Raises: as `caller`."""
+    try:
+        await caller.call(FIND_JOB(group=DEFAULT_GROUP, job=_NO_UUID))
+    except (UnknownJob, UnknownGroup, NotAuthorized):
+        return True
+    except ServerError as error:
+        if error.code in {"NOT_FOUND", "INVALID_JOB_REQUEST"}:
+            return False
+        raise
+    return True
+
+
+async def probe_job_results(caller: Caller, group: str, topic: str) -> bool:
+    """They came in the same release as reports of progress. Raises: as `caller`."""
+    try:
+        await caller.call(REPORT_PROGRESS(Progress(receipts=[]), group=group, topic=topic))
+    except ServerError as error:
+        if error.code == "NOT_FOUND":
+            return False
+        raise
+    return True
+
+
+async def probe_decoded_records(caller: Caller, topic: str) -> bool:
+    """Raises: as `caller`."""
+    try:
+        await caller.call(READ_RECORDS(ReadQuery(offset="latest", decode=True), topic=topic))
+    except RequestRefused as error:
+        if error.field == "decode":
+            return False
+        raise
+    return True
+
+
+# -- refusals ----------------------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def refused_as_too_old(action: str) -> Iterator[None]:
+    """For a request with valid arguments, which only a broker that does not know one of its fields finds invalid."""
+    try:
+        yield
+    except ServerError as error:
+        if error.code == "INVALID_INPUT":
+            raise too_old(action) from error
+        raise
+
+
+@contextmanager
+def needing_records() -> Iterator[None]:
+    """For a request whose path an older broker lacks."""
+    try:
+        yield
+    except ServerError as error:
+        if error.code == "NOT_FOUND":
+            raise too_old("look at jobs by their tasks") from error
+        raise
+
+
+@contextmanager
+def needing_uuids(ids: Sequence[str]) -> Iterator[None]:
+    """For a request about these jobs. An older broker takes a uuid for a malformed id, and lacks the path for one."""
+    try:
+        yield
+    except ServerError as error:
+        if error.code in {"INVALID_JOB_ID", "NOT_FOUND"} and any(map(as_uuid, ids)):
+            raise too_old("find a job by its uuid") from error
+        raise

@@ -216,6 +216,7 @@ class Log(ABC):
         - `unique` keeps at most one job waiting and one running for each key; further calls are merged into the waiting
           one. `True` makes the arguments the key. It can also be a string, or a function that takes the `TaskCall`.
         - `exclusive` takes the same values, and runs the jobs of each key one at a time without merging them.
+        - `max_per_key` lets so many jobs with the same `exclusive` key run at once; 1 by default.
         - `priority` is from -100 to 100, as in `Topic.send`.
         - `cron` with `timezone`, or `every`, runs it regularly, without arguments, as in `Topic.schedule`.
         - `keep_result=False` does not store the return value.

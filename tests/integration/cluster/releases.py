@@ -19,7 +19,8 @@ EARLIER = [
 """The commits whose brokers are replaced: one for each earlier version of the stored formats."""
 WITHOUT_RESULTS = "38c224971578f581ace5599fb0bfcc48b2fd9f6d"
 WITHOUT_RECORDS = "23754b51d334c77c1c1f3a73ad4d963da2c5c0bf"
-"""These two have today's format of a cluster."""
+WITHOUT_FEATURES = "b8659af1bf33a02c9b577d5f598fee64d742bbaf"
+"""These three have today's format of a cluster."""
 
 
 @pytest.fixture(params=EARLIER, ids=lambda commit: commit[:8])

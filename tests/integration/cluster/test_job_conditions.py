@@ -11,7 +11,7 @@ import sqlalchemy as sa
 from tests.integration.broker import BrokerProcess, environment
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
-from tests.integration.cluster.releases import WITHOUT_RECORDS, earlier  # noqa: F401 - a fixture
+from tests.integration.cluster.releases import WITHOUT_FEATURES, WITHOUT_RECORDS, earlier  # noqa: F401 - a fixture
 from tests.integration.outbox.shop import new_shop, relay_batch
 from tests.support.waiting import until
 
@@ -108,3 +108,37 @@ def test_an_older_worker_runs_no_job_early(logmq_own_broker: logmq.testing.Broke
 
     logmq_own_broker.move_time(3600)
     assert work() == ["parent", "child"]
+
+
+@pytest.mark.needs("git-history")
+@pytest.mark.parametrize("earlier", [WITHOUT_FEATURES], indirect=True, ids=["b8659af1"])
+def test_max_per_key_is_refused_until_the_end_of_a_rolling_upgrade(
+    etcd: Etcd,
+    tmp_path: Path,
+    earlier: dict[str, str],  # noqa: F811
+) -> None:
+    """By clients of the older broker and of the newer one. Both go on to use it without a restart."""
+
+    def is_accepted(log: logmq.Client, max_per_key: int) -> bool:
+        try:
+            log.remote_task("sync").using(exclusive="all", max_per_key=max_per_key).enqueue()
+        except logmq.RequestError as error:
+            if "too old to run jobs with max_per_key=" not in str(error):
+                raise
+            return False
+        return True
+
+    with Brokers(tmp_path, etcd.address) as brokers:
+        old = brokers.start(variables=earlier)
+        old.await_ready()
+        new = brokers.start()
+        brokers.await_share(old, new)
+        with (
+            logmq.Client(f"127.0.0.1:{old.port}", timeout=120) as of_old,
+            logmq.Client(f"127.0.0.1:{new.port}", timeout=120) as of_new,
+        ):
+            for log in (of_old, of_new):
+                assert (is_accepted(log, 1), is_accepted(log, 2)) == (True, False)
+
+            brokers.upgrade(old.port)
+            until(lambda: is_accepted(of_old, 2) and is_accepted(of_new, 2), 120)

@@ -22,6 +22,7 @@ from logmq.model import check_topic_name
 from logmq.records import job_headers
 
 _NO_HEADERS = b"\x00"
+_EXCLUSIVE_NAME = job_headers.EXCLUSIVE.encode()
 
 
 class OptionalHeaders(dict[str, str]):
@@ -42,6 +43,8 @@ class Outgoing(msgspec.Struct, gc=False):
     """The size of the `OptionalHeaders` at the end of the body, unless a plain topic refuses the message anyway."""
     heir: Any = None
     """Becomes the owner if the time is up while the broker may have stored the message. See repeating.py."""
+    exclusive_key: bytes | None = None
+    """That of a job, from its headers. It chooses the partition if nothing else does."""
 
     def drop_optional_headers(self) -> None:
         """Leave them out, if it has any."""
@@ -84,18 +87,21 @@ class ValueCodec:
             value_size = VARINTS[len(value)]
 
         optional_size = 0
+        exclusive_key = None
         if headers is None:
             encoded_headers = _NO_HEADERS
         else:
             encoded_headers = _headers(headers)
             if type(headers) is OptionalHeaders and key is None and value_size is not NULL:
                 optional_size = len(encoded_headers)
+            if key is None and encoded_headers.rfind(_EXCLUSIVE_NAME) >= 0:  # saves most messages the next step
+                exclusive_key = dict(header_bytes(headers)).get(job_headers.EXCLUSIVE)
         body = b"".join((key_size, key or b"", value_size, value, encoded_headers))
 
         if partition is not None:
             partition = check_count(partition, "partition")
         time_ms = now_ms if timestamp is None else _ms(timestamp)
-        return Outgoing(owner, 0, key, body, time_ms, partition, optional_size)
+        return Outgoing(owner, 0, key, body, time_ms, partition, optional_size, None, exclusive_key)
 
     def encode(self, value: Any) -> bytes:
         """A value of the topic's type as bytes. Raises: TypeError, ValueError."""

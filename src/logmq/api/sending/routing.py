@@ -19,7 +19,7 @@ from logmq.model import Format
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.records import SHOW_PARTITIONER
 from logmq.wire.http.topics import DESCRIBE_TOPIC
-from logmq.wire.partitioner import PARTITIONERS, KeyHash
+from logmq.wire.partitioner import PARTITIONERS, KeyHash, crc32_partition_of
 
 A = TypeVar("A")
 
@@ -129,10 +129,12 @@ class Route:
             return message.partition if message.partition < count else None
         if message.key is not None and count > 1:
             return None if key_hash is None else PARTITIONERS[key_hash](message.key, count)
+        if message.exclusive_key is not None:
+            return _partition_of_job(message.exclusive_key, count)
         return (self.turn + 1) % count
 
     def place(self, messages: list[Outgoing]) -> Mapping[int, list[Outgoing]]:
-        """The messages by partition. Those without key and partition stay together, in a partition chosen in turn."""
+        """The messages by partition. Those that may go anywhere stay together, in a partition chosen in turn."""
         if self.may_be_plain:
             for one in filter(_OPTIONAL_SIZE, messages):
                 one.drop_optional_headers()
@@ -150,6 +152,18 @@ class Route:
         for one in messages:
             if one.partition is not None:
                 placed[one.partition].append(one)
+            elif one.key is not None:
+                placed[next(remaining, default)].append(one)
+            elif one.exclusive_key is not None:
+                placed[_partition_of_job(one.exclusive_key, count)].append(one)
             else:
-                placed[default if one.key is None else next(remaining, default)].append(one)
+                placed[default].append(one)
         return placed
+
+
+def _partition_of_job(exclusive_key: bytes, partition_count: int) -> int:
+    """The jobs of an exclusive key share a partition, so that their offsets give their order.
+
+    The hash is the same for every topic, whichever one places the keys of its messages.
+    """
+    return crc32_partition_of(exclusive_key, partition_count)

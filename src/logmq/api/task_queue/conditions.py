@@ -1,4 +1,4 @@
-"""The options that keep a job from starting: `after`, `unique`, `exclusive` and `expires`.
+"""The options that keep a job from starting: `after`, `unique`, `exclusive` with `max_per_key`, and `expires`.
 
 They become job headers (records/job_headers.py), and the broker decides on them. So they cannot race, and hold for the
 workers of every release.
@@ -14,8 +14,8 @@ from uuid import UUID
 
 from logmq.api.arguments.values import Duration, duration_ms, milliseconds
 from logmq.api.task_queue.keys import key_of
-from logmq.arguments import checked
-from logmq.limits import JOB_DELAY_MAX_MS, JOB_PARENTS_MAX
+from logmq.arguments import check_count, checked
+from logmq.limits import JOB_DELAY_MAX_MS, JOB_PARENTS_MAX, JOBS_PER_KEY_MAX
 from logmq.log_relay import logger
 from logmq.records import job_headers
 from logmq.wire.job_records import as_uuid
@@ -47,6 +47,7 @@ class JobConditions(NamedTuple):
     unique: KeyRule | None = None
     exclusive: KeyRule | None = None
     expires: bytes | None = None
+    max_per_key: int = 1
 
     def changed(
         self,
@@ -56,15 +57,20 @@ class JobConditions(NamedTuple):
         unique: KeyRule | None = None,
         exclusive: KeyRule | None = None,
         expires: Duration | datetime | None = None,
+        max_per_key: int | None = None,
     ) -> JobConditions:
         """A copy with the options that are given. Raises: TypeError, ValueError."""
-        return JobConditions(
+        changed = JobConditions(
             self.after if after is None else _uuids_of(after),
             self.even_if_failed if even_if_failed is None else checked(even_if_failed, bool, "even_if_failed"),
             self.unique if unique is None else _checked_rule(unique, "unique"),
             self.exclusive if exclusive is None else _checked_rule(exclusive, "exclusive"),
             self.expires if expires is None else _expiry_of(expires),
+            self.max_per_key if max_per_key is None else _checked_max_per_key(max_per_key),
         )
+        if max_per_key is not None and not changed.exclusive:
+            raise ValueError("max_per_key needs exclusive, which gives each job its key")
+        return changed
 
     @property
     def has_keys(self) -> bool:
@@ -89,7 +95,10 @@ class JobConditions(NamedTuple):
         unique = _key_of(self.unique, call, stored)
         exclusive = unique if self.exclusive is None else _key_of(self.exclusive, call, stored)
         keys = [(job_headers.UNIQUE, unique), (job_headers.EXCLUSIVE, exclusive)]
-        return headers + [(name, key) for name, key in keys if key is not None]
+        headers += [(name, key) for name, key in keys if key is not None]
+        if self.exclusive and self.max_per_key > 1:
+            headers.append((job_headers.MAX_PER_KEY, b"%d" % self.max_per_key))
+        return headers
 
 
 NO_CONDITIONS = JobConditions()
@@ -120,6 +129,13 @@ def _expiry_of(expires: Duration | datetime) -> bytes:
     if isinstance(expires, datetime):
         return b"%d" % milliseconds(expires)
     return b"%dms" % duration_ms(expires, "expires", 1, JOB_DELAY_MAX_MS)
+
+
+def _checked_max_per_key(given: int) -> int:
+    count = check_count(given, "max_per_key", 1)
+    if count > JOBS_PER_KEY_MAX:
+        raise ValueError(f"max_per_key must be at most {JOBS_PER_KEY_MAX}, not {count}")
+    return count
 
 
 def _checked_rule(rule: KeyRule, name: str) -> KeyRule:

@@ -54,6 +54,7 @@ class TaskArguments(TypedDict, total=False):
     strict: bool
     unique: KeyRule
     exclusive: KeyRule
+    max_per_key: int
     expires: Duration | None
 
 
@@ -139,7 +140,12 @@ def task_options(function: Callable[..., Any], given: TaskArguments) -> TaskOpti
 def _conditions(given: TaskArguments) -> JobConditions:
     if isinstance(expires := given.get("expires"), datetime):
         raise TypeError("expires must be a duration here; give a single job its time with using(expires=...)")
-    return NO_CONDITIONS.changed(unique=given.get("unique"), exclusive=given.get("exclusive"), expires=expires)
+    return NO_CONDITIONS.changed(
+        unique=given.get("unique"),
+        exclusive=given.get("exclusive"),
+        max_per_key=given.get("max_per_key"),
+        expires=expires,
+    )
 
 
 def _exception_types(given: ExceptionTypes) -> tuple[type[Exception], ...]:

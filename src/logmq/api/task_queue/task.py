@@ -114,6 +114,7 @@ class TaskDefinition(Generic[P, R_co]):
         even_if_failed: bool | None = None,
         unique: KeyRule | None = None,
         exclusive: KeyRule | None = None,
+        max_per_key: int | None = None,
         expires: Duration | datetime | None = None,
     ) -> Self:
         """Return a copy of the task that enqueues its jobs with these options.
@@ -124,7 +125,8 @@ class TaskDefinition(Generic[P, R_co]):
         - `headers` are your own, for `Middleware` and `current_job().headers`. They add to those of an earlier call.
         - `after` is a job or several, or their uuids. The new job waits until all these parents are done. If one fails
           for good, is cancelled or expires, the job ends in the same way, unless it is to run `even_if_failed`.
-        - `unique`, `exclusive` and `expires` replace the decorator's options. Here `expires` can also be a time.
+        - `unique`, `exclusive`, `max_per_key` and `expires` replace the decorator's options. Here `expires` can also be
+          a time.
         - The other options are those of `Topic.send`.
 
         Raises `TypeError` or `ValueError` for a wrong option.
@@ -137,7 +139,12 @@ class TaskDefinition(Generic[P, R_co]):
         sending = self._sending._replace(**{name: value for name, value in given.items() if value is not None})
         sending.headers()  # which checks them
         conditions = self._conditions.changed(
-            after=after, even_if_failed=even_if_failed, unique=unique, exclusive=exclusive, expires=expires
+            after=after,
+            even_if_failed=even_if_failed,
+            unique=unique,
+            exclusive=exclusive,
+            max_per_key=max_per_key,
+            expires=expires,
         )
 
         changed = object.__new__(type(self))

@@ -23,7 +23,7 @@ import logmq
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.member import GroupMemberClient
 from logmq.api.kafka.requests import OFFSET_COMMIT, Code
-from logmq.api.tasks import Changes
+from logmq.api.waiting import Changes
 from logmq.client.address import Address
 
 

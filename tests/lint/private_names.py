@@ -23,7 +23,7 @@ DOCUMENTED = {
 """These are part of Python's public interface, despite their underscore."""
 
 ALLOWED = {
-    "api/tasks.py": ({"_log_destroy_pending"}, "asyncio would log a task that outlives its loop"),
+    "api/waiting.py": ({"_log_destroy_pending"}, "asyncio would log a task that outlives its loop"),
     "api/session/process.py": ({"_inheriting"}, "nothing else tells that a child still imports the main module"),
     "api/work/forks.py": (
         {

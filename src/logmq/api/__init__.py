@@ -3,33 +3,48 @@
 All three are thin layers over one asyncio implementation, `ClientSession`. `AsyncClient` runs it on the program's event
 loop; `Client` and `Broker` run it on a thread. docs/adr/0012-one-python-api.md has the reasons.
 
+Three packages deal with background jobs, each on top of the next:
+
+    task_queue/        what a job means: `@mq.task`, its arguments, its options and its result
+    work/              how jobs are run: a handler on threads, in asyncio tasks or in processes
+    jobs/              how jobs are got: taking them from a queue, their locks and their outcomes
+
 Each of the following groups imports only from those below it, even for annotations.
 
     client.py          `logmq.Client`, the client that most programs should use
     async_client.py    `logmq.AsyncClient`, its twin for asyncio
     log.py             the calls that `Client` and `Broker` share
 
-    task_queue/        tasks, which know a client only by the protocols in task_queue/clients.py
+    task_queue/        tasks, which know a client only by protocols
+
     outbox.py          the relay of an outbox, with outbox_databases.py and outbox_testing.py
+
+    job_features.py    keeps a job away from brokers that are too old for it
     repeating.py       lets Celery repeat a send without storing the message twice
 
     topic.py           `logmq.Topic`, with its buffers, subscriptions and transactions
     async_topic.py     the same for asyncio
 
-    work/              runs a handler on threads, in tasks or in processes, given only a session or its thread
+    work/              the worker, which needs only a session or its thread
 
-    record.py          what the calls return; job_reports.py has the results for queues
-    arguments/         checks and converts values, positions and settings
+    jobs/              `Job` and `Queue`, and the workers of a session
     session/           what a client has open, and the thread of the blocking classes
+    hooks.py           where tracing and error reporting observe sends, reads and jobs
+
+    admin/             topics, groups, queues and key lookup, over HTTP; the broker's features
+
     sending/           batches, buffers and transactions
     reading/           fetching, with and without a consumer group
-    jobs/              the public classes for work queues, workers and their locks
-    admin/             topics, groups, queues and key lookup, over HTTP
-    kafka/             connections and requests in Kafka's protocol
-    hooks.py           where tracing and error reporting observe all of these
-    tasks.py           waiting for changes
 
-Users' pickles contain the module names of record.py, job_reports.py and buffer.py, so these must not move.
+    job_reports.py     what the calls about queues return
+    arguments/         checks and converts values, positions and settings
+    kafka/             connections and requests in Kafka's protocol
+
+    record.py          what the other calls return; buffer.py has a part of `SendError`
+    waiting.py         waiting for changes
+
+Users' pickles contain the module names of record.py, job_reports.py, buffer.py and the public classes in task_queue/,
+so these must not move. A running worker also tells its child processes the names of modules in work/ and task_queue/.
 
 This package imports nothing of the broker; what both sides agree on is in `logmq.wire`. The package `logmq.client` is
 something else: the low-level client of the text protocol and HTTP, which has no retries or consumer groups.

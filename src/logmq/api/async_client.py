@@ -24,11 +24,11 @@ if TYPE_CHECKING:
     from logmq.api.admin.tasks import SearchArguments
     from logmq.api.job_reports import FoundJob, QueueInfo, TaskInfo, WorkerInfo
     from logmq.api.jobs.asynchronous import AsyncQueue, AsyncWorker
+    from logmq.api.task_queue.definition import TaskRegistry
     from logmq.api.task_queue.enqueueing import BoundTask
     from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
     from logmq.api.task_queue.middleware import Middleware
     from logmq.api.task_queue.options import TaskArguments
-    from logmq.api.task_queue.registry import Registry
     from logmq.api.task_queue.task import AsyncTask
     from logmq.api.work.options import WorkArguments
     from logmq.wire.http.tasks import CancelledState, RetriedState
@@ -351,7 +351,7 @@ class AsyncLog:
         return await task_admin(self._session().admin, group, queue).change("cancel", task, states)
 
     @shared_property
-    def _tasks(self) -> Registry:
+    def _tasks(self) -> TaskRegistry:
         from logmq.api.task_queue.registry import Registry  # noqa: PLC0415
 
         return Registry()

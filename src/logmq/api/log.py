@@ -19,11 +19,11 @@ if TYPE_CHECKING:
     from logmq.api.record import GroupInfo, TopicInfo
     from logmq.api.session.runner import SessionThread
     from logmq.api.session.session import ClientSession
+    from logmq.api.task_queue.definition import TaskRegistry
     from logmq.api.task_queue.enqueueing import BoundTask
     from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
     from logmq.api.task_queue.middleware import Middleware
     from logmq.api.task_queue.options import TaskArguments
-    from logmq.api.task_queue.registry import Registry
     from logmq.api.task_queue.task import Task
     from logmq.api.topic import Topic, Transaction
     from logmq.api.work.options import WorkArguments
@@ -347,7 +347,7 @@ class Log(ABC):
         return self._administer(lambda admin: task_admin(admin, group, queue).change("cancel", task, states))
 
     @shared_property
-    def _tasks(self) -> Registry:
+    def _tasks(self) -> TaskRegistry:
         from logmq.api.task_queue.registry import Registry  # noqa: PLC0415
 
         return Registry()

@@ -39,7 +39,7 @@ from logmq.records.job_headers import DEDUP_ID
 from logmq.sources import random_below
 
 if TYPE_CHECKING:
-    from logmq.api.task_queue.clients import WorkerClient
+    from logmq.api.session.runner import SessionThread
     from logmq.api.topic import Topic
 
 P = ParamSpec("P")
@@ -153,10 +153,23 @@ class Table(Protocol):
         """Close the relay's connection. A later call connects again."""
 
 
+class RelayClient(Protocol):
+    """What a relay needs of a blocking client."""
+
+    def topic(self, name: str) -> Topic[bytes]:
+        """See `Log.topic`."""
+
+    def _runner(self) -> SessionThread:
+        """The runner of the current process. Raises: ClientClosed."""
+
+    def _time_source(self) -> Callable[[], int]:
+        """A function that returns the time for new messages, in milliseconds since 1970."""
+
+
 class Relay(ABC):
     """Relays the jobs of one table. A subclass knows the queues that they belong to."""
 
-    def __init__(self, log: WorkerClient, table: Table, poll_interval_s: float | None = None) -> None:
+    def __init__(self, log: RelayClient, table: Table, poll_interval_s: float | None = None) -> None:
         self._log = log
         self._table = table
         self._poll_interval_s = poll_interval_s

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine, Iterable
+from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, cast, overload
 
 import sqlalchemy as sa
@@ -11,10 +12,11 @@ from sqlalchemy import orm
 from logmq.api.arguments.values import Duration
 from logmq.api.outbox import Message, Relay, decode_message, encode_message, send_all
 from logmq.api.outbox_testing import HiddenJob, test_brokers
+from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.enqueueing import BoundTask, checked_calls, enqueueing
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
 from logmq.api.task_queue.messages import TaskMessage
-from logmq.api.task_queue.task import AsyncTask, Task, TaskDefinition
+from logmq.api.task_queue.task import AsyncTask, Task
 from logmq.arguments import check_seconds, checked
 from logmq.errors import RequestError
 from logmq.log_relay import logger
@@ -29,7 +31,7 @@ if TYPE_CHECKING:  # SQLAlchemy's asyncio needs greenlet, which is optional
     from logmq.api.async_client import AsyncLog
     from logmq.api.log import Log
     from logmq.api.task_queue.clients import WorkerClient
-    from logmq.api.task_queue.registry import Registry
+    from logmq.api.task_queue.definition import TaskRegistry
 
     AnySession = orm.Session | orm.scoped_session[Any] | AsyncSession | async_scoped_session[Any]
     _Target: TypeAlias = AnySession | sa.Connection | AsyncConnection
@@ -181,14 +183,19 @@ def _check_target(session: _Target) -> None:
 
 class _TaskRelay(Relay):
     def __init__(
-        self, log: WorkerClient, table: OutboxTable, poll_interval_s: float | None, tasks: Registry, hidden: HiddenRows
+        self,
+        log: WorkerClient,
+        table: OutboxTable,
+        poll_interval_s: float | None,
+        tasks: TaskRegistry,
+        hidden: HiddenRows,
     ) -> None:
         super().__init__(log, table, poll_interval_s)
-        self._tasks = tasks
+        self._prepare = partial(tasks.prepare, log)
         self._hidden = hidden
 
     def prepare(self, topic: str, message: bytes) -> None:
-        self._tasks.prepare(self._log, topic)
+        self._prepare(topic)
 
     def relay_batch(self) -> bool:
         """In a test, the jobs whose rows are hidden go first: the engine may have no database there."""

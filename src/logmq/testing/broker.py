@@ -22,7 +22,7 @@ from logmq.testing.time import MovedClock, MovedLoop
 if TYPE_CHECKING:
     from logmq.api.async_client import AsyncClient
     from logmq.api.client import Client
-    from logmq.api.task_queue.task import TaskDefinition
+    from logmq.api.task_queue.definition import TaskDefinition
 
 
 class Broker(embedded.Broker):

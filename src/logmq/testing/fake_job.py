@@ -17,9 +17,9 @@ from logmq.api.jobs.reasons import reason_text
 from logmq.api.jobs.state import Hold
 from logmq.api.record import Record
 from logmq.api.task_queue.current import Attempt, running_attempt
+from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.messages import checked_headers
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS, GROUP, queue_topic
-from logmq.api.task_queue.task import TaskDefinition
 from logmq.arguments import check_count, checked
 from logmq.clock import SYSTEM_CLOCK
 from logmq.limits import JOB_LOCK_MAX_MS, JOB_RESULT_SIZE_MAX

@@ -6,10 +6,11 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 
-from logmq.api.task_queue.annotations import signature_of
+from logmq.api.task_queue.conversion.annotations import signature_of
+from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.messages import decode, task_name_in
 from logmq.api.task_queue.options import GROUP
-from logmq.api.task_queue.task import AsyncTask, Task, TaskDefinition
+from logmq.api.task_queue.task import AsyncTask, Task
 from logmq.errors import UnknownQueue, UnknownTopic
 from logmq.model import TASK_TOPIC_PREFIX
 

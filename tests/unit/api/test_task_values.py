@@ -24,9 +24,9 @@ from hypothesis import strategies as st
 from typing_extensions import TypeAliasType
 
 from logmq.api.task_queue import messages
+from logmq.api.task_queue.conversion.values import _by_name
 from logmq.api.task_queue.options import task_options
 from logmq.api.task_queue.signature import TaskSignature
-from logmq.api.task_queue.values import _by_name
 
 T = TypeVar("T")
 

@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from logmq.api.admin.retrying import RetryingCaller
-from logmq.api.tasks import abandonable
+from logmq.api.waiting import abandonable
 from logmq.background import Tasks
 from logmq.client.listings import listed_schedules
 from logmq.clock import monotonic

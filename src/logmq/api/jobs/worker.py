@@ -20,7 +20,7 @@ from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks, UnknownRequest
 from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.retry import Retry, is_transient
-from logmq.api.tasks import Changes
+from logmq.api.waiting import Changes
 from logmq.background import Tasks
 from logmq.client.errors import ClientError, TimedOut
 from logmq.errors import LogMQError, NotAuthorized, UnknownTopic

@@ -26,7 +26,7 @@ from logmq.api.kafka.link import Links
 from logmq.api.kafka.requests import Code, check
 from logmq.api.kafka.retry import Retry, jittered
 from logmq.api.record import Record
-from logmq.api.tasks import Changes
+from logmq.api.waiting import Changes
 from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.client.errors import ServerError

@@ -15,7 +15,7 @@ from logmq.api.arguments.settings import TIMEOUT_S
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.link import process_name
 from logmq.api.kafka.member import GroupMemberClient
-from logmq.api.tasks import Changes
+from logmq.api.waiting import Changes
 from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S, GroupMember, connect

@@ -16,7 +16,7 @@ from logmq.api.kafka.cluster import ClusterClient, Layout
 from logmq.api.kafka.member import GroupMemberClient
 from logmq.api.kafka.retry import Retry, jittered
 from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
-from logmq.api.tasks import Changes
+from logmq.api.waiting import Changes
 from logmq.background import Tasks
 from logmq.client.errors import PartitionLost
 from logmq.errors import LogMQError

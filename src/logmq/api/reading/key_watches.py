@@ -24,7 +24,7 @@ from logmq.api.kafka.retry import Retry, full_attempt_s, is_transient
 from logmq.api.reading.direct import message_of
 from logmq.api.reading.key_tail import KeyTail
 from logmq.api.record import Record
-from logmq.api.tasks import Changes, abandonable
+from logmq.api.waiting import Changes, abandonable
 from logmq.background import Tasks
 from logmq.client.errors import ClientClosed, TimedOut
 from logmq.clock import monotonic

@@ -11,7 +11,7 @@ from typing import Any
 from logmq.api.arguments.values import Outgoing, ValueCodec
 from logmq.api.buffer import _Stored
 from logmq.api.sending.sender import Sender
-from logmq.api.tasks import Changes
+from logmq.api.waiting import Changes
 from logmq.client.errors import OutcomeUnknown, SendError
 from logmq.clock import monotonic
 from logmq.limits import KIB, MIB

@@ -21,7 +21,7 @@ from logmq.api.reading.feed import PartitionCursor
 from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.record import Record
 from logmq.api.sending.sender import Sender
-from logmq.api.tasks import Changes
+from logmq.api.waiting import Changes
 from logmq.background import Tasks
 from logmq.client.errors import DecodeError, OutcomeUnknown, ServerError, TimedOut
 from logmq.errors import LogMQError

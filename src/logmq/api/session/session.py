@@ -22,7 +22,7 @@ from logmq.api.sending.direct import DirectSender
 from logmq.api.sending.routing import Route
 from logmq.api.sending.sender import Sender
 from logmq.api.sending.transactions import TransactionRunner
-from logmq.api.tasks import abandonable, watch_for_ctrl_c
+from logmq.api.waiting import abandonable, watch_for_ctrl_c
 from logmq.arguments import checked
 from logmq.background import Tasks
 from logmq.client.address import Address

@@ -1,34 +1,50 @@
-"""Tasks: functions that are called in a worker, as jobs of a work queue.
+"""Tasks: functions that are enqueued by name, and called in a worker. This is `@mq.task`, and all behind it.
+
+It decides what a job means: its JSON, its options and its result. `work/` runs the jobs, and `jobs/` takes them from
+the broker; neither knows what a task is.
 
     tasks.queue.<queue>    the jobs of a queue, which the group `tasks` works on
     tasks.declared         whose schedules are in force
 
-task.py          `Task` and `AsyncTask`, which enqueue calls
-clients.py       what tasks need of a client
-options.py       the arguments of the decorator
-signature.py     converts arguments and return values by their annotations
-unset_fields.py  keeps which fields of pydantic's models were set
-marked_json.py   the JSON that says so
-fields.py        matches JSON with the fields of a value or a type
-middleware.py    `Middleware`, the application's code around enqueueing and running
-enqueueing.py    makes messages of calls, within the middleware; `enqueue_many`
-conditions.py    `after`, `unique`, `exclusive` and `expires`, as job headers
-keys.py          the keys for `unique` and `exclusive`
-parents.py       the jobs that the running job has waited for
-messages.py      the JSON of a job
-jobs.py          `TaskJob` and `AsyncTaskJob`: state, progress, result and cancelling
-registry.py      the tasks of one client, and their topics
-running.py       one attempt at a task, in the worker
-returned_jobs.py stores a job that a task returns as None
-failures.py      tells the middleware that a job has failed for good
-abandoned.py     deletes the schedules of queues that no task uses any more
+Each module imports only from those below it, even for annotations. Those marked * also serve Django's backend.
 
-Django's backend is built on these too:
+Running tasks:
 
-worker.py        runs the tasks of an application, and its outbox relays
-command.py       the flags and the process of `logmq worker` and `logmq_worker`
-reloading.py     restarts that process when code changes
-deployments.py   how a task waits for a worker with other code
-schedules.py     the schedules that call tasks
-declared.py      keeps what the code declares in force, while old and new workers come and go
+command.py       * the flags and the process of `logmq worker` and `logmq_worker`
+reloading.py     * restarts that process when code changes
+log_setup.py     * where its log goes
+worker.py        * runs the tasks of an application, and its outbox relays
+attempt_log.py   * logs how each attempt has ended
+abandoned.py       deletes the schedules of queues that no task uses any more
+running.py         one attempt at a task
+failures.py        tells the middleware that a job has failed for good
+returned_jobs.py * stores a job that a task returns as None
+deployments.py   * how a task waits for a worker with other code
+
+Enqueueing them, and following their jobs:
+
+task.py            `Task` and `AsyncTask`, which enqueue calls
+enqueueing.py      makes messages of calls, within the middleware; `enqueue_many`
+parents.py         the jobs that the running job has waited for
+jobs.py            `TaskJob` and `AsyncTaskJob`: state, progress, result and cancelling
+current.py         `current_job`
+
+Defining them:
+
+definition.py      a function with its options and its client
+registry.py        the tasks of one client, and their topics
+identity.py        tells a function that is defined again from another of the same name
+schedules.py     * the schedules that call tasks
+declared.py      * keeps what the code declares in force, while old and new workers come and go
+clients.py         what tasks need of a client
+options.py         the arguments of the decorator
+
+One call:
+
+conditions.py      `after`, `unique`, `exclusive`, `max_per_key` and `expires`, as job headers
+middleware.py      `Middleware`, the application's code around enqueueing and running, and its `TaskCall`
+signature.py       checks and converts arguments and return values
+keys.py            the keys for `unique` and `exclusive`
+messages.py        the JSON of a job
+conversion/        values as JSON, by their annotations
 """

@@ -26,8 +26,8 @@ from logmq.model import TASK_TOPIC_PREFIX
 
 if TYPE_CHECKING:
     from logmq.api.task_queue.clients import WorkerClient
+    from logmq.api.task_queue.definition import TaskDefinition
     from logmq.api.task_queue.options import TaskOptions
-    from logmq.api.task_queue.task import TaskDefinition
 
 _log = logger("logmq.jobs")
 

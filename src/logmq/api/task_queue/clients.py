@@ -9,16 +9,11 @@ if TYPE_CHECKING:
     from logmq.api.jobs.blocking import Queue
     from logmq.api.session.runner import SessionThread
     from logmq.api.session.session import ClientSession
-    from logmq.api.task_queue.registry import Registry
     from logmq.api.topic import Topic
 
 
-class TaskClient(Protocol):
-    """A blocking or asynchronous client, with which tasks are defined and enqueued."""
-
-    @property
-    def _tasks(self) -> Registry:
-        """The tasks, middleware and outboxes that were defined with this client."""
+class SessionClient(Protocol):
+    """A blocking or asynchronous client, which can reach its brokers."""
 
     def _runner(self) -> SessionThread:
         """The runner of the current process, for blocking calls. Raises: ClientClosed."""
@@ -30,7 +25,7 @@ class TaskClient(Protocol):
         """A function that returns the time for new messages, in milliseconds since 1970."""
 
 
-class WorkerClient(TaskClient, Protocol):
+class WorkerClient(SessionClient, Protocol):
     """A blocking client, with which a worker sets up its queues and schedules, and relays its outboxes."""
 
     def topic(self, name: str) -> Topic[bytes]:

@@ -151,7 +151,7 @@ def _key_of(rule: KeyRule | None, call: TaskCall, stored: Call | None) -> bytes 
         return None
     if rule is not True:
         key = rule if isinstance(rule, str) else rule(call)
-    elif stored is None or call._task._options.is_remote:  # only its worker knows the types of a remote task
+    elif stored is None or call._task._signature.is_remote:  # only its worker knows the types of a remote task
         key = call.arguments
     else:
         key = call._task._signature.key_input(call._args, call._kwargs, stored)

@@ -23,8 +23,7 @@ from logmq.client.errors import SendError
 
 if TYPE_CHECKING:
     from logmq.api.session.session import ClientSession
-    from logmq.api.task_queue.clients import TaskClient
-    from logmq.api.task_queue.task import TaskDefinition
+    from logmq.api.task_queue.definition import TaskClient, TaskDefinition
 
 J_co = TypeVar("J_co", covariant=True)
 J = TypeVar("J", TaskJob[Any], AsyncTaskJob[Any])
@@ -99,7 +98,7 @@ def _within_middleware(
                     stack.enter_context(block)
             for one, call, message in zip(calls, visible_calls, messages, strict=True):
                 message.headers.extend(header_bytes(checked_headers(call.headers)))
-                message.headers.extend(call._task._conditions.headers(call, one._call))
+                message.headers.extend(one._task._conditions.headers(call, one._call))
             yield messages
         except BaseException as error:
             failure = error

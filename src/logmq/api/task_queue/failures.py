@@ -28,7 +28,7 @@ from logmq.wire.jobs import Outcome
 
 if TYPE_CHECKING:
     from logmq.api.jobs.state import Hold
-    from logmq.api.task_queue.task import TaskDefinition
+    from logmq.api.task_queue.definition import TaskDefinition
 
 _log = logger("logmq.jobs")
 
@@ -98,16 +98,16 @@ def _rejection(job: HeldJob[Any]) -> TaskFailed:
 # -- telling the middleware --------------------------------------------------------------------------------------------
 
 
-def report(call: TaskCall, error: BaseException) -> None:
+def report(task: TaskDefinition[..., Any], call: TaskCall, error: BaseException) -> None:
     """Call `failed` of each middleware, the innermost first."""
-    for middleware in reversed(call._task._log._tasks.middleware):
+    for middleware in reversed(task._log._tasks.middleware):
         with _logging_errors(middleware, call):
             middleware.failed(call, error)
 
 
-async def report_async(call: TaskCall, error: BaseException) -> None:
+async def report_async(task: TaskDefinition[..., Any], call: TaskCall, error: BaseException) -> None:
     """The same for an async task."""
-    for middleware in reversed(call._task._log._tasks.middleware):
+    for middleware in reversed(task._log._tasks.middleware):
         with _logging_errors(middleware, call):
             await middleware.afailed(call, error)
 
@@ -164,6 +164,6 @@ class LostAttempts:
 
         with observing.job_scope(hold):
             if task._options.rules.is_async:
-                asyncio.run(report_async(call, error))
+                asyncio.run(report_async(task, call, error))
             else:
-                report(call, error)
+                report(task, call, error)

@@ -30,7 +30,7 @@ from logmq.wire.job_state import TaskState
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
     from logmq.api.outbox import Message
-    from logmq.api.task_queue.task import TaskDefinition
+    from logmq.api.task_queue.definition import TaskDefinition
 
 T = TypeVar("T")
 R_co = TypeVar("R_co", covariant=True)

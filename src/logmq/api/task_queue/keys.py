@@ -18,8 +18,8 @@ from typing import Any
 import msgspec
 
 from logmq.api.arguments.json_losses import is_equal
-from logmq.api.task_queue.changes import find_change, is_builtin
-from logmq.api.task_queue.fields import Part, has_factory, has_set, parts_of, without_root
+from logmq.api.task_queue.conversion.changes import find_change, is_builtin
+from logmq.api.task_queue.conversion.fields import Part, has_factory, has_set, parts_of, without_root
 
 _KEY_SIZE = 16
 _NO_FORM = (TypeError, ValueError, RecursionError)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from logmq.api.task_queue.messages import RESERVED_HEADER_PREFIX
 from logmq.arguments import checked
@@ -20,7 +20,22 @@ from logmq.wire.job_records import identity_in
 
 if TYPE_CHECKING:
     from logmq.api.record import Record
-    from logmq.api.task_queue.task import TaskDefinition
+    from logmq.api.task_queue.signature import TaskSignature
+
+
+class CalledTask(Protocol):
+    """What a call needs of its task."""
+
+    @property
+    def name(self) -> str:
+        """See `TaskDefinition.name`."""
+
+    @property
+    def _signature(self) -> TaskSignature:
+        """Its parameters."""
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Call the function here and now."""
 
 
 class TaskCall:
@@ -33,7 +48,7 @@ class TaskCall:
 
     def __init__(
         self,
-        task: TaskDefinition[..., Any],
+        task: CalledTask,
         args: Sequence[object],
         kwargs: Mapping[str, object],
         *,
@@ -58,7 +73,7 @@ class TaskCall:
     @property
     def needs(self) -> frozenset[str]:
         """The names of the task's parameters whose default is `logmq.PROVIDED`."""
-        return self._task._options.provided
+        return self._task._signature.provided
 
     def provide(self, **values: object) -> None:
         """In `Middleware.running`, give the task those of these arguments that it `needs`, and ignore the others."""
@@ -145,9 +160,7 @@ def _check_methods(middleware: Middleware) -> None:
             raise TypeError(f"{owner}.{name} must return a context manager; add @contextlib.asynccontextmanager")
 
 
-def call_in(
-    job: Record[bytes], task: TaskDefinition[..., Any], args: Sequence[object], kwargs: Mapping[str, object]
-) -> TaskCall:
+def call_in(job: Record[bytes], task: CalledTask, args: Sequence[object], kwargs: Mapping[str, object]) -> TaskCall:
     """The call that a worker has got as a job."""
     headers = {
         name: value

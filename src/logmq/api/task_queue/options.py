@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypedDict
 
 from logmq.api.arguments.values import Duration, duration_ms, topic_name, with_job_headers
-from logmq.api.task_queue.annotations import signature_of
 from logmq.api.task_queue.conditions import NO_CONDITIONS, JobConditions, KeyRule
+from logmq.api.task_queue.conversion.annotations import signature_of
 from logmq.api.work.rules import JobRules
 from logmq.arguments import check_count, check_seconds, check_several, checked
 from logmq.config.groups import QUEUE_SETTINGS

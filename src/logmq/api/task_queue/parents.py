@@ -14,13 +14,13 @@ from logmq.wire.job_records import TASK_NAME_LENGTH_MAX
 
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
-    from logmq.api.task_queue.task import TaskDefinition
+    from logmq.api.task_queue.definition import TaskDefinition
 
 J = TypeVar("J", TaskJob[Any], AsyncTaskJob[Any])
 
 
 def parents_of(task: TaskDefinition[..., Any]) -> list[TaskJob[Any]]:
-    """See `TaskDefinition.parents`."""
+    """See `Task.parents`."""
     attempt = current_attempt()
     if _needs_request(attempt):
         runner = task._log._runner()
@@ -29,7 +29,7 @@ def parents_of(task: TaskDefinition[..., Any]) -> list[TaskJob[Any]]:
 
 
 async def parents_of_async(task: TaskDefinition[..., Any]) -> list[AsyncTaskJob[Any]]:
-    """See `TaskDefinition.aparents`."""
+    """See `Task.aparents`."""
     attempt = current_attempt()
     if _needs_request(attempt):
         await _fetch(attempt, task._log._session().admin)

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 from weakref import WeakKeyDictionary
 
 from logmq.api.admin.queues import QueueAdmin
 from logmq.api.admin.restoring import KeptTopic
 from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS, MissingSettings, as_it_is, describe_or_create
 from logmq.api.task_queue.options import GROUP
-from logmq.api.task_queue.schedules import QueueSchedules
+from logmq.api.task_queue.schedules import DeclaredTask, QueueSchedules
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.log_relay import logger
 from logmq.model import TASK_TOPIC_PREFIX
@@ -20,9 +20,9 @@ from logmq.model import TASK_TOPIC_PREFIX
 if TYPE_CHECKING:
     from logmq.api.outbox import Message, Relay
     from logmq.api.session.session import ClientSession
-    from logmq.api.task_queue.clients import TaskClient, WorkerClient
+    from logmq.api.task_queue.clients import SessionClient, WorkerClient
+    from logmq.api.task_queue.identity import Identity
     from logmq.api.task_queue.middleware import Middleware
-    from logmq.api.task_queue.task import TaskDefinition
 
 _log = logger("logmq.jobs")
 
@@ -30,11 +30,22 @@ _QUEUE_TOPIC = KeptTopic(None, QUEUE_TOPIC_SETTINGS, GROUP)
 _NAME_REMEDY = "if you need both, give each a name=, or use functools.wraps in their decorator"
 
 
-class Registry:
+class RegisteredTask(DeclaredTask, Protocol):
+    """What a registry needs of a task."""
+
+    _function: Callable[..., Any]
+    _identity: Identity
+    _replacement: Callable[..., object] | None
+
+
+T = TypeVar("T", bound=RegisteredTask)
+
+
+class Registry(Generic[T]):
     """Belongs to a `Log` or an `AsyncLog`, and is the `Application` of its workers. Thread-safe."""
 
     def __init__(self) -> None:
-        self.by_name: dict[str, TaskDefinition[..., Any]] = {}
+        self.by_name: dict[str, T] = {}
         self.middleware: tuple[Middleware, ...] = ()
         self.is_configured = False
         """Whether the client's `configure` has been called."""
@@ -48,7 +59,7 @@ class Registry:
         self._preparing: dict[tuple[ClientSession, str], asyncio.Future[LogMQError | None]] = {}
         """The set-ups in progress. Other calls wait for them, since each would need a connection of its own."""
 
-    def add(self, task: TaskDefinition[..., Any]) -> None:
+    def add(self, task: T) -> None:
         """Register a task. A function that is defined again, as in a notebook, replaces itself. Raises: ValueError."""
         earlier = self.by_name.get(task.name)
         if earlier is not None:
@@ -61,12 +72,12 @@ class Registry:
             earlier._replacement = task._function
         self.by_name[task.name] = task
 
-    def check_replaced(self, task: TaskDefinition[..., Any]) -> None:
+    def check_replaced(self, task: T) -> None:
         """Refuse to enqueue a task whose jobs would run a different one. Raises: ValueError."""
         if _are_different(task, self.by_name[task.name]):
             raise ValueError(f"task {task.name} was replaced by one that calls other functions; {_NAME_REMEDY}")
 
-    def tasks(self) -> list[TaskDefinition[..., Any]]:
+    def tasks(self) -> list[T]:
         """The tasks so far, in a new list, since another thread may define more."""
         return list(self.by_name.values())
 
@@ -82,7 +93,7 @@ class Registry:
         """A new relay for each outbox."""
         return [new_relay(log) for new_relay in self.outboxes]
 
-    def prepare(self, log: TaskClient, topic: str) -> None:
+    def prepare(self, log: SessionClient, topic: str) -> None:
         """As `prepare_async`, for a blocking client."""
         runner = log._runner()
         if topic not in self._prepared.get(runner.session, ()):
@@ -112,7 +123,7 @@ class Registry:
             ended.set_result(failure)
 
 
-def _are_different(earlier: TaskDefinition[..., Any], later: TaskDefinition[..., Any]) -> bool:
+def _are_different(earlier: RegisteredTask, later: RegisteredTask) -> bool:
     """Whether two tasks may have the same name only by accident."""
     return not later._options.has_own_name and later._identity.wraps_other_functions_than(earlier._identity)
 

@@ -30,8 +30,7 @@ from logmq.wire.retries import RetryPolicy
 
 if TYPE_CHECKING:
     from logmq.api.jobs.state import Hold
-    from logmq.api.task_queue.clients import TaskClient
-    from logmq.api.task_queue.task import TaskDefinition
+    from logmq.api.task_queue.definition import TaskClient, TaskDefinition
 
 _log = logger("logmq.jobs")
 
@@ -89,7 +88,7 @@ class TaskRunner:
 
         if task._log._tasks.middleware or task._options.provided:
             call_in_middleware = self._await_in_middleware if is_async else self._call_in_middleware
-            return call_in_middleware(job, call_in(job, task, args, kwargs))
+            return call_in_middleware(job, task, call_in(job, task, args, kwargs))
         if is_async:
             return _await_task(job, task, args, kwargs)
         with _attempt(job, task) as attempt:
@@ -105,8 +104,7 @@ class TaskRunner:
             )
         self._unchecked_set_up = set()
 
-    def _call_in_middleware(self, job: AnyJob, call: TaskCall) -> None:
-        task = call._task
+    def _call_in_middleware(self, job: AnyJob, task: TaskDefinition[..., Any], call: TaskCall) -> None:
         raised = None
         try:
             with _attempt(job, task) as attempt, ExitStack() as stack:
@@ -120,10 +118,9 @@ class TaskRunner:
         finally:
             is_abandoned = job._hold.given_up_because  # nothing waits for this thread, so `LostAttempts` reports
             if not is_abandoned and (failure := failures.final_failure(job, raised)) is not None:
-                failures.report(call, failure)
+                failures.report(task, call, failure)
 
-    async def _await_in_middleware(self, job: AnyJob, call: TaskCall) -> None:
-        task = call._task
+    async def _await_in_middleware(self, job: AnyJob, task: TaskDefinition[..., Any], call: TaskCall) -> None:
         raised = None
         self.awaited.add(job._hold)
         try:
@@ -142,7 +139,7 @@ class TaskRunner:
             failure = failures.final_failure(job, raised)
             self.awaited.remove(job._hold)
             if failure is not None and not isinstance(raised, GeneratorExit):  # the event loop has gone
-                await failures.report_async(call, failure)
+                await failures.report_async(task, call, failure)
 
     def _leave_to_other_workers(self, job: AnyJob, reason: str) -> None:
         waited_s = self._waits.waited_s(job.topic, job.id)

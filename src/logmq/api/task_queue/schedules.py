@@ -4,23 +4,28 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from logmq.api.job_features import require_features
 from logmq.api.task_queue.declared import Declarations, allow_attempts, delete_other_schedules
 from logmq.api.task_queue.messages import Call, encode
-from logmq.api.task_queue.middleware import TaskCall
-from logmq.api.task_queue.options import GROUP, SCHEDULE_PREFIX, Timing
+from logmq.api.task_queue.middleware import CalledTask, TaskCall
+from logmq.api.task_queue.options import GROUP, SCHEDULE_PREFIX, TaskOptions, Timing
 from logmq.errors import NotAuthorized, UnknownTopic
 
 if TYPE_CHECKING:
     from logmq.api.record import Record
     from logmq.api.task_queue.clients import WorkerClient
-    from logmq.api.task_queue.task import TaskDefinition
     from logmq.api.topic import Topic
     from logmq.log_relay import Logger
 
 _DECLARED = f"{GROUP}.declared"
+
+
+class DeclaredTask(CalledTask, Protocol):
+    """What a schedule needs of its task."""
+
+    _options: TaskOptions
 
 
 class Schedule(NamedTuple):
@@ -90,7 +95,7 @@ class QueueDeclarations(Declarations):
 class QueueSchedules(QueueDeclarations):
     """What the tasks of one queue declare. A queue that is only being drained has none, and so loses its schedules."""
 
-    def __init__(self, log: WorkerClient, topic: str, tasks: Collection[TaskDefinition[..., Any]]) -> None:
+    def __init__(self, log: WorkerClient, topic: str, tasks: Collection[DeclaredTask]) -> None:
         own = [task for task in tasks if task._options.topic == topic]
         # With `using(queue=...)`, the jobs of any task can be in this queue.
         self._attempts_max = max((task._options.rules.attempts_max for task in tasks), default=0)
@@ -103,7 +108,7 @@ class QueueSchedules(QueueDeclarations):
         set_schedules(self._topic, SCHEDULE_PREFIX, self._schedules, self._logger)
 
 
-def _schedule_of(task: TaskDefinition[..., Any], timing: Timing) -> Schedule:
+def _schedule_of(task: DeclaredTask, timing: Timing) -> Schedule:
     options = task._options
     try:
         headers = options.conditions.headers(TaskCall(task, (), {}, topic=options.topic, uuid=None, headers={}))

@@ -5,15 +5,14 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, lru_cache
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from msgspec import Raw
 
-from logmq.api.task_queue.annotations import resolved, signature_of
+from logmq.api.task_queue.conversion.annotations import resolved, signature_of
+from logmq.api.task_queue.conversion.values import ValueType
 from logmq.api.task_queue.keys import argument_input
 from logmq.api.task_queue.messages import Call
-from logmq.api.task_queue.options import TaskOptions
-from logmq.api.task_queue.values import ValueType
 from logmq.log_relay import logger
 
 T = TypeVar("T")
@@ -28,16 +27,40 @@ _SHAPES_MAX = 32
 """For each task, so many ways of passing its arguments are checked only once."""
 
 
+class SignatureOptions(Protocol):
+    """The fields of `TaskOptions` that matter here."""
+
+    @property
+    def name(self) -> str:
+        """The task's name, for errors."""
+
+    @property
+    def is_strict(self) -> bool:
+        """Whether a value that JSON would change is an error."""
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether only the task's name is known here."""
+
+    @property
+    def keeps_result(self) -> bool:
+        """Whether the return value is stored."""
+
+    @property
+    def provided(self) -> frozenset[str]:
+        """The parameters whose values come from middleware."""
+
+
 class TaskSignature:
     """The parameters and the return type of a task. Whatever has no annotation is plain JSON. Thread-safe."""
 
-    def __init__(self, function: Callable[..., object], options: TaskOptions) -> None:
+    def __init__(self, function: Callable[..., object], options: SignatureOptions) -> None:
         """Raises: TypeError: an annotation cannot be resolved, or its type cannot be stored as JSON."""
         self._function = function
         self._name = options.name
         self._is_strict = options.is_strict
-        self._is_remote = options.is_remote
-        self._provided = options.provided
+        self.is_remote = options.is_remote
+        self.provided = options.provided
         whole = signature_of(function)
         parameters = [one for one in whole.parameters.values() if one.name not in options.provided]
         self._signature = whole.replace(parameters=parameters)
@@ -128,7 +151,7 @@ class TaskSignature:
 
     def _match(self, positional_count: int, *keywords: str) -> list[str]:
         """Check the shape of a call, and return the parameter of each positional argument. Raises: TypeError."""
-        for name in self._provided.intersection(keywords):
+        for name in self.provided.intersection(keywords):
             raise TypeError(f"the argument {name} of task {self._name} is provided by middleware, so leave it out")
         try:
             self._signature.bind(*range(positional_count), **dict.fromkeys(keywords))
@@ -147,7 +170,7 @@ class TaskSignature:
             raise TypeError(f"cannot store {self._describe(parameter)}: {_reason(error)}") from error
 
         # Only the worker of a remote task knows the types that it will make of the JSON.
-        if change is not None and not self._is_remote and parameter not in self._reported_changes:
+        if change is not None and not self.is_remote and parameter not in self._reported_changes:
             problem = f"{self._describe(parameter, change.path)} {change.what} when it is stored as JSON"
             remedy = "annotate it with its exact type, or convert it yourself"
             if self._is_strict:

@@ -2,61 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from datetime import datetime
-from functools import cached_property, update_wrapper
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, Self, TypeVar, overload
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from typing import Any, ParamSpec, TypeVar, overload
 from uuid import UUID
 
-from logmq.api.arguments.values import Duration, bytes_of, header_bytes, with_job_headers
 from logmq.api.async_topic import AsyncTopic
 from logmq.api.job_features import require_features, require_features_async
-from logmq.api.task_queue.conditions import KeyRule, Parent
 from logmq.api.task_queue.current import must_be_awaited
+from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.enqueueing import BoundTask, bound_for_later, enqueueing
-from logmq.api.task_queue.identity import Identity
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
-from logmq.api.task_queue.messages import Call, TaskMessage, checked_headers, encode
-from logmq.api.task_queue.options import TaskArguments, queue_topic, task_options
 from logmq.api.task_queue.parents import parents_of, parents_of_async
-from logmq.api.task_queue.signature import TaskSignature
 from logmq.api.topic import Topic
-from logmq.clock import SYSTEM_CLOCK
-from logmq.log_relay import logger
-from logmq.wire.job_records import new_uuid
 from logmq.wire.jobs import JobId
-
-if TYPE_CHECKING:
-    from logmq.api.task_queue.clients import TaskClient
 
 P = ParamSpec("P")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
-
-_log = logger("logmq.jobs")
-
-
-class _Sending(NamedTuple):
-    """The arguments of `using`."""
-
-    delay: Duration | None = None
-    due: datetime | None = None
-    dedup_id: str | bytes | None = None
-    priority: int | None = None
-    key: bytes | None = None
-    topic: str | None = None
-    own_headers: Mapping[str, str] | None = None
-    """The application's. Middleware may change them, so enqueueing.py adds them to a message."""
-
-    def headers(self) -> list[tuple[str, bytes | None]]:
-        """Those that the broker acts on."""
-        pairs = with_job_headers(None, self.delay, self.due, self.dedup_id, self.priority)
-        return header_bytes(pairs) if pairs else []
-
-
-def _default_ids(function: Callable[..., object]) -> list[int]:
-    """Tells the default values of two functions apart, even if they cannot be compared."""
-    return [id(value) for value in (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())]
 
 
 def stand_in(name: str, result: object) -> Callable[..., Any]:
@@ -69,90 +31,11 @@ def stand_in(name: str, result: object) -> Callable[..., Any]:
     return remote_task
 
 
-class TaskDefinition(Generic[P, R_co]):
-    """A function with its options and its client: all that `Task` and `AsyncTask` have in common."""
-
-    def __init__(
-        self, log: TaskClient, function: Callable[P, R_co], arguments: TaskArguments, *, is_remote: bool = False
-    ) -> None:
-        self._options = task_options(function, arguments)._replace(is_remote=is_remote)
-        self._log = log
-        self._function = function
-        self._identity = Identity(function)
-        self._replacement: Callable[..., object] | None = None
-        """The function that was defined in place of this one, until somebody has been told."""
-        self._sending = _Sending(priority=self._options.priority)
-        self._conditions = self._options.conditions
-        self._original = self
-        update_wrapper(self, function, updated=())
-        if not is_remote:
-            log._tasks.add(self)
-
-    @property
-    def name(self) -> str:
-        """The name by which workers find the task."""
-        return self._options.name
-
-    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co:
-        """Call the function here and now, without a broker and without middleware."""
-        for name in self._options.provided:
-            if name not in kwargs:
-                raise TypeError(f"task {self.name} needs the argument {name}, which no middleware has provided")
-        return self._function(*args, **kwargs)
-
-    def using(
-        self,
-        *,
-        delay: Duration | None = None,
-        due: datetime | None = None,
-        priority: int | None = None,
-        dedup_id: str | bytes | None = None,
-        key: str | bytes | None = None,
-        queue: str | None = None,
-        headers: Mapping[str, str] | None = None,
-        after: Parent | Iterable[Parent] | None = None,
-        even_if_failed: bool | None = None,
-        unique: KeyRule | None = None,
-        exclusive: KeyRule | None = None,
-        max_per_key: int | None = None,
-        expires: Duration | datetime | None = None,
-    ) -> Self:
-        """Return a copy of the task that enqueues its jobs with these options.
-
-            send_reminder.using(delay=3600).enqueue(user.id)
-
-        - `queue` replaces the task's queue. Workers serve it by default only if a task names it in its decorator.
-        - `headers` are your own, for `Middleware` and `current_job().headers`. They add to those of an earlier call.
-        - `after` is a job or several, or their uuids. The new job waits until all these parents are done. If one fails
-          for good, is cancelled or expires, the job ends in the same way, unless it is to run `even_if_failed`.
-        - `unique`, `exclusive`, `max_per_key` and `expires` replace the decorator's options. Here `expires` can also be
-          a time.
-        - The other options are those of `Topic.send`.
-
-        Raises `TypeError` or `ValueError` for a wrong option.
-        """
-        raw_key = None if key is None else bytes_of(key, "key")
-        topic = None if queue is None else queue_topic(queue)
-        if headers is not None:
-            headers = {**(self._sending.own_headers or {}), **checked_headers(headers)}
-        given = _Sending(delay, due, dedup_id, priority, raw_key, topic, headers)._asdict()
-        sending = self._sending._replace(**{name: value for name, value in given.items() if value is not None})
-        sending.headers()  # which checks them
-        conditions = self._conditions.changed(
-            after=after,
-            even_if_failed=even_if_failed,
-            unique=unique,
-            exclusive=exclusive,
-            max_per_key=max_per_key,
-            expires=expires,
-        )
-
-        changed = object.__new__(type(self))
-        vars(changed).update(vars(self), _sending=sending, _conditions=conditions)
-        return changed
+class _TaskOfAnyClient(TaskDefinition[P, R_co]):
+    """The methods that `Task` and `AsyncTask` have in common."""
 
     @overload
-    def parents(self: TaskDefinition[P, Coroutine[Any, Any, R]]) -> list[TaskJob[R]]: ...
+    def parents(self: _TaskOfAnyClient[P, Coroutine[Any, Any, R]]) -> list[TaskJob[R]]: ...
     @overload
     def parents(self) -> list[TaskJob[R_co]]: ...
     def parents(self) -> list[TaskJob[Any]]:
@@ -166,54 +49,12 @@ class TaskDefinition(Generic[P, R_co]):
         return parents_of(self)
 
     @overload
-    async def aparents(self: TaskDefinition[P, Coroutine[Any, Any, R]]) -> list[AsyncTaskJob[R]]: ...
+    async def aparents(self: _TaskOfAnyClient[P, Coroutine[Any, Any, R]]) -> list[AsyncTaskJob[R]]: ...
     @overload
     async def aparents(self) -> list[AsyncTaskJob[R_co]]: ...
     async def aparents(self) -> list[AsyncTaskJob[Any]]:
         """As `parents`, in an async task. The methods of the jobs are awaited."""
         return await parents_of_async(self)
-
-    def __repr__(self) -> str:
-        return f"{type(self).__name__}({self.name!r})"
-
-    def __reduce__(self) -> str:
-        """A worker process that is not forked imports the task, as it would a function."""
-        return self._function.__qualname__
-
-    @cached_property
-    def _signature(self) -> TaskSignature:
-        """Made on first use, since an annotation may name a class that is defined further down. Raises: TypeError."""
-        if self._original is not self:
-            return self._original._signature
-        return TaskSignature(self._function, self._options)
-
-    @property
-    def _topic(self) -> str:
-        """That of the queue in which this copy of the task enqueues."""
-        return self._sending.topic or self._options.topic
-
-    def _encode(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Call:
-        """Check and encode a call. Raises: TypeError."""
-        if (replacement := self._original._replacement) is not None:
-            self._log._tasks.check_replaced(self)
-            self._warn_of_replacement(replacement)
-        return self._signature.call_of(args, kwargs)
-
-    def _message(self, call: Call) -> TaskMessage:
-        """A new job for a call. Every way of enqueueing gets its messages from here."""
-        uuid = new_uuid(SYSTEM_CLOCK.now_ms())
-        value = encode(Call(call.task, call.args, call.kwargs, uuid))
-        return TaskMessage(self._topic, value, self._sending.key, self._sending.headers(), uuid)
-
-    def _warn_of_replacement(self, replacement: Callable[..., object]) -> None:
-        """Nothing tells an application's factory that runs twice from a function that makes a task for each table."""
-        self._original._replacement = None
-        if self._function.__closure__ or _default_ids(self._function) != _default_ids(replacement):
-            _log.warning(
-                "task %s was defined again, so its jobs run the newest definition, with the variables of that;"
-                " if they are different tasks, give each a name=",
-                self.name,
-            )
 
     def _enqueue(self, args: Sequence[object], kwargs: Mapping[str, object]) -> TaskJob[Any]:
         log = self._log
@@ -236,7 +77,7 @@ class TaskDefinition(Generic[P, R_co]):
         return AsyncTaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
 
     @overload
-    def ajob(self: TaskDefinition[P, Coroutine[Any, Any, R]], id: str | UUID) -> AsyncTaskJob[R]: ...
+    def ajob(self: _TaskOfAnyClient[P, Coroutine[Any, Any, R]], id: str | UUID) -> AsyncTaskJob[R]: ...
     @overload
     def ajob(self, id: str | UUID) -> AsyncTaskJob[R_co]: ...
     def ajob(self, id: str | UUID) -> AsyncTaskJob[Any]:
@@ -252,7 +93,7 @@ class TaskDefinition(Generic[P, R_co]):
 
     @overload
     async def aenqueue(
-        self: TaskDefinition[P, Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
+        self: _TaskOfAnyClient[P, Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
     ) -> AsyncTaskJob[R]: ...
     @overload
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncTaskJob[R_co]: ...
@@ -267,7 +108,7 @@ class TaskDefinition(Generic[P, R_co]):
         return await self._enqueue_async(args, kwargs)
 
 
-class Task(TaskDefinition[P, R_co]):
+class Task(_TaskOfAnyClient[P, R_co]):
     """A function that workers run. Get one from the decorator `mq.task`.
 
     It is thread-safe.
@@ -302,7 +143,7 @@ class Task(TaskDefinition[P, R_co]):
         return TaskJob(self, id)
 
 
-class AsyncTask(TaskDefinition[P, R_co]):
+class AsyncTask(_TaskOfAnyClient[P, R_co]):
     """A function that workers run. Get one from the decorator `mq.task` of an `AsyncClient`.
 
     Any number of asyncio tasks may share it.
@@ -314,7 +155,7 @@ class AsyncTask(TaskDefinition[P, R_co]):
     ) -> AsyncTaskJob[R]: ...
     @overload
     async def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncTaskJob[R_co]: ...
-    @must_be_awaited(TaskDefinition._not_enqueued)
+    @must_be_awaited(_TaskOfAnyClient._not_enqueued)
     async def enqueue(self, /, *args: Any, **kwargs: Any) -> AsyncTaskJob[Any]:
         """Have a worker call the function with these arguments, and return the job once it is durable.
 

@@ -12,9 +12,9 @@ from logmq.api.session.handles import TopicHandle
 from logmq.api.task_queue import declared
 from logmq.api.task_queue.abandoned import find_abandoned
 from logmq.api.task_queue.attempt_log import AttemptLog
+from logmq.api.task_queue.definition import TaskRegistry
 from logmq.api.task_queue.failures import LostAttempts
 from logmq.api.task_queue.options import GROUP, queue_topic
-from logmq.api.task_queue.registry import Registry
 from logmq.api.task_queue.running import TaskRunner
 from logmq.api.work.awaiting import await_executor
 from logmq.api.work.mixed import work_mixed
@@ -62,7 +62,7 @@ class Work(NamedTuple):
 
 
 def plan_work(
-    registry: Registry,
+    registry: TaskRegistry,
     handlers: Handlers | None,
     group: str | None,
     queues: Iterable[str] | None,
@@ -84,7 +84,9 @@ def task_work_options(topics: Iterable[str], group: str, arguments: WorkArgument
     return work_options(topics, group, label, **arguments)._replace(job_noun="task")
 
 
-def _work_on_tasks(registry: Registry, queues: Iterable[str] | None, arguments: WorkArguments, label: Label) -> Work:
+def _work_on_tasks(
+    registry: TaskRegistry, queues: Iterable[str] | None, arguments: WorkArguments, label: Label
+) -> Work:
     tasks = dict(registry.by_name)
     if not tasks:
         raise ValueError("there are no tasks; define them with @mq.task, and import their modules first")
@@ -117,7 +119,7 @@ class NoSuchQueue(ValueError):
 class _ClientTasks(NamedTuple):
     """The `Application` of a client."""
 
-    registry: Registry
+    registry: TaskRegistry
     drained: dict[str, str]
     """The names of the worker's queues that no task uses, by topic."""
 

@@ -1,4 +1,7 @@
-"""The worker behind the methods `work`, `logmq work`, `logmq worker` and Django's `logmq_worker`.
+"""Runs a handler for each job, on threads, in asyncio tasks or in processes, with time limits and a graceful stop.
+
+This is behind the methods `work`, `logmq work`, `logmq worker` and Django's `logmq_worker`. It gets its jobs from
+`jobs/`. The handler may be the program's own, or the one in `task_queue/` that calls tasks.
 
 options.py       checks the arguments
 dispatcher.py    takes jobs for the free slots, interrupts them at the time limit, and stops gracefully

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from logmq.api.jobs.blocking import ThreadHandle
-from logmq.api.tasks import Changes
+from logmq.api.waiting import Changes
 from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.options import WorkOptions
 from logmq.api.work.signals import listening_for_signals

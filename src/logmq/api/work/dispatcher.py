@@ -22,7 +22,7 @@ from logmq.api.jobs.locks import may_have_lost_lock
 from logmq.api.jobs.observing import job_scope
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.jobs.state import Hold
-from logmq.api.tasks import Changes
+from logmq.api.waiting import Changes
 from logmq.api.work.calls import drop_worker_frames, releases_last_attempt, reporting
 from logmq.api.work.options import WorkOptions, WrongHandler
 from logmq.api.work.prefetched import PrefetchedJobs, UnconfirmedResults

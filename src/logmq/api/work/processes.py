@@ -26,7 +26,7 @@ from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.handles import log_failure
 from logmq.api.jobs.state import Hold
 from logmq.api.session.runner import SessionThread
-from logmq.api.tasks import Changes
+from logmq.api.waiting import Changes
 from logmq.api.work import buffers, calls
 from logmq.api.work.awaiting import await_executor
 from logmq.api.work.blocking import BlockingExecutor

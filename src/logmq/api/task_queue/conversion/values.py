@@ -17,12 +17,12 @@ import msgspec
 
 from logmq.api.arguments.json_losses import fields_of, is_equal
 from logmq.api.arguments.json_values import Conversions, contains, json_decoder, json_encoder, refusing_losses
-from logmq.api.task_queue import annotations as kinds
-from logmq.api.task_queue.changes import Change, find_change, find_dropped_field
-from logmq.api.task_queue.fields import Place, has_set
-from logmq.api.task_queue.fields import by_name as _by_name
-from logmq.api.task_queue.marked_json import set_part
-from logmq.api.task_queue.unset_fields import as_inexact, decode_marked, with_marks
+from logmq.api.task_queue.conversion import annotations as kinds
+from logmq.api.task_queue.conversion.changes import Change, find_change, find_dropped_field
+from logmq.api.task_queue.conversion.fields import Place, has_set
+from logmq.api.task_queue.conversion.fields import by_name as _by_name
+from logmq.api.task_queue.conversion.marked_json import set_part
+from logmq.api.task_queue.conversion.unset_fields import as_inexact, decode_marked, with_marks
 
 T = TypeVar("T")
 

@@ -18,9 +18,9 @@ import msgspec
 
 from logmq.api.arguments.json_losses import fields_of
 from logmq.api.arguments.json_values import json_encoder
-from logmq.api.task_queue.changes import is_exact_copy
-from logmq.api.task_queue.fields import Part, Place, by_name, has_factory, parts_of, without_root
-from logmq.api.task_queue.marked_json import (
+from logmq.api.task_queue.conversion.changes import is_exact_copy
+from logmq.api.task_queue.conversion.fields import Part, Place, by_name, has_factory, parts_of, without_root
+from logmq.api.task_queue.conversion.marked_json import (
     Mark,
     Unset,
     decode_exactly,

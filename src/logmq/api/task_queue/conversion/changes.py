@@ -12,7 +12,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from logmq.api.arguments.json_losses import fields_of, is_equal
-from logmq.api.task_queue.annotations import open_fields
+from logmq.api.task_queue.conversion.annotations import open_fields
 from logmq.arguments import native
 
 _SEQUENCES = (list, tuple, deque)

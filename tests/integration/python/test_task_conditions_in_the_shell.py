@@ -98,6 +98,13 @@ def test_a_wait_follows_a_merged_job_to_the_one_that_does_the_work(broker, outpu
     assert f"a duplicate of job {first.uuid}" in output_of("group", "wait", "tasks", "default", merged.uuid)
 
 
+def test_a_wait_does_not_follow_a_deduplication_id_to_the_job_of_another_task(broker, output_of):
+    first = broker.task(name="pay")(lambda: "paid").using(dedup_id="event").enqueue()
+    skipped = broker.task(name="index", unique=True)(lambda: "indexed").using(dedup_id="event").enqueue()
+    broker.work(timeout=0)
+    assert f"has no result: it was a duplicate of job {first.uuid}" in output_of("task", "wait", skipped.uuid)
+
+
 @pytest.mark.parametrize(
     ("group", "topic", "warns"),
     [("tasks", "maps", True), ("tasks", "tasks.queue.maps", False), ("tasks", "plain", False), ("g", "maps", False)],

@@ -233,3 +233,17 @@ def test_a_long_expired_backlog_hands_out_nothing(broker, define, ran):
     broker.move_time(61)
     broker.work(timeout=0)
     assert (ran, fresh.status().state) == (["fresh"], "done")
+
+
+def test_a_unique_job_that_repeats_the_dedup_id_of_another_task_is_finished_without_a_result(broker, define):
+    """It neither waits for the other task's job, nor shows its status."""
+    first = define("pay").using(dedup_id="event", delay=3600).enqueue("a")
+    index = define(unique=True)
+    skipped = index.using(dedup_id="event").enqueue("a")
+    broker.work(timeout=0)
+
+    for job in (skipped, index.job(skipped.uuid), index.job(skipped.id)):
+        status = job.status()
+        assert (status.state, status.uuid, status.ended.duplicate_of) == ("finished", skipped.uuid, first.uuid)
+        with pytest.raises(logmq.TaskFailed, match=f"it was a duplicate of job {first.uuid}"):
+            job.result(60)

@@ -27,6 +27,7 @@ task.py            `Task` and `AsyncTask`, which enqueue calls
 enqueueing.py      makes messages of calls, within the middleware; `enqueue_many`
 parents.py         the jobs that the running job has waited for
 jobs.py            `TaskJob` and `AsyncTaskJob`: state, progress, result and cancelling
+merging.py         follows a unique job to the one that does its work
 current.py         `current_job`
 
 Defining them:

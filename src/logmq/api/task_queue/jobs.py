@@ -16,6 +16,7 @@ from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.job_reports import JobInfo, JobRecord
 from logmq.api.jobs.blocking_waits import blocking_wait
 from logmq.api.task_queue.current import must_be_awaited, running_attempt
+from logmq.api.task_queue.merging import Original, merged_into
 from logmq.api.task_queue.options import GROUP
 from logmq.arguments import checked
 from logmq.client.errors import ServerError, TimedOut
@@ -197,22 +198,32 @@ class _JobOfTask(Generic[R_co]):
         if job.state in {"finished", "dead"}:
             self._ended = job
 
-    def _merged_into(self, job: JobInfo[bytes]) -> _JobOfTask[R_co] | None:
-        """The job that does the work of this one, if that was unique. One with a `dedup_id` just reads `finished`."""
-        if job.ended is None or job.ended.duplicate_of is None or job.ended.duplicate_of == self._uuid:
-            return None
+    async def _merged_into(self, admin: Admin, job: JobInfo[bytes]) -> Original[JobInfo[bytes]] | None:
+        """The job that does the work of this one, if that is another."""
+
+        async def find(reference: str) -> Original[JobInfo[bytes]]:
+            queue = self._queue(admin)
+            if as_uuid(reference) is None:
+                return Original(queue._topic, await queue.job(reference))
+            return Original(*await queue.search(reference))
+
         is_unique = bool(self._task._conditions.unique) if job.message is None else UNIQUE in job.message.headers
-        if not is_unique or self._place is None:
-            return None
-        original = _JobOfTask[R_co](self._task, job.ended.duplicate_of)
-        if original._place is not None:
-            original._place = self._place[0], original.id
-        return original
+        return await merged_into(job, self._uuid or job.uuid, find, is_unique=is_unique)
+
+    def _handle_of(self, original: Original[JobInfo[bytes]]) -> _JobOfTask[R_co]:
+        """Raises: UnknownJob."""
+        handle = _JobOfTask[R_co](self._task, original.job.id, original.job.uuid)
+        handle._place = original.topic, original.job.id
+        handle._check(original.job)
+        return handle
 
     async def _find_original(self, admin: Admin) -> JobInfo[bytes]:
+        handle = self
         job = await self._find(admin)
-        original = self._merged_into(job)
-        return job if original is None else await original._find_original(admin)
+        while (original := await handle._merged_into(admin, job)) is not None:
+            handle = self._handle_of(original)
+            job = original.job
+        return job
 
     def _queue(self, admin: Admin) -> QueueAdmin:
         topic = self._task._topic if self._place is None else self._place[0]
@@ -313,8 +324,8 @@ class _JobOfTask(Generic[R_co]):
         assert self._place is not None
         job = await self._queue(admin).wait(self._place[1], wait_s if is_placed else rest_s())
         self._check(job)
-        original = self._merged_into(job)
-        return job if original is None else await original._wait(admin, rest_s(), uuids)
+        original = await self._merged_into(admin, job)
+        return job if original is None else await self._handle_of(original)._wait(admin, rest_s(), uuids)
 
     async def _history(self, admin: Admin) -> list[JobRecord]:
         job = await self._find(admin)

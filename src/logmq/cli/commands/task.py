@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from math import inf
 from typing import Any, TypeVar
 
@@ -10,6 +11,7 @@ import click
 import msgspec
 
 from logmq.api.admin.tasks import found_jobs
+from logmq.api.task_queue.merging import Original, merged_into
 from logmq.cli import group_queues
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option
@@ -27,6 +29,7 @@ from logmq.cli.options import (
 )
 from logmq.cli.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
+from logmq.client.http_link import HttpLink
 from logmq.client.listings import needing_http
 from logmq.client.older_brokers import needing_records
 from logmq.clock import monotonic
@@ -267,21 +270,26 @@ def wait(
     topic, id = _located(server, group, queue, uuid)
     while True:
         answer = group_queues.wait_for_end(server, group, topic, id, max(0, deadline_s - monotonic()))
-        original = None if answer is None else _merged_into(decode_answer(answer, JobAnswer))
+        original = None if answer is None else _merged_into(server, group, topic, decode_answer(answer, JobAnswer))
         if original is None:
             break
-        # A uuid can name a job of another queue, but an id cannot.
-        topic, id = (topic, original) if _is_id(original) else _located(server, group, None, original)
+        topic, id = original.topic, original.job.id
     if answer is not None and output is OutputFormat.JSON:
         _print_as_json(group, answer)
     group_queues.print_end(server, group, topic, id, answer, timeout_s, output)
 
 
-def _merged_into(job: JobAnswer) -> str | None:
-    """The uuid or id of the job that does the work of a unique job, if that is another one."""
-    if job.ended is None or job.ended.duplicate_of == job.uuid or not group_queues.has_header(job, UNIQUE):
-        return None
-    return job.ended.duplicate_of
+def _merged_into(server: Address, group: str, topic: str, job: JobAnswer) -> Original[JobAnswer] | None:
+    """The job that does the work of a unique job in the queue for `topic`, if that is another one."""
+
+    async def find(link: HttpLink, reference: str) -> Original[JobAnswer]:
+        if _is_id(reference):
+            return Original(topic, await link.call(DESCRIBE_JOB(group=group, topic=topic, job=reference)))
+        found = await link.call(FIND_JOB(group=group, job=reference))
+        return Original(found.topic or topic, found)
+
+    is_unique = group_queues.has_header(job, UNIQUE)
+    return over_http(server, lambda link: merged_into(job, job.uuid, partial(find, link), is_unique=is_unique))
 
 
 @task.command()

@@ -8,6 +8,7 @@ from __future__ import annotations
 import ast
 import re
 from collections import defaultdict
+from contextlib import suppress
 from difflib import get_close_matches
 from functools import cache
 from importlib import import_module
@@ -42,14 +43,15 @@ def _with_updated_imports(source: str) -> str:
 
 @cache
 def _home(module: str, name: str) -> str | None:
-    """The module that has a name today: the same as before, or else the nearest that defines it."""
+    """The module that has a name today: the same file, perhaps in a subpackage, or else the nearest that defines it."""
     if module in _definitions()[name]:  # Django's models cannot be imported outside a project
         return module
-    try:
-        if hasattr(import_module(module), name):
-            return module
-    except ModuleNotFoundError:
-        pass
+    package, _, own_name = module.rpartition(".")
+    in_subpackages = [f"{one}.{own_name}" for one in _definitions()[own_name] if one.startswith(f"{package}.")]
+    for home in [module, *in_subpackages]:
+        with suppress(ModuleNotFoundError):
+            if hasattr(import_module(home), name):
+                return home
     nearest = get_close_matches(module, _definitions()[name], n=1, cutoff=0)
     return nearest[0] if nearest else None
 

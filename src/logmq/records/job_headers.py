@@ -56,6 +56,8 @@ _STORED_PRIORITY = re.compile(_PRIORITY_NAME + rb"(?:\x02.|\x04..|\x06...|\x08..
 """In a record, the name is followed by the length of the value as a zigzag varint."""
 _WHOLE_PRIORITY = re.compile(b"(%s%s)" % (re.escape(bytes([2 * len(_PRIORITY_NAME)])), _STORED_PRIORITY.pattern))
 """The same after the length of the name, so that a longer name does not match."""
+_UNIQUE_AS_EXCLUSIVE = re.compile(rb"%s(\x40[0-9a-f]{32})\x26%s\1" % (UNIQUE.encode(), EXCLUSIVE.encode()))
+"""The two headers as a task writes them, with the lengths of the key and of the second name."""
 _PRIORITY_VALUE = re.compile(rb"[+-]?[0-9]{1,3}")
 _COUNT_VALUE = re.compile(rb"[0-9]{1,5}")
 _ARRIVAL_VALUE = re.compile(rb"([0-9]{1,15}),(-?[0-9]{1,19})")
@@ -100,6 +102,15 @@ def may_have_job_headers(body: bytes) -> bool:
 def may_have_dedup_ids(body: bytes) -> bool:
     """A quick test of uncompressed records: False if none of them has a deduplication id."""
     return body.rfind(DEDUP_ID.encode()) >= 0
+
+
+def may_have_lines(body: bytes) -> bool:
+    """A quick test of uncompressed records: False if none has an exclusive key, other than a task's unique key.
+
+    The jobs with such a key would be merged, so they do not wait in line.
+    """
+    count = body.count(EXCLUSIVE.encode())
+    return count > 0 and count > len(_UNIQUE_AS_EXCLUSIVE.findall(body))
 
 
 def may_have_delays(body: bytes) -> bool:

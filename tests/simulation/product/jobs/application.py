@@ -134,6 +134,7 @@ class Application:
             even_if_failed=call.even_if_failed or None,
             unique=call.unique,
             exclusive=call.exclusive,
+            max_per_key=call.max_per_key if call.exclusive else None,
             key=call.key,
             expires=call.expires_s,
             dedup_id=call.dedup_id,

@@ -119,10 +119,11 @@ def the_rate_limit_holds(facts: Facts) -> Findings:
     """The starts are spread evenly, and an idle period allows no burst. (jobs/limits.md)"""
     if (rate := facts.settings.rate_limit) is None or facts.settings.prefetch:
         return
+    delivery_s = _MOMENT_S if facts.settings.has_slow_storage else 0.5  # a job may wait for the commit of its lock
     for queue in facts.settings.queues:
         runs = [run for run in facts.runs if run.job.call.queue == queue]
         for (index, first), (last_index, last) in combinations(enumerate(runs), 2):
-            is_too_soon = last.started_s - first.started_s < (last_index - index) / rate - 0.5
+            is_too_soon = last.started_s - first.started_s < (last_index - index) / rate - delivery_s
             if is_too_soon and facts.is_calm(first.started_s, last.started_s):
                 yield f"{last_index - index + 1} jobs have started faster than {rate} a second", [first.job, last.job]
                 return
@@ -163,7 +164,7 @@ def a_job_that_has_ended_never_runs_again(facts: Facts) -> Findings:
 def _lock_of(facts: Facts, job: Job) -> list[object]:
     """What a job has for itself while it runs."""
     call, held = job.call, [job]
-    if key := call.exclusive or call.unique:
+    if (key := call.exclusive or call.unique) and call.max_per_key == 1:
         held.append((call.task, key))
     if facts.settings.key_order and call.key:
         held.append((call.queue, call.key))
@@ -188,6 +189,17 @@ def one_at_a_time(facts: Facts) -> Findings:
 
 
 @rule
+def no_more_run_than_a_key_admits(facts: Facts) -> Findings:
+    """At most `max_per_key` jobs with one exclusive key run at once, across all workers. (jobs/order.md)"""
+    for run in facts.runs:
+        call = run.job.call
+        others = [one.job for one in _running_at_start_of(facts, run)]
+        others = [job for job in others if (job.call.task, job.call.exclusive) == (call.task, call.exclusive)]
+        if call.exclusive and len(others) >= call.max_per_key > 1 and not facts.was_held_up(run):
+            yield f"{run.job} has started beside {others}, which have its key", [run.job, *others]
+
+
+@rule
 def no_more_run_than_the_limit(facts: Facts) -> Findings:
     """`max_in_progress` applies across all workers. (jobs/limits.md)"""
     for run in facts.runs:
@@ -209,20 +221,30 @@ def message_keys_keep_their_order(facts: Facts) -> Findings:
 def exclusive_jobs_keep_their_order(facts: Facts) -> Findings:
     """Within a queue, they run in the order in which they became due. (jobs/order.md)
 
-    Jobs that become due together or wait through a restart run in the order of their ids, and key order can make one
-    lend its key to another. (reference/queues.md#conditions)
+    A job starts only when all but `max_per_key` - 1 of those before it have ended. Key order can make a job lend its key
+    to another. (reference/queues.md#conditions)
     """
-    for first, second in permutations(facts.jobs, 2):
-        one, other = first.call, second.call
-        if not one.exclusive or (one.task, one.queue, one.exclusive) != (other.task, other.queue, other.exclusive):
-            continue
-        if one.parents or one.key or second.operations or not _overtakes(facts, second, first):
-            continue
-        lead_s = (second.sent_s + other.delay_s) - (first.confirmed_s + one.delay_s)
-        is_in_line = first.place[0] == second.place[0] and first.place < second.place and not one.delay_s
-        is_due_first = lead_s > (_MOMENT_S + facts.settings.skew_s if one.delay_s else 0)
-        if is_in_line or (is_due_first and facts.are_brokers_calm(first.sent_s, second.runs[0].started_s)):
-            yield f"{second} has overtaken {first}, which has the same exclusive key", [first, second]
+    for job in facts.jobs:
+        ahead = [one for one in facts.jobs if _is_ahead_in_line(facts, one, job) and _overtakes(facts, job, one)]
+        if len(ahead) >= job.call.max_per_key:
+            yield f"{job} has overtaken {ahead}, with the same exclusive key", [*ahead, job]
+
+
+def _is_ahead_in_line(facts: Facts, first: Job, second: Job) -> bool:
+    """Within a partition, ids give the order. Otherwise times do, among the jobs that the queue has read."""
+    one, other = first.call, second.call
+    if not one.exclusive or (one.task, one.queue, one.exclusive) != (other.task, other.queue, other.exclusive):
+        return False
+    if one.parents or one.key or second.operations or not second.runs:
+        return False
+    is_in_one_partition = first.place[0] == second.place[0]
+    if is_in_one_partition and first.place < second.place and not one.delay_s:
+        return True
+
+    lead_s = (second.sent_s + other.delay_s) - (first.confirmed_s + one.delay_s)
+    is_due_first = lead_s > (_MOMENT_S + facts.settings.skew_s if one.delay_s else 0)
+    was_read = is_in_one_partition or facts.history.reads_whole_backlog
+    return is_due_first and was_read and facts.are_brokers_calm(first.sent_s, second.runs[0].started_s)
 
 
 def _overtakes(facts: Facts, second: Job, first: Job) -> bool:

@@ -64,6 +64,11 @@ class Call:
     expires_s: float | None = None
     dedup_id: str | None = None
 
+    @property
+    def max_per_key(self) -> int:
+        """The second exclusive key admits two jobs."""
+        return 2 if self.exclusive == "x2" else 1
+
     def __str__(self) -> str:
         options = [f"{one.name}={value}" for one in fields(self)[3:] if (value := getattr(self, one.name))]
         return " ".join([f"#{self.number} {self.task} in {self.queue}", *options])
@@ -89,6 +94,7 @@ class Settings:
     worker_count: int
     concurrency: int
     prefetch: int
+    has_slow_storage: bool
     skew_s: float
     """By how much the clocks of two brokers, or of one before and after a restart, may differ."""
 
@@ -158,6 +164,7 @@ class _Generator:
             worker_count=random.choice([1, 2, 2]),
             concurrency=random.choice([1, 2, 4]),
             prefetch=self._choose("prefetch", [1, 5]) or 0,
+            has_slow_storage="slow storage" in features,
             skew_s=self._choose("wrong clocks", [0, 0.3, 2]) or 0,
         )
 

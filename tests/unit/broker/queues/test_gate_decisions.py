@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from operator import attrgetter
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
 from logmq.broker.queues.gate import conditions, parent_watch, uniqueness
 from logmq.broker.queues.gate.jobs import Job
+from logmq.broker.queues.intake import intake, lookahead
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.tools import changing
 from logmq.wire.jobs import JobId, Outcome
@@ -58,6 +60,32 @@ async def test_a_slow_clock_does_not_put_a_job_ahead_of_earlier_ones_in_its_part
         headers = (("logmq-job-exclusive", b"x"),)
         await rig.send(Content(call(number), None, headers, rig.clock.now_ms() - behind_ms))
     assert await run_all(rig) == [[0], [1], [2]]
+
+
+@pytest.mark.parametrize(("is_unique", "first"), [(False, [0]), (True, [5])])
+@on_one_broker
+async def test_an_urgent_job_in_a_backlog_overtakes_only_if_it_cannot_be_in_line(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, is_unique: bool, first: list[int]
+) -> None:
+    for module, name in [
+        (intake, "QUEUE_READ_AHEAD_COUNT"),
+        (intake, "_READ_AHEAD_MIN"),
+        (intake, "READ_SIZE"),
+        (lookahead, "READ_SIZE"),
+    ]:
+        monkeypatch.setattr(module, name, 1)
+    await prepare(rig)
+    await rig.send(call(100), priority=-1)
+    for number in range(6):
+        key = f"{number:032x}"
+        keys = {"unique": key, "exclusive": key} if is_unique else {"exclusive": "x"}
+        await rig.send(call(number), **keys, priority=number // 5)
+
+    assert numbers(await rig.take()) == first
+    cursor, gaps = attrgetter("cursor", "gaps")(
+        rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.state.partitions[0]
+    )
+    assert (cursor, bool(gaps)) == (7, is_unique)
 
 
 @on_one_broker

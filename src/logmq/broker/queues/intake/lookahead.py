@@ -106,7 +106,7 @@ class Lookahead:
             by_start = {one.start: one for one in stretches}
             lengths = [(gap.end - gap.start, by_start[gap.start]) for gap in jobs.gaps if gap.start in by_start]
             _, chosen = min(lengths, default=(0, chosen))
-        if chosen.has_ids:  # of two messages with the same id, the earlier one is the job
+        if chosen.has_ids:  # of two messages with the same id or exclusive key, the earlier one has to be read first
             chosen = next(one for one in stretches if one.has_ids)
         return Range(chosen.start, chosen.end)
 

@@ -25,6 +25,7 @@ from logmq.records.job_headers import (
     may_have_dedup_ids,
     may_have_delays,
     may_have_job_headers,
+    may_have_lines,
     priorities_in,
     read_arrival,
     read_conditions,
@@ -200,7 +201,8 @@ def _stretch(start: int, end: int, body: bytes, record_count: int) -> Stretch:
     if not may_have_job_headers(body):
         return Stretch(start, end, has_ids=False, has_delays=False)
     priorities = priorities_in(body, record_count)
-    return Stretch(start, end, min(priorities), max(priorities), may_have_dedup_ids(body), may_have_delays(body))
+    has_ids = may_have_dedup_ids(body) or may_have_lines(body)
+    return Stretch(start, end, min(priorities), max(priorities), has_ids, may_have_delays(body))
 
 
 def _takes_long(window: Window, needs_keys: bool) -> bool:

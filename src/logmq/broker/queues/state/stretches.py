@@ -22,7 +22,7 @@ class Stretch(NamedTuple):
     """These two are bounds on their priorities."""
     has_ids: bool = True
     has_delays: bool = True
-    """Whether any may have a deduplication id, or a due time."""
+    """Whether any may have a deduplication id or an exclusive key, and whether any may have a due time."""
 
     @property
     def length(self) -> int:

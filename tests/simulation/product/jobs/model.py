@@ -221,8 +221,8 @@ def message_keys_keep_their_order(facts: Facts) -> Findings:
 def exclusive_jobs_keep_their_order(facts: Facts) -> Findings:
     """Within a queue, they run in the order in which they became due. (jobs/order.md)
 
-    A job starts only when all but `max_per_key` - 1 of those before it have ended. Key order can make a job lend its key
-    to another. (reference/queues.md#conditions)
+    A job starts only when all but `max_per_key` - 1 of those before it have ended. Key order can make a job lend its
+    key to another. (reference/queues.md#conditions)
     """
     for job in facts.jobs:
         ahead = [one for one in facts.jobs if _is_ahead_in_line(facts, one, job) and _overtakes(facts, job, one)]

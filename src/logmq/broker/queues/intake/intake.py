@@ -215,6 +215,7 @@ class Intake:
         self._queue.wake()
         if failure is not None and not turns:
             raise failure
+        await self._wait_for_gate()  # or less urgent jobs would start first
         return not turns
 
     @asynccontextmanager
@@ -466,9 +467,13 @@ class Intake:
         self._queue.wake()
         if failure is not None:
             raise failure
+        await self._wait_for_gate()  # or it would read the whole backlog before any of these jobs is ready
+
+    async def _wait_for_gate(self) -> None:
+        """Wait until those of the jobs just read are ready that have conditions and meet them."""
         if self.admission.has_gated:
             self.admission.has_gated = False
-            await self._queue.gate.settle(self._queue)  # or it would read the whole backlog before any job is ready
+            await self._queue.gate.settle(self._queue)
 
     async def _read_each(self, indexes: list[int]) -> LogMQError | None:
         """Returns the last failure."""

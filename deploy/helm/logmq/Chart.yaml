@@ -3,4 +3,4 @@ name: logmq
 description: Stateless LogMQ brokers on an existing etcd and object store
 type: application
 version: 0.2.3
-appVersion: "0.3.0"
+appVersion: 0.3.0

@@ -26,7 +26,7 @@ from logmq.log_relay import logger
 from logmq.model import TASK_TOPIC_PREFIX
 from logmq.records.job_headers import UNIQUE, read_job_headers
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, as_uuid, identity_in
-from logmq.wire.job_state import TaskState
+from logmq.wire.job_state import TaskState, task_state
 
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
@@ -358,17 +358,12 @@ class _JobOfTask(Generic[R_co]):
             raise self._unknown()
 
     def _status_of(self, job: JobInfo[bytes]) -> TaskStatus[R_co]:
-        state: TaskState = job.outcome or ("failed" if job.state == "dead" else job.state)
+        state = task_state(job)
         attempts = job.attempts
         error = job.error
-        if state == "finished" and job.ended is not None and job.ended.outcome == "failed":  # without a dead letter
-            state = "failed"
+        if state == "failed" and job.state == "finished" and job.ended is not None:  # without a dead letter
             attempts = job.ended.attempts
             error = job.ended.error
-        elif state == "delayed" and job.waits_for is not None:
-            state = "waiting"
-        elif job.ended is not None and job.ended.outcome == "expired":
-            state = "expired"
         if state in {"cancelled", "expired"} and job.ended is not None and not job.ended.attempts:
             error = job.ended.error
 

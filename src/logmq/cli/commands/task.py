@@ -199,21 +199,13 @@ def job(uuid: str, group: str, queue: str | None, server: Address, output: Outpu
         return
 
     found = call(server, request)
-    group_queues.print_job(found, _state_of(group, found))
+    group_queues.print_job(found, calls.found_state(group, found))
     if group_queues.has_header(found, AFTER):
         _print_parents(group, _parents_of(server, group, topic, id))
 
 
-def _state_of(group: str, job: JobAnswer) -> str:
-    """The state of a job in the words of tasks."""
-    if job.state != "finished":
-        is_cancelled = job.outcome == "cancelled"
-        return calls.unfinished_state(job.state, is_waiting=bool(job.waits_for), is_cancelled=is_cancelled)
-    return calls.ended_state(group, group_queues.outcome_of(job), has_result=job.outcome == "done")
-
-
 def _print_as_json(group: str, answer: msgspec.Raw) -> None:
-    state = _state_of(group, decode_answer(answer, JobAnswer))
+    state = calls.found_state(group, decode_answer(answer, JobAnswer))
     print_json(decode_answer(answer, dict) | {"state": state})
 
 
@@ -247,7 +239,12 @@ def _parent_row(group: str, parent: ParentAnswer) -> list[Cell]:
     job = parent.job
     if job is None or job.topic is None:
         return [parent.uuid, "-", "-", "unknown"]
-    return [parent.uuid, one_line(job.task or "-", 250), calls.queue_name(group, job.topic), _state_of(group, job)]
+    return [
+        parent.uuid,
+        one_line(job.task or "-", 250),
+        calls.queue_name(group, job.topic),
+        calls.found_state(group, job),
+    ]
 
 
 @task.command()

@@ -6,7 +6,7 @@ the name of its topic.
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, TypeAlias, cast, get_args
+from typing import Annotated, Literal, TypeAlias, get_args
 
 from msgspec import Meta, Struct
 
@@ -190,24 +190,6 @@ def found_state(group: str, job: DescribedJob) -> FoundState:
     if recorded == "acknowledged":
         return "acknowledged"
     return "done" if recorded == "done" and group != DEFAULT_GROUP else state
-
-
-def unfinished_state(state: str, *, is_waiting: bool, is_cancelled: bool) -> FoundState:
-    """The state of a job that its queue still holds, from the queue's word for it."""
-    if is_cancelled:
-        return "cancelled"
-    return "waiting" if is_waiting else cast(FoundState, as_task_word(state))
-
-
-def ended_state(group: str, outcome: str | None, *, has_result: bool) -> FoundState:
-    """The state of a job that has left its queue, from the outcome in its record, if it has one.
-
-    As in `TaskStatus`, a task's job is `done` only with a result. Other applications keep their results elsewhere.
-    """
-    lacks_result = outcome == "done" and group == DEFAULT_GROUP and not has_result
-    if lacks_result or outcome in {None, "duplicate", "retried"}:
-        return "finished"
-    return cast(FoundState, outcome)
 
 
 LIST_TASKS = Call("GET", "/tasks", query=ApplicationQuery, answer=TaskList)

@@ -195,6 +195,8 @@ class Application:
                 history.note(f"{job} finds {len(statuses)} of its parents {parents}", job)
                 continue
             for parent, status in zip(parents, statuses, strict=True):
+                if status.state == "finished" and status.ended is not None and status.ended.task != name:
+                    continue  # it was skipped for the deduplication id of another task's job, and so has no result
                 history.answer(parent, "parents", asked_s, status.state, status.result, remark=f"to {job}")
                 run.lacks_parents |= status.state == "finished"
 

@@ -129,5 +129,9 @@ async def report_parents(queues: Sequence[ServedQueue], uuids: list[str], *, wit
 def _report(uuid: str, parent: Parent | None, with_results: bool) -> ParentReport:
     if parent is None:
         return ParentReport(uuid)
-    job = replace(parent.job, result=parent.job.result if with_results else None, progress=None)
+    ended = parent.job.ended
+    is_of_other_task = ended is not None and ended.task not in {None, parent.task}  # they share a deduplication id
+    job = replace(
+        parent.job, result=parent.job.result if with_results and not is_of_other_task else None, progress=None
+    )
     return ParentReport(uuid, parent.served.queue.state.topic, parent.task, job)

@@ -52,6 +52,7 @@ def test_max_per_key_becomes_a_header_unless_it_is_1_or_the_key_is_gone(broker):
         ({"exclusive": True, "max_per_key": 0}, ValueError, "at least 1, not 0"),
         ({"exclusive": True, "max_per_key": JOBS_PER_KEY_MAX + 1}, ValueError, "at most 10000, not 10001"),
         ({"max_per_key": 2}, ValueError, "needs exclusive"),
+        ({"unique": True, "exclusive": "k", "max_per_key": 2}, ValueError, "equal calls would run at once"),
         ({"unique": True, "max_per_key": 2}, ValueError, "needs exclusive"),
         ({"exclusive": False, "max_per_key": 1}, ValueError, "needs exclusive"),
     ],

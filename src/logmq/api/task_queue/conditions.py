@@ -70,6 +70,8 @@ class JobConditions(NamedTuple):
         )
         if max_per_key is not None and not changed.exclusive:
             raise ValueError("max_per_key needs exclusive, which gives each job its key")
+        if changed.unique and changed.max_per_key > 1:
+            raise ValueError("a unique task cannot have a max_per_key above 1, since equal calls would run at once")
         return changed
 
     @property

@@ -32,6 +32,9 @@ An acknowledgement goes straight down:
     core/outcomes.py              decides on a change, such as `Finished` or `Requeued`
     core/owner.py                 has storing/state_log.py apply and store the change, and tells the listeners
 
+A worker that is connected to the coordinator enters by `acknowledge_here`, which gets a callback from the commit
+instead of waiting for it.
+
 The listeners are the counts, the queue itself (key order, timers, those who wait for the job), the gate, the dead
 letters and the results. Search for `owner.after` and `owner.before` to find them.
 """

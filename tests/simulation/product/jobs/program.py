@@ -66,8 +66,8 @@ class Call:
 
     @property
     def max_per_key(self) -> int:
-        """The second exclusive key admits two jobs."""
-        return 2 if self.exclusive == "x2" else 1
+        """The second exclusive key admits two jobs, unless they are unique."""
+        return 2 if self.exclusive == "x2" and not self.unique else 1
 
     def __str__(self) -> str:
         options = [f"{one.name}={value}" for one in fields(self)[3:] if (value := getattr(self, one.name))]

@@ -355,3 +355,34 @@ async def test_a_job_that_stands_in_for_its_own_ancestor_fails(
     await rig.send(call(1), dedup_id="d")
     assert await run_all(rig) == []
     assert "can only end after this job" in (await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 0))).error
+
+
+# -- retrying chains ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("is_by_task", [True, False])
+@on_one_broker
+async def test_one_retry_recovers_a_chain_across_partitions_and_queues(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, is_by_task: bool
+) -> None:
+    monkeypatch.setattr(changing, "JOBS_PER_STEP", 1)
+    topics = [TOPIC, OTHER] if is_by_task else [TOPIC]
+    await rig.configure(queue_job_records=True)
+    for topic in topics:
+        await rig.create(topic, partitions=3)
+        await rig.broker.queues.open(GROUP, topic)
+    for number in range(40):
+        parent = {"after": uuid(number - 1)} if number else {}
+        await rig.send(call(number), topic=topics[number % len(topics)], partition=-number % 3, **parent)
+        await asyncio.sleep(0.002)
+    await rig.ack(*await rig.take(), outcome=Outcome.REJECT)
+    await asyncio.sleep(5)
+
+    queues = rig.broker.queues
+    retrying = (
+        queues.search.retry(GROUP, topics, "step", ["failed"]) if is_by_task else queues.retry(GROUP, TOPIC, None)
+    )
+    assert await retrying == 40
+    await asyncio.sleep(5)
+    reports = await queues.reports(GROUP)
+    assert [sum(one.dead for one in reports), sum(one.waiting for one in reports)] == [0, 39]

@@ -221,7 +221,7 @@ class QueueCoordinator:
                 await self._register(served.queue.state, kafka_only=is_kafka)
             elif registration.kafka_only and not is_kafka:
                 await self._registry.update(group, name, kafka_only=False)
-                await self._copy_settings(served.queue.state)
+                await self._copy_settings(served.queue)
             return served
 
     async def _create(self, group: str, name: str, is_kafka: bool) -> ServedQueue:
@@ -241,7 +241,7 @@ class QueueCoordinator:
         starts = await self._starts(topic, settings)
         state = self._add_state(group, name, topic.id, self._next_version(0), starts)
         if (copy := self._new_copy(state, kafka_only=is_kafka)) is not None:
-            self._store_copy(state, copy)
+            self.log.change(SettingsCopied(state.number, copy))
         try:
             await self.log.flush()
             await self._register(state, kafka_only=is_kafka, is_limited=context.config.authentication == "required")
@@ -464,14 +464,15 @@ class QueueCoordinator:
                     letters |= served.results.hold
                 if letters != entry.letters:
                     await self._registry.update(state.group, state.topic, letters=letters)
-                await self._copy_settings(state)
+                await self._copy_settings(served.queue)
 
-    async def _copy_settings(self, state: QueueState) -> None:
+    async def _copy_settings(self, queue: Queue) -> None:
         """The entry gets the new version first, so the copy is newer than it only if Meta has gone back in time."""
+        state = queue.state
         entry = self._registry.of_group(state.group)[state.topic]
         if (copy := self._new_copy(state, kafka_only=entry.kafka_only)) is not None:
             await self._registry.update(state.group, state.topic, settings_version=copy.version)
-            self._store_copy(state, copy)
+            queue.apply(SettingsCopied(state.number, copy))
 
     def _new_copy(self, state: QueueState, *, kafka_only: bool) -> SettingsCopy | None:
         """None if the queue's copy is up to date. A cluster needs none, as it cannot lose Meta alone."""
@@ -481,9 +482,6 @@ class QueueCoordinator:
             return None
         known = [entry.settings_version for entry in self._registry.of_group(state.group).values()]
         return SettingsCopy(values, kafka_only, self._next_version(max(0 if old is None else old.version, *known, 0)))
-
-    def _store_copy(self, state: QueueState, copy: SettingsCopy) -> None:
-        self.log.change(SettingsCopied(state.number, copy))
 
     # -- retrying and cancelling ---------------------------------------------------------------------------------------
 

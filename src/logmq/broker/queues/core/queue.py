@@ -100,7 +100,10 @@ class QueueGate(Protocol):
     """What a queue and its parts need of the gate of their group. `Gate` builds on queues, so they cannot import it."""
 
     def gathering(self, queue: Queue) -> AbstractContextManager[None]:
-        """Take in the jobs that a queue reads within the block together, to order them across partitions."""
+        """Look at the jobs that are gated within the block only at its end. It needs the lock of the queue's intake.
+
+        Until then, an earlier job with the same key may be unread, or a parent may be about to be retried too.
+        """
         ...
 
     def restart(self) -> None:

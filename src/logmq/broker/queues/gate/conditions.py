@@ -7,8 +7,9 @@
 The two changes store the decisions. A job that has been cleared needs neither its message nor the records of its
 parents again, also after a restart.
 
-A new condition needs a header in `logmq.records.job_headers`, a field of `Job`, and a step that `_examine` or `_clear`
-calls. If it decides anything that must outlast a restart, that is a change in `state/changes.py`.
+A new condition needs a header in `logmq.records.job_headers`, a `Feature` for clients to ask for, a field of `Job`,
+and a module like the three above. All jobs meet in `_clear` once their parents have ended. A step that keeps jobs
+waiting also has its part in `remove`, `due_ms`, `advance` and `close`, and in `Gate.follow` and `Gate.waits_for`.
 """
 
 from __future__ import annotations

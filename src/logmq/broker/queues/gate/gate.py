@@ -42,7 +42,7 @@ class Gate(QueueGate):
         self._conditions: Conditions | None = None
         """None until a job has conditions."""
         self._gathered: dict[Queue, list[tuple[Source, list[int]]]] = {}
-        """The new jobs of the queues that are in the middle of reading their partitions."""
+        """For each queue within `gathering`, the jobs that have been gated since then."""
         self._work = Chore(f"checking the conditions of jobs in group {group}", self._run, problems)
         self._timer: asyncio.TimerHandle | None = None
         self._round_count = 0
@@ -100,11 +100,7 @@ class Gate(QueueGate):
 
     def _note_read(self, queue: Queue, change: MessagesRead) -> None:
         if change.gated:
-            source = Source(queue, change.partition)
-            if queue in self._gathered:
-                self._gathered[queue].append((source, change.gated))
-            else:
-                self._examine(source, change.gated)
+            self._examine(Source(queue, change.partition), change.gated)
         if change.failed and self._conditions is not None:
             self._conditions.remove(Source(queue, change.partition), list(change.failed), "failed")
             self._start_if_due()
@@ -130,8 +126,11 @@ class Gate(QueueGate):
             self._examine(source, gated)
 
     def _examine(self, source: Source, offsets: list[int]) -> None:
-        self._in_use().examine(source, offsets)
-        self._work.start()
+        if source.queue in self._gathered:
+            self._gathered[source.queue].append((source, offsets))
+        else:
+            self._in_use().examine(source, offsets)
+            self._work.start()
 
     def _note_end(self, queue: Queue, change: Finished | Failed) -> None:
         if self._conditions is None:

@@ -39,7 +39,7 @@ def verdict_on_found(uuid: str, parent: Parent) -> Verdict:
     elif job.is_cancelled:
         outcome = "cancelled"
 
-    causes = "its queue was purged, or keeps no records (queue.job.records)"
+    causes = "its record has expired, its queue was purged, or that keeps no records (queue.job.records)"
     unknown = Verdict("failed", f"{_name(uuid, parent.task)} has ended, but no record says how: {causes}")
     return verdict_on(uuid, parent.task, outcome) or unknown
 

@@ -10,10 +10,10 @@ import asyncio
 import struct
 from array import array
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
-from itertools import groupby
+from heapq import merge
+from itertools import chain, groupby, islice
 from operator import attrgetter, itemgetter
 from zlib import crc32
 
@@ -42,6 +42,22 @@ _PLACE = struct.Struct(">Iq")
 _DESCRIBED_PER_TURN = 10
 
 
+class _Matches:
+    """Jobs of one queue in little memory. They are added the newest first, and come back the oldest first."""
+
+    def __init__(self, topic: str) -> None:
+        self.topic = topic
+        self._numbers = array("q")
+
+    def add(self, job: FoundJob) -> None:
+        self._numbers.extend([job.time_ms or 0, *JobId.parse(job.id)])
+
+    def __iter__(self) -> Iterator[tuple[int, str, JobId]]:
+        for position in reversed(range(0, len(self._numbers), 3)):
+            time_ms, index, offset = self._numbers[position : position + 3]
+            yield time_ms, self.topic, JobId(index, offset)
+
+
 class JobSearch:
     """Works for every group of a cluster, on any broker. Not thread-safe. Callers check the client's rights.
 
@@ -60,11 +76,11 @@ class JobSearch:
 
     async def retry(self, group: str, topics: Sequence[str], task: str, states: list[str]) -> int:
         """Make the jobs of a task ready that are in `states`. Returns their number. Durability: when it returns."""
-        return sum([await self._change_all(group, topic, task, states, is_retry=True) for topic in topics])
+        return await self._change_all(group, topics, JobFilter(task, states, skips_records=True), is_retry=True)
 
     async def cancel(self, group: str, topics: Sequence[str], task: str, states: list[str]) -> int:
         """Drop the jobs of a task that are in `states`. Returns their number. Durability: when it returns."""
-        return sum([await self._change_all(group, topic, task, states, is_retry=False) for topic in topics])
+        return await self._change_all(group, topics, JobFilter(task, states, skips_records=True), is_retry=False)
 
     def _require_upgraded(self) -> None:
         if not self._context.logs.cluster.membership.keeps_records:
@@ -118,25 +134,27 @@ class JobSearch:
 
     # -- changing ------------------------------------------------------------------------------------------------------
 
-    async def _change_all(self, group: str, topic: str, task: str, states: list[str], *, is_retry: bool) -> int:
-        """Finds all jobs first, so that the oldest are changed first, and none is changed again after it has run."""
+    async def _change_all(self, group: str, topics: Sequence[str], wanted: JobFilter, *, is_retry: bool) -> int:
+        """Finds all jobs first, so that the oldest are changed first, and none is changed again after it has run.
+
+        Jobs that have failed without an attempt are retried last, by their age across all queues. Each may have failed
+        with an older one, and would fail again at once if it were retried before that parent.
+        """
         self._require_upgraded()
-        wanted = JobFilter(task, states, skips_records=True)
-        offsets: defaultdict[int, array[int]] = defaultdict(lambda: array("q"))
-        cursor: str | None = ""
-        while cursor is not None:
-            page = await self._page(group, [topic], wanted, cursor, JOBS_PER_STEP, False)
-            for job in page.jobs:
-                id = JobId.parse(job.id)
-                offsets[id.partition].append(id.offset)
-            cursor = page.next
+        first = [_Matches(topic) for topic in topics]
+        last = [_Matches(topic) for topic in topics]
+        for others, children in zip(first, last, strict=True):
+            cursor: str | None = ""
+            while cursor is not None:
+                page = await self._page(group, [others.topic], wanted, cursor, JOBS_PER_STEP, False)
+                for job in page.jobs:
+                    (children if is_retry and job.state == "failed" and not job.attempts else others).add(job)
+                cursor = page.next
 
         held_as = sorted(wanted.job_states())
         count = 0
-        for index, descending in offsets.items():
-            while descending:
-                ids = [JobId(index, offset) for offset in descending[-JOBS_PER_STEP:]]
-                del descending[-JOBS_PER_STEP:]
+        for topic, jobs in groupby(chain(*first, merge(*last, key=itemgetter(0))), itemgetter(1)):
+            while ids := [id for _, _, id in islice(jobs, JOBS_PER_STEP)]:
                 count += await self._change(group, topic, ids, held_as, is_retry)
         return count
 

@@ -182,17 +182,29 @@ async def _change(
         async with intake.lock, served.dead_letters.lock:
             served.queue.topic()
             if ids is None:
-                for index, offsets in _all_in(served, states, action):
-                    change(served, index, offsets)
-                    count += len(offsets)
-                    served.queue.wake()
-                    await asyncio.sleep(0)
+                count += await _change_all(served, states, action, change)
             if not any(starmap(intake.can_read, lasts.items())):
                 for index, offsets in _named(served, ids or [], states, action, skips_others).items():
                     change(served, index, offsets)
                     count += len(offsets)
                 served.queue.wake()
                 return count
+
+
+async def _change_all(
+    served: ServedQueue,
+    states: Collection[JobState],
+    action: str,
+    change: Callable[[ServedQueue, int, list[int]], None],
+) -> int:
+    count = 0
+    with served.queue.gate.gathering(served.queue):
+        for index, offsets in _all_in(served, states, action):
+            change(served, index, offsets)
+            count += len(offsets)
+            served.queue.wake()
+            await asyncio.sleep(0)
+    return count
 
 
 def _all_in(served: ServedQueue, states: Collection[JobState], action: str) -> Iterator[tuple[int, list[int]]]:

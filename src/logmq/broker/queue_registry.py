@@ -34,9 +34,9 @@ class Registration(msgspec.Struct, frozen=True, omit_defaults=True):
     letters: dict[str, dict[int, int]] = {}
     """By topic and partition, the first dead letter that may stand in for a job, or result that a job may need."""
     is_limited: bool = False
-    """Whether only readers of its topic have used it, so that its holds are limited. See `queues/holds.py`."""
+    """Whether only readers of its topic have used it, so that its holds are limited. See `queues/core/holds.py`."""
     has_unique_name: bool = False
-    """Whether another queue has the usual name of its dead-letter topic. See `queues/letter_topics.py`."""
+    """Whether another queue has the usual name of its dead-letter topic. See `queues/letters/letter_topics.py`."""
     is_paused: bool = False
     """A copy of what the state has, so that a queue whose state is lost does not start its jobs."""
 

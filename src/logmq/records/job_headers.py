@@ -107,7 +107,7 @@ def may_have_dedup_ids(body: bytes) -> bool:
 def may_have_lines(body: bytes) -> bool:
     """A quick test of uncompressed records: False if none has an exclusive key, other than a task's unique key.
 
-    The jobs with such a key would be merged, so they do not wait in line.
+    Jobs with the same unique key ask for the same work, so their order does not matter.
     """
     count = body.count(EXCLUSIVE.encode())
     return count > 0 and count > len(_UNIQUE_AS_EXCLUSIVE.findall(body))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import chain
 from operator import attrgetter
 from typing import Any
 
@@ -12,11 +13,14 @@ from tests.unit.broker.queues.test_gate import OTHER, call, numbers, prepare, ru
 
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
+from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.gate import conditions, parent_watch, uniqueness
+from logmq.broker.queues.gate.exclusion import Exclusion
 from logmq.broker.queues.gate.jobs import Job
 from logmq.broker.queues.intake import intake, lookahead
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.tools import changing
+from logmq.model import TopicPartition
 from logmq.wire.jobs import JobId, Outcome
 
 
@@ -386,3 +390,70 @@ async def test_one_retry_recovers_a_chain_across_partitions_and_queues(
     await asyncio.sleep(5)
     reports = await queues.reports(GROUP)
     assert [sum(one.dead for one in reports), sum(one.waiting for one in reports)] == [0, 39]
+
+
+# -- rare ways to wait for ever, or to keep the broker busy ------------------------------------------------------------
+
+
+@pytest.fixture
+def short_read_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("QUEUE_READ_AHEAD_COUNT", "_READ_AHEAD_MIN", "READ_SIZE"):
+        monkeypatch.setattr(intake, name, 1)
+    monkeypatch.setattr(parent_watch, "JOB_PARENT_WAIT_MS", 2000)
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_a_child_fails_if_its_parent_is_deleted_before_it_is_read(rig: SingleRig) -> None:
+    await prepare(rig)
+    for number in (10, 11, 12, 2):
+        await rig.send(call(number), topic=OTHER)
+        await asyncio.sleep(1)
+    await rig.send(call(3), after=uuid(2))
+    assert await waits_for(rig, 0) == f"its parent {uuid(2)}"
+
+    await rig.store.trim(TopicPartition(OTHER, 0), 4)
+    assert await rig.take(topic=OTHER) == []
+    await asyncio.sleep(5)
+    assert [report.dead for report in await rig.broker.queues.reports(GROUP)] == [1, 0]
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@on_one_broker
+async def test_a_job_fails_if_it_begins_to_wait_for_itself_after_its_deadline(rig: Rig) -> None:
+    await prepare(rig)
+    await rig.send(call(3), after=uuid(2), dedup_id="d")
+    for number in (10, 11, 12):
+        await rig.send(call(number))
+        await asyncio.sleep(0.2)
+    await rig.send(call(2), dedup_id="d")
+    await asyncio.sleep(100)
+    assert list(chain(*await run_all(rig))) == [10, 11, 12]
+    await asyncio.sleep(61)
+    assert [report.dead for report in await rig.broker.queues.reports(GROUP)] == [1, 0]
+
+
+@on_one_broker
+async def test_a_line_in_which_nobody_can_borrow_the_key_is_searched_once(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await prepare(rig, queue_key_order=True)
+    await rig.send(*map(call, range(30)), key=b"a", exclusive="x", max_per_key=10)
+    checks = record_calls(monkeypatch, Chains, "is_follower")
+    assert numbers(await rig.take(100, wait_ms=1000)) == [0]
+    await asyncio.sleep(10)
+    assert len(checks) == 20
+
+    await rig.send(call(30), key=b"b", exclusive="x", max_per_key=10)
+    assert numbers(await rig.take(100, wait_ms=5000)) == [30]
+
+
+@on_one_broker
+async def test_jobs_that_end_in_line_leave_nothing_in_it(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    await prepare(rig)
+    await rig.send(call(1), call(2), exclusive="x")
+    await rig.send(*map(call, range(3, 30)), exclusive="x", expires="1s")
+    await asyncio.sleep(3)
+    leaving = record_calls(monkeypatch, Exclusion, "_leave")
+    assert await run_all(rig) == [[1], [2]]
+    assert len(leaving) == 1

@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from contextlib import suppress
 from heapq import merge
 from itertools import islice
 
@@ -27,9 +26,12 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.errors import Damaged, LogMQError
 from logmq.limits import DEAD_JOB_PARENTS_KEPT_MS
+from logmq.log_relay import logger
 from logmq.model import TopicPartition
 from logmq.records.job_headers import read_conditions
 from logmq.wire.job_records import as_uuid
+
+_log = logger(__name__)
 
 _INTERVAL_MIN_MS = 60_000
 _INTERVAL_MAX_MS = 24 * 3_600_000
@@ -97,14 +99,18 @@ class ParentKeeper:
         expired_before_ms = {one: one.results.settled_before_ms() for one in self._queues if one.results.may_hold}
         if not expired_before_ms:
             return
-        with suppress(LogMQError):  # the hold stays where it is
-            have_all_ended = True
+        have_all_ended = True
+        try:
             async for uuids in self._parents_in_steps():
                 have_all_ended &= await _copy_ends(uuids, expired_before_ms)
+        except LogMQError as error:
+            where = {"group": self._queues[0].queue.state.group, "reason": str(error)}
+            _log.warning("keeping expired results, since those of parents cannot be copied", extra=where)
+            return
 
-            # A parent that has not been read may turn out to be the duplicate of any job that has ended.
-            if have_all_ended or not any(unread.may_have_duplicates for unread in self._unread.values()):
-                self._copied_before_ms = expired_before_ms
+        # A parent that has not been read may turn out to be the duplicate of any job that has ended.
+        if have_all_ended or not any(unread.may_have_duplicates for unread in self._unread.values()):
+            self._copied_before_ms = expired_before_ms
 
     async def _parents_in_steps(self) -> AsyncIterator[list[str]]:
         """Each step has parents of about the same age, so that its lookup reads few blocks."""

@@ -677,7 +677,7 @@ class Queue:
         self.cancelled.forget_old(now_ms)
 
     def wake_job_waiters(self) -> None:
-        """Wake those whose jobs have ended without being named, as duplicates and purged jobs do."""
+        """Wake those whose jobs have ended without being named, as purged jobs do."""
         for id in self.job_waiters.by_key:
             jobs = self.state.partitions.get(id.partition)
             if jobs is not None and jobs.has_read(id.offset) and jobs.state_of(id.offset) in {None, JobState.DEAD}:

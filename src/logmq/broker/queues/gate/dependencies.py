@@ -47,7 +47,7 @@ class Dependencies:
 
     def __init__(self, queues: Callable[[], list[ServedQueue]], examine: Callable[[Job], None], clock: Clock) -> None:
         """`queues` returns those in which parents can be. `examine` has the message of a job read again."""
-        self.watch = ParentWatch[Child](clock)
+        self.watch = ParentWatch[Child](self._note_stand_in, clock)
         self.children: dict[Source, dict[int, Child]] = {}
         """By offset."""
         self.passed: list[Child] = []
@@ -112,9 +112,9 @@ class Dependencies:
                 if source in self._deadlines:
                     self._deadlines[source].remove([offset])
 
-    def has_child_before(self, job: Job) -> bool:
-        """Whether an earlier job of the same partition waits for its parents."""
-        return any(offset < job.offset for offset in self.children.get(job.source, ()))
+    def first_child(self, source: Source) -> int:
+        """The offset of the first job of a partition that waits for its parents; NEVER if there is none."""
+        return min(self.children.get(source, ()), default=NEVER)
 
     def waits_for(self, source: Source, offset: int) -> str | None:
         """The parents for which a job waits, in words; None if it watches none."""
@@ -150,6 +150,13 @@ class Dependencies:
                         deadlines.update(Columns([offset], [now_ms + _DEADLINE_RECHECK_MS], [0]))
                         await asyncio.sleep(0)
                 await asyncio.sleep(0)
+
+    def _note_stand_in(self, source: Source, offset: int, uuid: str) -> None:
+        """If a child that is past its deadline turns out to stand for a duplicate, look for cycles again."""
+        child = self.children.get(source, {}).get(offset)
+        deadlines = self._deadlines.get(source)
+        if child is not None and child.job.uuid != uuid and deadlines is not None and not deadlines.get(offset):
+            deadlines.put(offset, self._clock.now_ms() + _DEADLINE_RECHECK_MS, 0)
 
     def _break_cycles(self, child: Child) -> None:
         """A job waits for itself if an ancestor has the same deduplication id, and was read later and so skipped."""

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from itertools import count
+from itertools import count, takewhile
 
 from logmq.broker.queues.core.key_lines import KeyLines, Row
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate.jobs import NO_KEY, Source
 from logmq.broker.queues.state.changes import Requeued
-from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, Entry
+from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, Entry, JobList
 from logmq.clock import Clock
 from logmq.turns import in_turns
 
@@ -35,13 +35,14 @@ class Exclusion:
         """The jobs that are not in a line yet, with their due times."""
         self._clock = clock
         self._lines = KeyLines(_ROW_WIDTH)
-        """A key, a place, a turn, the number of a source, and an offset. The turn orders jobs of one millisecond.
-
-        The row of a job that ends while it waits is dropped when it gets to the front.
-        """
-        self._turns = count(1)
+        """A key, a place, a turn, the number of a source, and an offset. The turn orders jobs of one millisecond."""
+        self._turns = defaultdict[Source, JobList](JobList)
+        """Those of the jobs that wait in a line."""
+        self._next_turns = count(1)
         self._contended: dict[int, None] = {}
         """The keys that have more than holders in their lines."""
+        self._stuck = set[int]()
+        """The keys that no job in line can borrow, until one joins it or any job ends."""
         self._sources: dict[int, Source] = {}
         self._freed: list[int] = []
         self._admitted = defaultdict[Source, list[Entry]](list)
@@ -51,6 +52,7 @@ class Exclusion:
         """Let go of the jobs."""
         self.early.clear()
         self._contended.clear()
+        self._turns.clear()
         self._lines = KeyLines(_ROW_WIDTH)
 
     def add(self, source: Source, cleared: Columns) -> None:
@@ -68,11 +70,14 @@ class Exclusion:
         """Forget jobs. Call it while the state still has them, and `pass_keys_on` afterwards."""
         if source in self.early:
             self.early[source].remove(offsets)
+        self._stuck.clear()
         for offset, key, _ in filter(None, map(source.jobs.cleared.get, offsets)):
+            if key in self._contended:  # also if it has only waited: the next job may have a higher limit
+                self._freed.append(key)
+            if (waiting := self._turns[source].get(offset)) is not None:
+                self._leave((key, _WAITING + source.due_ms(offset), waiting[1], source.number, offset))
             if key != NO_KEY:
                 self._lines.discard(_holder(key, source, offset))
-                if key in self._contended:  # also if it has only waited: the next job may have a higher limit
-                    self._freed.append(key)
 
     def pass_keys_on(self) -> None:
         """Release the jobs for which `remove` has made room."""
@@ -124,10 +129,21 @@ class Exclusion:
         if key == NO_KEY or (key not in self._contended and self._holder_count(key) < limit):
             self._admit(key, source, offset)
         else:
-            self._contended[key] = None
-            self._lines.add((key, _WAITING + due_ms, next(self._turns), source.number, offset))
+            self._join(key, source, offset, due_ms)
             if limit > 1:
                 self._admit_from_line(key)
+
+    def _join(self, key: int, source: Source, offset: int, due_ms: int) -> None:
+        turn = next(self._next_turns)
+        self._turns[source].update(Columns([offset], [turn], [0]))
+        self._lines.add((key, _WAITING + due_ms, turn, source.number, offset))
+        self._contended[key] = None
+        self._stuck.discard(key)
+
+    def _leave(self, row: Row) -> None:
+        source, offset = self._job_in(row)
+        self._turns[source].pop_one(offset)
+        self._lines.discard(row)
 
     # -- getting a key -------------------------------------------------------------------------------------------------
 
@@ -145,7 +161,7 @@ class Exclusion:
                 if self._holder_count(key) >= cleared[2]:
                     return
                 self._admit(key, source, offset)
-            self._lines.discard(row)
+            self._leave(row)
         self._contended.pop(key, None)
 
     def _admit(self, key: int, source: Source, offset: int) -> None:
@@ -164,34 +180,37 @@ class Exclusion:
 
     def reclaim_keys(self, queue: Queue) -> Iterator[None]:
         """See `Gate.reclaim_keys`. It yields after each small step."""
-        for key in list(self._contended):
-            for holder in self._rows_from((key,)):
-                yield
-                if holder[1] != _HOLDING:
-                    break
-                source, offset = self._job_in(holder)
-                if source.queue is queue:
-                    yield from self._lend(key, source, offset)
-
-    def _lend(self, key: int, source: Source, offset: int) -> Iterator[None]:
-        """If key order blocks a holder, swap it with the first job in line that key order does not block."""
-        front_ms = NEVER
-        for row in self._rows_from((key, _WAITING)):
-            if (blocked := source.jobs.blocked.get(offset)) is None:
-                return
-            due_ms = row[1] - _WAITING
-            front_ms = min(front_ms, due_ms)
-            other, other_offset = self._job_in(row)
-            if _still_waiting(other, other_offset, due_ms) and not other.queue.chains.is_follower(
-                other.partition, other_offset
-            ):
-                self._lines.discard(_holder(key, source, offset))
-                self._lines.discard(row)
-                self._admit(key, other, other_offset)
-                self._release()
-                self._send_back(key, source, (offset, max(0, front_ms - 1), blocked[2]))
-                return
+        for key in [key for key in self._contended if key not in self._stuck]:
             yield
+            holders = map(self._job_in, takewhile(lambda row: row[1] == _HOLDING, self._rows_from((key,))))
+            if blocked := [job for job in holders if job[0].queue is queue and job[0].jobs.blocked.get(job[1])]:
+                yield from self._find_borrowers(key, blocked)
+
+    def _find_borrowers(self, key: int, holders: list[tuple[Source, int]]) -> Iterator[None]:
+        """Walk a line once, and give the places of these holders to the first jobs that key order does not hold up."""
+        self._stuck.add(key)
+        for row in self._rows_from((key, _WAITING)):
+            other, offset = self._job_in(row)
+            if _still_waiting(other, offset, row[1] - _WAITING) and not other.queue.chains.is_follower(
+                other.partition, offset
+            ):
+                source, held = holders.pop()
+                if (blocked := source.jobs.blocked.get(held)) is not None:
+                    self._lend(key, source, blocked, row)
+                self._stuck.discard(key)
+                if not holders:
+                    return
+            yield
+
+    def _lend(self, key: int, source: Source, holder: Entry, row: Row) -> None:
+        """Swap a blocked holder with a job in line. It goes to the front of that line."""
+        offset, _, attempts = holder
+        front = self._lines.first_from((key, _WAITING)) or row
+        self._lines.discard(_holder(key, source, offset))
+        self._leave(row)
+        self._admit(key, *self._job_in(row))
+        self._release()
+        self._send_back(key, source, (offset, max(0, front[1] - _WAITING - 1), attempts))
 
     def _send_back(self, key: int, source: Source, job: Entry) -> None:
         """Put a job in line at once, so that no other gets the key before it."""
@@ -199,7 +218,7 @@ class Exclusion:
         queue, index = source
         queue.apply(Requeued(queue.state.number, index, Columns.of([job]).pack(), is_delayed=True, is_gated=True))
         self.early[source].remove([offset])
-        self._lines.add((key, _WAITING + due_ms, next(self._turns), source.number, offset))
+        self._join(key, source, offset, due_ms)
 
     def _rows_from(self, start: Row) -> Iterator[Row]:
         """The rest of a line, which may change meanwhile."""

@@ -101,9 +101,13 @@ class Gate(QueueGate):
     def _note_read(self, queue: Queue, change: MessagesRead) -> None:
         if change.gated:
             self._examine(Source(queue, change.partition), change.gated)
-        if change.failed and self._conditions is not None:
+        if self._conditions is None:
+            return
+        if change.failed:
             self._conditions.remove(Source(queue, change.partition), list(change.failed), "failed")
-            self._start_if_due()
+        elif not (change.ready or change.delayed):
+            self._conditions.dependencies.watch.note_skipped(Source(queue, change.partition))
+        self._start_if_due()
 
     @contextmanager
     def gathering(self, queue: Queue) -> Iterator[None]:

@@ -11,7 +11,7 @@ A parent is looked up once, when its first child arrives. What happens next depe
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from itertools import islice
 from typing import Any, Generic, TypeVar
 
@@ -35,13 +35,15 @@ _DAMAGED_PER_PAUSE = 25_000
 class ParentWatch(Generic[C]):
     """The parents that have not ended, with their children of type `C`. Not thread-safe."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, on_found: Callable[[Source, int, str], None], clock: Clock) -> None:
+        """`on_found` gets the place and the uuid of each parent that turns out to be unfinished."""
         self.verdicts = deque[tuple[C, str, Verdict]]()
         """For the caller to act on: a child, its parent, and how that has ended."""
         self.missing: dict[str, None] = {}
         """The parents that were in no queue when they were last looked up."""
         self.damage: dict[str, str] = {}
         """For each parent that may be in an unreadable range, a description of that range."""
+        self._on_found = on_found
         self._clock = clock
         self._children: dict[str, dict[C, int]] = {}
         """Each with the time at which it gives up a missing parent."""
@@ -91,6 +93,12 @@ class ParentWatch(Generic[C]):
                     self._unchecked.append(uuid)
                 else:
                     self._decide(uuid, verdict)
+
+    def note_skipped(self, source: Source) -> None:
+        """Note that a queue has passed messages without making jobs of them, since they may have been deleted."""
+        jobs = source.jobs
+        passed = filter(jobs.has_read, self._unfinished.get(source, ()))
+        self.note_ended(source, [offset for offset in passed if jobs.state_of(offset) is None], "")
 
     def note_recorded(self, uuids: Iterable[str]) -> None:
         """Note that records of these jobs have been stored."""
@@ -155,8 +163,9 @@ class ParentWatch(Generic[C]):
         if parent.has_ended:
             self._decide(uuid, verdict_on_found(uuid, parent))
         else:
-            unfinished = self._unfinished.setdefault(Source(parent.served.queue, job.id.partition), {})
-            unfinished.setdefault(job.id.offset, {})[uuid] = parent.task
+            source = Source(parent.served.queue, job.id.partition)
+            self._unfinished.setdefault(source, {}).setdefault(job.id.offset, {})[uuid] = parent.task
+            self._on_found(source, job.id.offset, uuid)
 
     def _note_missing(self, uuid: str, began_ms: int) -> None:
         self.missing[uuid] = None

@@ -11,6 +11,7 @@ from __future__ import annotations
 import struct
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator
+from functools import cache
 
 from logmq.broker.queues.gate.dependencies import Dependencies
 from logmq.broker.queues.gate.jobs import Job, Source, short_hash
@@ -87,6 +88,7 @@ class Uniqueness:
         Of two jobs, the one that is due first stays.
         """
         now_ms = self._clock.now_ms()
+        first_child = cache(self._dependencies.first_child)
         for job in jobs:
             if job.call is None or not job.source.can_start(job.offset, now_ms):
                 continue
@@ -95,31 +97,32 @@ class Uniqueness:
                 originals[job.call] = job
             elif other.source.due_ms(other.offset) > max(job.source.due_ms(job.offset), now_ms):
                 originals[job.call] = job
-                self._merge(other, job)
-            elif not self._merge(job, other):
+                _merge(other, job, first_child)
+            elif not _merge(job, other, first_child):
                 originals[job.call] = job
 
             if other is not None and originals[job.call] is job:
                 self._discard(short_hash(job.call), other.source, other.offset)
         return set(originals.values())
 
-    def _merge(self, duplicate: Job, original: Job) -> bool:
-        """End a job as the duplicate of another. Returns False if both have to run."""
-        queue = original.source.queue
-        if original.uuid is None and queue is not duplicate.source.queue:  # no record could name it
-            return False
-        if queue.settings.is_ordered and original.has_message_key and self._dependencies.has_child_before(original):
-            return False  # key order may keep it behind a job that waits for the duplicate
 
-        deadline_ms = duplicate.source.deadline_ms(duplicate.offset)
-        if deadline_ms > original.source.deadline_ms(original.offset):  # or the duplicate's call would expire early
-            queue.set_deadline(original.id, deadline_ms)
-        by_id = original.id if original.uuid is None else None
-        index, offset = duplicate.id
-        duplicate.source.queue.outcomes.end_unstarted(
-            JobEnd(index, [offset], "duplicate", original=by_id, original_uuid=original.uuid)
-        )
-        return True
+def _merge(duplicate: Job, original: Job, first_child: Callable[[Source], int]) -> bool:
+    """End a job as the duplicate of another. Returns False if both have to run."""
+    queue = original.source.queue
+    if original.uuid is None and queue is not duplicate.source.queue:  # no record could name it
+        return False
+    if queue.settings.is_ordered and original.has_message_key and first_child(original.source) < original.offset:
+        return False  # key order may keep it behind a job that waits for the duplicate
+
+    deadline_ms = duplicate.source.deadline_ms(duplicate.offset)
+    if deadline_ms > original.source.deadline_ms(original.offset):  # or the duplicate's call would expire early
+        queue.set_deadline(original.id, deadline_ms)
+    by_id = original.id if original.uuid is None else None
+    index, offset = duplicate.id
+    duplicate.source.queue.outcomes.end_unstarted(
+        JobEnd(index, [offset], "duplicate", original=by_id, original_uuid=original.uuid)
+    )
+    return True
 
 
 def _positions(bucket: bytearray, start: bytes) -> Iterator[int]:

@@ -58,7 +58,7 @@ def a_parent_that_ends_during_its_lookup_is_missed(patch: Patch) -> None:
     patch.setattr(parent_watch, "find_parents", find_and_pause)
 
 
-@planted("waiting_calls_are_merged", seed=83)
+@planted("waiting_calls_are_merged", seed=717)
 def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
     load = Conditions._load
 
@@ -69,7 +69,7 @@ def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
     patch.setattr(Conditions, "_load", load_without_calls)
 
 
-@planted("a_result_is_that_of_the_call", seed=107)
+@planted("a_result_is_that_of_the_call", seed=124)
 def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     """So later calls are merged into it, although it will not see what has caused them."""
     load, can_start = Conditions._load, Source.can_start
@@ -87,7 +87,7 @@ def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     patch.setattr(Source, "can_start", can_start_again)
 
 
-@planted("answers_agree", seed=32)
+@planted("answers_agree", seed=98)
 def the_newer_record_is_dropped_by_a_move(patch: Patch) -> None:
     """A move forgets the records that it has chosen by their keys, even if one was replaced meanwhile."""
     oldest, forget = Results._oldest, Results._forget

@@ -46,7 +46,9 @@ class KeyLines:
 
     def count_before(self, end: Row) -> int:
         """How many rows in the line of the key `end[0]` are below `end`, which may be shorter."""
-        first_number, first_index, _ = self._find(end[:1])
+        first_number, first_index, is_there = self._find(end[:1])
+        if not is_there and first_index < len(self._blocks[first_number][0]):  # the line is empty
+            return 0
         number, index, _ = self._find(end)
         return sum([len(block[0]) for block in self._blocks[first_number:number]]) + index - first_index
 

@@ -18,7 +18,6 @@ import asyncio
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from operator import attrgetter
 
 from logmq.broker.queues.gate.dependencies import Dependencies
 from logmq.broker.queues.gate.exclusion import Exclusion
@@ -137,7 +136,7 @@ class Conditions:
     async def _examine_steps(self, steps: deque[tuple[Source, list[int]]], count: int) -> None:
         for _ in range(min(count, len(steps))):
             source, offsets = steps[0]
-            await self._examine(source, list(filter(source.is_open, offsets)))
+            await self._examine(source, source.still_open(offsets))
             steps.popleft()
             await self._end_step()
 
@@ -147,12 +146,12 @@ class Conditions:
             if message is None:  # its file may be put back
                 self._unreadable.append((source, [offset]))
                 self._recheck_ms = min(self._recheck_ms, self._clock.now_ms() + round(QUEUE_RECHECK_S * 1000))
-            elif source.is_open(offset) and (conditions := _conditions_of(source, message)) is not None:
+            elif (conditions := _conditions_of(source, message)) is not None:
                 job = Job.of(source, message, conditions)
-                if conditions.after and source.jobs.gated.get(offset):
-                    await self.dependencies.add(job, conditions.parents(), even_if_failed=conditions.even_if_failed)
-                else:
+                if not conditions.after or (source.still_open([offset]) and not source.jobs.gated.get(offset)):
                     without_parents.append(job)
+                elif source.jobs.gated.get(offset):
+                    await self.dependencies.add(job, conditions.parents(), even_if_failed=conditions.even_if_failed)
         self._clear(without_parents, await self.uniqueness.originals_for(without_parents))
 
     async def _follow_parents(self) -> None:
@@ -180,14 +179,14 @@ class Conditions:
 
     def _clear(self, jobs: list[Job], originals: dict[bytes | None, Job]) -> None:
         """Merge jobs that wait for no parents, and store that the others have come this far."""
-        jobs = [job for job in jobs if job.source.is_open(job.offset)]
         mergeable = self.uniqueness.merge(jobs, originals)
-        by_source = defaultdict[Source, list[Job]](list)
-        for job in sorted(jobs, key=attrgetter("offset")):
-            if job.call is None or job.source.is_open(job.offset):
-                by_source[job.source].append(job)
+        by_source = defaultdict[Source, dict[int, Job]](dict)
+        for job in jobs:
+            by_source[job.source][job.offset] = job
 
-        for source, some in by_source.items():
+        for source, by_offset in by_source.items():
+            if not (some := [by_offset[offset] for offset in source.still_open(sorted(by_offset))]):
+                continue
             queue, index = source
             cleared = Columns.of([(job.offset, job.exclusive_key, job.max_per_key) for job in some])
             unique = Columns.of(
@@ -238,7 +237,8 @@ def _conditions_of(source: Source, message: BatchRecord) -> JobConditions | None
     try:
         return read_conditions(message.headers, 0)
     except InvalidJobHeader as error:
-        source.queue.outcomes.end_unstarted(JobEnd(source.partition, [message.offset], "failed", error=str(error)))
+        if source.still_open([message.offset]):
+            source.queue.outcomes.end_unstarted(JobEnd(source.partition, [message.offset], "failed", error=str(error)))
         return None
 
 

@@ -71,10 +71,11 @@ class Exclusion:
         if source in self.early:
             self.early[source].remove(offsets)
         self._stuck.clear()
+        turns = self._turns[source]
         for offset, key, _ in filter(None, map(source.jobs.cleared.get, offsets)):
             if key in self._contended:  # also if it has only waited: the next job may have a higher limit
                 self._freed.append(key)
-            if (waiting := self._turns[source].get(offset)) is not None:
+            if turns.count and (waiting := turns.get(offset)) is not None:
                 self._leave((key, _WAITING + source.due_ms(offset), waiting[1], source.number, offset))
             if key != NO_KEY:
                 self._lines.discard(_holder(key, source, offset))
@@ -135,7 +136,8 @@ class Exclusion:
 
     def _join(self, key: int, source: Source, offset: int, due_ms: int) -> None:
         turn = next(self._next_turns)
-        self._turns[source].update(Columns([offset], [turn], [0]))
+        self._turns[source].pop_one(offset)
+        self._turns[source].put(offset, turn, 0)
         self._lines.add((key, _WAITING + due_ms, turn, source.number, offset))
         self._contended[key] = None
         self._stuck.discard(key)

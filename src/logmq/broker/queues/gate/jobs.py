@@ -50,10 +50,13 @@ class Source(NamedTuple):
         """Whether a job waits for its first attempt, and is not certain to expire before that."""
         return self.deadline_ms(offset) > max(now_ms, self.due_ms(offset)) and self.jobs.is_unstarted(offset)
 
-    def is_open(self, offset: int) -> bool:
-        """Whether a job has conditions, has not ended, and has yet to be cleared."""
+    def still_open(self, offsets: list[int]) -> list[int]:
+        """Those of these ascending offsets whose jobs have conditions, have not ended, and have yet to be cleared."""
         jobs = self.jobs
-        return bool(jobs.conditional.get(offset)) and offset not in jobs.failed and not jobs.cleared.get(offset)
+        cleared = set(jobs.cleared.get_many(offsets).offsets)
+        return [
+            one for one in jobs.conditional.get_many(offsets).offsets if one not in cleared and one not in jobs.failed
+        ]
 
 
 class Job(Struct, eq=False, gc=False):

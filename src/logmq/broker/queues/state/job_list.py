@@ -236,6 +236,8 @@ class JobList:
         """Those of these jobs that the list has. The offsets must ascend."""
         if self._has_as_run(offsets):
             return self.between(offsets[0], offsets[-1] + 1)
+        if len(offsets) > 1 and self.first_offset(offsets[0]) > offsets[-1]:
+            return Columns()
         return Columns.of(filter(None, map(self.get, offsets)))
 
     def _has_as_run(self, offsets: list[int]) -> bool:

@@ -146,6 +146,8 @@ class JobStream(Demand):
             count += len(one.offsets)
         self._sent_count += count
         self.request_id += 1
+        if count:
+            self.take_last_turn()
         if count and self._follow_up_due_s == inf:
             self._follow_up_due_s = self._loop.time() + self._follow_up_s
         self.set_credit(self.credit - count)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from itertools import count
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -18,12 +19,14 @@ from logmq.errors import LogMQError
 from logmq.storage.waiters import set_outcome
 from logmq.wire.jobs import Taken, TakeRequest
 
+_turns = count()
+
 
 class DemandQueue(Protocol):
     """A queue, as a demand sees it."""
 
     def add_demand(self, demand: Demand) -> None:
-        """Serve a demand after the others. Raises: the reason why the queue has ended."""
+        """Serve a demand in its turn. Raises: the reason why the queue has ended."""
 
     def remove_demand(self, demand: Demand) -> None:
         """Stop serving a demand, if it does."""
@@ -37,8 +40,14 @@ class Demand(ABC):
         """What it wants. `credit` and `request_id` stand for the request's `count_max` and `id`."""
         self.credit = request.count_max
         self.request_id = request.id
+        self.turn = next(_turns)
+        """The demand with the lowest is served first. It stays the same while a worker only sends heartbeats."""
         self._queues: Sequence[DemandQueue] = ()
         self._woken: asyncio.Future[None] | None = None
+
+    def take_last_turn(self) -> None:
+        """Let all others be served before it, since it has got jobs, or has only now become free."""
+        self.turn = next(_turns)
 
     def may_receive(self) -> bool:
         """Whether it can be handed jobs now, apart from its credit. If not, it is woken instead."""
@@ -76,6 +85,7 @@ class Demand(ABC):
         if not credit:
             self._leave()
         elif not had_credit:
+            self.take_last_turn()
             self._join()
 
     def _join(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from operator import attrgetter
 
 from msgspec.structs import replace
 
@@ -100,7 +101,11 @@ class ServedQueue:
 
     def add_demand(self, demand: Demand) -> None:
         """See `DemandQueue.add_demand`."""
-        self.queue.waiters[demand] = None
+        waiters = self.queue.waiters
+        is_in_order = not waiters or next(reversed(waiters)).turn < demand.turn
+        waiters[demand] = None
+        if not is_in_order:
+            self.queue.waiters = dict.fromkeys(sorted(waiters, key=attrgetter("turn")))
         self.intake.watch_again()
         self.queue.wake()
 

@@ -3,7 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { getGroups } from "../api/broker";
 import { getQueues } from "../api/queues";
-import { getWorkers } from "../api/waiting";
+import { getWorkers } from "../api/tasks";
 import type { GroupRow } from "../api/types";
 import { groupCommands } from "../commands";
 import { bytes, compact, count, plural } from "../logic/format";

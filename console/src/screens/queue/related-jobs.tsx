@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { getParents, type QueueName } from "../../api/queues";
-import { findJob } from "../../api/waiting";
+import { findJob } from "../../api/tasks";
 import type { Job, Parent } from "../../api/types";
 import { count } from "../../logic/format";
 import { isUuid, shownState, splitAtUuids } from "../../logic/jobs";

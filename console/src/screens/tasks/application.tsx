@@ -1,7 +1,7 @@
 /** The tasks, jobs and workers of one application, across its queues. */
 
 import { getQueues } from "../../api/queues";
-import type { Scope } from "../../api/waiting";
+import type { Scope } from "../../api/tasks";
 import type { QueueRow } from "../../api/types";
 import { compact } from "../../logic/format";
 import { isTaskQueue, queueName, TASK_GROUP } from "../../logic/jobs";

@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import type { JobAction } from "../../api/queues";
-import { changeTask, type Scope, type TaskState } from "../../api/waiting";
+import { changeTask, type Scope, type TaskState } from "../../api/tasks";
 import { plural } from "../../logic/format";
 import { FormDialog } from "../../ui/form-dialog";
 

@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
-import { searchJobs, type FoundJob, type JobFilter } from "../../api/waiting";
+import { searchJobs, type FoundJob, type JobFilter } from "../../api/tasks";
 
 const WANTED_AT_ONCE = 50;
 /** A search that finds nothing pauses after so many pages, each of which takes the broker up to half a second. */

@@ -5,7 +5,7 @@ import { useEffect, useId } from "preact/hooks";
 import { getGroup } from "../../api/broker";
 import { brokerNow } from "../../api/clock";
 import type { JobAction } from "../../api/queues";
-import { findJob, getTasks, type FoundJob, type JobFilter, type Scope } from "../../api/waiting";
+import { findJob, getTasks, type FoundJob, type JobFilter, type Scope } from "../../api/tasks";
 import type { Job, JobState } from "../../api/types";
 import { ago, count, span, timestamp } from "../../logic/format";
 import { isUuid, partsOfError, taskState } from "../../logic/jobs";

@@ -1,7 +1,7 @@
 /** The addresses of an application's pages. */
 
 import { query } from "../../api/client";
-import type { Scope } from "../../api/waiting";
+import type { Scope } from "../../api/tasks";
 import { link } from "../../router";
 
 /** `tab` is empty for the tasks. `filters` are those of the search. */

@@ -1,7 +1,7 @@
 /** The tasks of an application, with their rates, failures and times. */
 
 import { useSignal } from "@preact/signals";
-import { getTasks, type Scope, type TaskRow } from "../../api/waiting";
+import { getTasks, type Scope, type TaskRow } from "../../api/tasks";
 import { compact, span } from "../../logic/format";
 import { sorted } from "../../logic/sorting";
 import { useResource } from "../../resource";

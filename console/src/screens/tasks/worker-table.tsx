@@ -1,7 +1,7 @@
 /** The workers of an application, across its queues. */
 
 import { brokerNow } from "../../api/clock";
-import { getWorkers, type Scope, type WorkerRow } from "../../api/waiting";
+import { getWorkers, type Scope, type WorkerRow } from "../../api/tasks";
 import { count, duration } from "../../logic/format";
 import { useResource } from "../../resource";
 import { Figure } from "../../ui/figure";

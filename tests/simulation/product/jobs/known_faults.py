@@ -1,10 +1,7 @@
 """The faults that the product is known to have. The campaign tolerates these violations, and no others.
 
 Each has a seed that must still show it, so whoever fixes a fault has to delete its entry. Keep each test for a fault as
-narrow as its cause, since it hides every violation that it matches:
-
-    @known("the_rule_that_it_breaks", seed=123)
-    def name_of_the_fault(facts: Facts, violation: Violation) -> bool: ...
+narrow as its cause, since it hides every violation that it matches.
 """
 
 from __future__ import annotations
@@ -34,3 +31,11 @@ def known(*rules: str, seed: int) -> Callable[[Callable[[Facts, Violation], bool
 def known_fault_of(violation: Violation, history: History) -> KnownFault | None:
     facts = Facts(history)
     return next((one for one in KNOWN_FAULTS if violation.rule in one.rules and one.explains(facts, violation)), None)
+
+
+@known("repeated_requests_are_skipped", seed=5148)
+def deduplication_trusts_a_wrong_clock_after_a_restart(facts: Facts, violation: Violation) -> bool:
+    """A message that is unread at a restart counts as having arrived at its producer's timestamp."""
+    _, second = violation.jobs
+    was_restarted = not facts.are_brokers_calm(second.sent_s, second.runs[0].started_s)
+    return facts.settings.has_wrong_clocks and was_restarted

@@ -95,6 +95,7 @@ class Settings:
     concurrency: int
     prefetch: int
     has_slow_storage: bool
+    has_wrong_clocks: bool
     skew_s: float
     """By how much the clocks of two brokers, or of one before and after a restart, may differ."""
 
@@ -165,6 +166,7 @@ class _Generator:
             concurrency=random.choice([1, 2, 4]),
             prefetch=self._choose("prefetch", [1, 5]) or 0,
             has_slow_storage="slow storage" in features,
+            has_wrong_clocks="wrong clocks" in features,
             skew_s=self._choose("wrong clocks", [0, 0.3, 2]) or 0,
         )
 

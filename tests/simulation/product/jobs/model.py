@@ -76,6 +76,9 @@ def a_job_waits_for_its_parents(facts: Facts) -> Findings:
 def a_job_can_read_its_parents(facts: Facts) -> Findings:
     """The broker keeps the results of the parents for as long as the job needs them. (jobs/dependencies.md)"""
     for run in facts.runs:
+        was_done = any(other.outcome == "return" and other.ended_s <= run.started_s for other in run.job.runs)
+        if was_done and facts.was_held_up(run):  # another worker has taken over, so the job needs nothing any more
+            continue
         if run.lacks_parents and facts.parent_lost_s(run.job) == inf:
             yield f"{run.job} cannot learn how its parents have ended", [run.job]
 

@@ -31,12 +31,3 @@ def known(*rules: str, seed: int) -> Callable[[Callable[[Facts, Violation], bool
 def known_fault_of(violation: Violation, history: History) -> KnownFault | None:
     facts = Facts(history)
     return next((one for one in KNOWN_FAULTS if violation.rule in one.rules and one.explains(facts, violation)), None)
-
-
-@known("every_end_has_its_cause", "answers_agree", seed=8952)
-def retried_job_is_failed_again_when_its_records_expire(facts: Facts, violation: Violation) -> bool:
-    """A job has failed, was retried and is done. Just after days have passed, a lookup over HTTP says `failed`."""
-    job, answer = violation.jobs[0], violation.answer
-    if answer is None or (answer.way, answer.state) != ("HTTP", "failed") or answer.answered_s < facts.forgotten_s(job):
-        return False
-    return bool(job.operations_of("retry") and job.runs) and job.runs[-1].outcome == "return"

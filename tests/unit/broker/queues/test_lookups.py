@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 from unittest.mock import Mock
 from uuid import UUID
@@ -229,3 +229,25 @@ async def test_a_job_is_not_unknown_because_its_queue_has_moved_during_the_looku
     monkeypatch.setattr(Uuids, "find_unrecorded", moving_away)
     with pytest.raises(NotCoordinator):
         await rig.broker.queues.locate(GROUP, [TOPIC], uuid(1))
+
+
+@on_one_broker
+async def test_a_failure_does_not_outlast_the_success_after_it(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The records expire while a lookup is between the block with the failure and the block with the success."""
+    monkeypatch.setattr(job_index, "JOB_INDEX_BLOCK_COUNT", 1)
+    await prepare(rig)
+    await rig.send(call(1))
+    await rig.ack(await take(rig), outcome=Outcome.REJECT)
+    await asyncio.sleep(1)
+    await rig.broker.queues.retry(GROUP, TOPIC, [FIRST])
+    await rig.ack(await take(rig), json=b"7")
+    await asyncio.sleep(1)
+    messages_of = job_index.JobIndex.messages_of
+
+    async def expiring(*arguments: Any) -> AsyncIterator[Any]:
+        async for messages in messages_of(*arguments):
+            yield messages
+            monkeypatch.setattr(Results, "expired_ms", lambda _: rig.clock.now_ms())
+
+    monkeypatch.setattr(job_index.JobIndex, "messages_of", expiring)
+    assert (await rig.broker.queues.job(GROUP, TOPIC, FIRST)).ended.outcome == "done"

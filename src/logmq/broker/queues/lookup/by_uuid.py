@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from logmq.broker.queues.lookup.ends import expired_ms, is_final, last_end, message_of, stored_ends, unmoved_ends
+from logmq.broker.queues.lookup.ends import is_final, last_end, message_of, stored_ends, unmoved_ends
 from logmq.broker.queues.lookup.states import finished_report, has_ended, report_of, state_of
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.storing.stored_ends import StoredEnd
@@ -107,7 +107,7 @@ class UuidLookup:
     async def _by_record(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
         found = {}
         for uuid, newest in (await self._stored_ends(served, uuids)).items():
-            has_expired = newest.copied_ms is not None or newest.time_ms <= expired_ms(served.queue)
+            has_expired = newest.copied_ms is not None or newest.time_ms <= served.results.expired_ms()
             if has_expired and not self._with_outdated:
                 continue
             end = await self._end_of_last_job(served, uuid, newest)

@@ -18,11 +18,6 @@ from logmq.records.records import BatchRecord
 from logmq.wire.jobs import JobId
 
 
-def expired_ms(queue: Queue) -> int:
-    """The time up to which the records of a queue have expired."""
-    return queue.context.clock.now_ms() - queue.settings.result_retention_ms
-
-
 async def last_end(served: ServedQueue, id: JobId, message: BatchRecord | None) -> StoredEnd | None:
     """How the job with this message has ended, unless that is unknown or has expired. Raises: Damaged, Unavailable."""
     unmoved = _unmoved_before_seek(served.queue.state).get(id)

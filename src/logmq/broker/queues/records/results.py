@@ -118,7 +118,8 @@ class Results:
         if (unmoved := self._unmoved_end(id)) is not None:
             needs_more = message is None or (unmoved.end is not None and unmoved.end.original is not None)
             messages = await self._messages([unmoved]) if needs_more else {id: Enqueued.of(message)}
-            return next(filter(self._is_kept, ends_of(unmoved, messages)), None)
+            expired_ms = self.expired_ms()
+            return next((end for end in ends_of(unmoved, messages) if self._is_kept(end, expired_ms)), None)
 
         found = []
         async with aclosing(self._stored_ends(id)) as stored:
@@ -215,14 +216,18 @@ class Results:
             index = self._index_of(await self._logs.topics.find(self._name))
         except UnknownTopic:
             return
+        expired_ms = self.expired_ms()  # once, or a record that is read early could outlive a newer one
         async with aclosing(index.messages_of(key)) as blocks:
             async for messages in blocks:
                 for message in messages:
-                    if (end := stored_end_of(message)) is not None and self._is_kept(end):
+                    if (end := stored_end_of(message)) is not None and self._is_kept(end, expired_ms):
                         yield message.offset, end
 
-    def _is_kept(self, end: StoredEnd) -> bool:
-        expired_ms = self._queue.context.clock.now_ms() - self._queue.settings.result_retention_ms
+    def expired_ms(self) -> int:
+        """The time up to which records have expired."""
+        return self._queue.context.clock.now_ms() - self._queue.settings.result_retention_ms
+
+    def _is_kept(self, end: StoredEnd, expired_ms: int) -> bool:
         return end.time_ms > expired_ms and self._is_wanted(end)
 
     def _is_wanted(self, end: StoredEnd) -> bool:
@@ -290,7 +295,7 @@ class Results:
 
     def settled_before_ms(self) -> int:
         """A time before which all ends have expired, and have been moved to the topic."""
-        expired_ms = self._queue.context.clock.now_ms() - self._queue.settings.result_retention_ms
+        expired_ms = self.expired_ms()
         oldest = next(iter(self._state.unmoved_results.values()), None)
         return expired_ms if oldest is None else min(expired_ms, oldest.time_ms)
 

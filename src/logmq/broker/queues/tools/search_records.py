@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from logmq.broker.queues.lookup.ends import expired_ms, last_end
+from logmq.broker.queues.lookup.ends import last_end
 from logmq.broker.queues.lookup.states import finished_report, state_of
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
@@ -57,7 +57,7 @@ class Ended(SearchedLog):
         self._topic: TopicMetadata | None = None
         self._replaced: set[bytes] = set()
         """The keys of the acknowledgements whose reports this page has seen, which saves looking each of them up."""
-        self._expired_ms = expired_ms(served.queue)
+        self._expired_ms = served.results.expired_ms()
 
     @property
     def is_exhausted(self) -> bool:

@@ -15,8 +15,14 @@ Duration: TypeAlias = float | timedelta
 
 
 def native(value: Any) -> Any:
-    """Convert a NumPy scalar to its Python value, with times cut to microseconds. Other values are unchanged."""
-    if type(value).__module__ != "numpy" or getattr(value, "ndim", None) != 0:
+    """Convert a NumPy scalar or a lazy string of Django to its Python value, with times cut to microseconds.
+
+    Other values are unchanged.
+    """
+    module = type(value).__module__
+    if module == "django.utils.functional" and hasattr(type(value), "casefold"):
+        return str.__str__(str(value))
+    if module != "numpy" or getattr(value, "ndim", None) != 0:
         return value
     if value.dtype.kind in "mM":  # with nanoseconds, `item` returns a number
         value = value.astype(f"{value.dtype.kind}8[us]")

@@ -182,6 +182,8 @@ def _encode_nested(dumping: dict[str, Any], value: Any) -> object:
     for method in ("to_pydatetime", "to_pytimedelta"):  # pandas' Timestamp and Timedelta
         if isinstance(value, datetime | timedelta) and hasattr(value, method) and value == value:  # noqa: PLR0124 - NaT
             return getattr(value, method)()
+    if isinstance(value, str):  # such as Django's SafeString, whose own `__str__` returns itself
+        return str.__str__(value)
     if (plain := native(value)) is value:
         raise TypeError(f"{type(value).__name__} cannot be encoded as JSON")
     return plain

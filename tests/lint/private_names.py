@@ -25,6 +25,8 @@ DOCUMENTED = {
 ALLOWED = {
     "api/waiting.py": ({"_log_destroy_pending"}, "asyncio would log a task that outlives its loop"),
     "api/session/process.py": ({"_inheriting"}, "nothing else tells that a child still imports the main module"),
+    "api/work/django/__init__.py": ({"_TestState"}, "nothing else tells for certain that Django is running tests"),
+    "api/work/django/connections.py": ({"_connection_pools"}, "`close_pool` would end the parent's sessions"),
     "api/work/forks.py": (
         {
             *("_bootstrap", "_exit_function", "_parent_pid"),

@@ -13,6 +13,7 @@ from tests.lint.private_names import ALLOWED, foreign_uses
 
 OWNERS = {
     "_bootstrap": "multiprocessing.process",
+    "_connection_pools": "django.db.backends.postgresql.base",
     "_daemonic": "threading",
     "_default_executor": "asyncio.base_events",
     "_ensure_not_eager": "celery.backends.base",
@@ -32,6 +33,7 @@ OWNERS = {
     "_set_running_loop": "asyncio.events",
     "_should_upgrade": "uvicorn.protocols.http.httptools_impl",
     "_sock": "asyncio.trsock",
+    "_TestState": "django.test.utils",
     "_thread_name_prefix": "concurrent.futures.thread",
     "_threads_queues": "concurrent.futures.thread",
     "_threads_wakeups": "concurrent.futures.process",

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overloa
 from logmq.api.arguments.positions import Position
 from logmq.api.arguments.values import Duration
 from logmq.api.async_topic import INTERRUPTIONS, AsyncBuffer, AsyncSubscription, AsyncTopic, AsyncTransaction
-from logmq.api.log import Log, Settings, add_handler, task_admin
+from logmq.api.log import Log, Settings, add_handler, new_registry, task_admin
 from logmq.api.record import GroupInfo, TopicInfo
 from logmq.api.session.connector import ClientArguments, Connector
 from logmq.api.session.runner import Runners, SessionThread
@@ -21,6 +21,8 @@ from logmq.clock import SYSTEM_CLOCK
 from logmq.threads import shared_property
 
 if TYPE_CHECKING:
+    from uuid import UUID
+
     from logmq.api.admin.tasks import SearchArguments
     from logmq.api.job_reports import FoundJob, QueueInfo, TaskInfo, WorkerInfo
     from logmq.api.jobs.asynchronous import AsyncQueue, AsyncWorker
@@ -69,6 +71,7 @@ class AsyncLog:
         Raises `InvalidTopicName`, or `TypeError` if `type` is not supported.
         """
         topic: AsyncTopic[Any] = AsyncTopic(name, type, self._now_ms, self._session)
+        topic._client = self
         topic._add_handler = partial(add_handler, self)
         return topic
 
@@ -245,11 +248,27 @@ class AsyncLog:
             count_pages = mq.remote_task("documents.count_pages", result=int).using(queue="ocr")
 
         This makes no request. Only the worker can check the arguments. `result` is the type of the return value, by
-        default plain JSON. The queue is `"default"` and the priority 0, unless you change them with `using`.
+        default plain JSON. The queue and the priority are the client's defaults, unless you change them with `using`.
         """
         from logmq.api.task_queue.task import AsyncTask, stand_in  # noqa: PLC0415 - most programs only send and read
 
         return AsyncTask(self, stand_in(name, result), {"name": name}, is_remote=True)
+
+    def job(self, uuid: str | UUID) -> AsyncTaskJob[Any]:
+        """Return the job with this uuid, whichever task of the application it calls. This makes no request.
+
+            status = await mq.job(uuid).status()
+
+        Its result has the task's return type if this client has the task, and is plain JSON otherwise.
+        Raises `UnknownJob` for a string that is not a uuid, as the job's methods do for an unknown one.
+        """
+        from logmq.api.task_queue import jobs, task  # noqa: PLC0415 - most programs only send and read
+
+        return task.job_of_any_task(jobs.AsyncTaskJob, self, uuid)
+
+    def ajob(self, uuid: str | UUID) -> AsyncTaskJob[Any]:
+        """As `job`, for async code with any kind of client: the methods of the job are awaited."""
+        return self.job(uuid)
 
     @property
     def middleware(self) -> Sequence[Middleware]:
@@ -316,19 +335,20 @@ class AsyncLog:
         with closing(BlockingTwin(self)) as twin:
             await worker.run_async(twin, work, self._session)
 
-    async def list_tasks(self, *, queue: str | None = None, group: str = "tasks") -> list[TaskInfo]:
+    async def list_tasks(self, *, queue: str | None = None, group: str | None = None) -> list[TaskInfo]:
         """Return the tasks that have had jobs since the broker started, with their outcomes, rates and times.
 
-        `queue` is the name of one queue, such as `"default"`. For Django's or Celery's tasks, pass their `group`.
+        `queue` is the name of one queue, such as `"default"`. `group` is that of the client's application, unless you
+        name another application, or the group of Django's or Celery's tasks.
         """
-        return await task_admin(self._session().admin, group, queue).tasks()
+        return await task_admin(self, self._session().admin, group, queue).tasks()
 
-    async def list_workers(self, *, queue: str | None = None, group: str = "tasks") -> list[WorkerInfo]:
+    async def list_workers(self, *, queue: str | None = None, group: str | None = None) -> list[WorkerInfo]:
         """Return the workers that hold jobs or wait for one. The arguments are those of `list_tasks`."""
-        return await task_admin(self._session().admin, group, queue).workers()
+        return await task_admin(self, self._session().admin, group, queue).workers()
 
     async def search_jobs(
-        self, words: str = "", *, queue: str | None = None, group: str = "tasks", **filters: Unpack[SearchArguments]
+        self, words: str = "", *, queue: str | None = None, group: str | None = None, **filters: Unpack[SearchArguments]
     ) -> list[FoundJob]:
         """Return jobs in any state, including finished ones, the newest first.
 
@@ -339,26 +359,26 @@ class AsyncLog:
         - `since` and `until` are a `datetime`, or a `timedelta` for an age.
         - `limit` is the most jobs to return; 100 by default. `queue` and `group` are as in `list_tasks`.
         """
-        return await task_admin(self._session().admin, group, queue).search(words, filters)
+        return await task_admin(self, self._session().admin, group, queue).search(words, filters)
 
-    async def retry_jobs(self, task: str, *states: RetriedState, queue: str | None = None, group: str = "tasks") -> int:
+    async def retry_jobs(
+        self, task: str, *states: RetriedState, queue: str | None = None, group: str | None = None
+    ) -> int:
         """Make the jobs of a task in these states ready, by default the `"failed"` ones. Returns their number."""
-        return await task_admin(self._session().admin, group, queue).change("retry", task, states)
+        return await task_admin(self, self._session().admin, group, queue).change("retry", task, states)
 
     async def cancel_jobs(
-        self, task: str, *states: CancelledState, queue: str | None = None, group: str = "tasks"
+        self, task: str, *states: CancelledState, queue: str | None = None, group: str | None = None
     ) -> int:
         """Cancel the jobs of a task in these states, and return their number.
 
         The default is `"ready"`, `"delayed"` and `"waiting"`. The other states are `"running"` and `"failed"`.
         """
-        return await task_admin(self._session().admin, group, queue).change("cancel", task, states)
+        return await task_admin(self, self._session().admin, group, queue).change("cancel", task, states)
 
     @shared_property
     def _tasks(self) -> TaskRegistry:
-        from logmq.api.task_queue.registry import Registry  # noqa: PLC0415
-
-        return Registry()
+        return new_registry()
 
     def _session(self) -> ClientSession:
         return self._sessions.current()
@@ -390,8 +410,10 @@ class AsyncClient(AsyncLog):
     - `connect_timeout` shortens that while no broker accepts a connection. With 0, a call fails as soon as each address
       has been tried once. If you set neither, the first call to a broker on this machine gives up after 5 seconds.
     - `compression` is `"zstd"`, `"lz4"`, `"snappy"` or `"gzip"` to compress messages before they are sent.
+    - `application` is a name such as `"shop"`. It keeps the client's tasks apart from those of other applications.
+    - `task_defaults` are options for all its tasks that have none of their own, such as `{"max_attempts": 3}`.
 
-    Raises `ValueError` for an invalid address, an incomplete login or an unknown codec.
+    Raises `ValueError` for an invalid address or name, an incomplete login or an unknown codec.
 
     Create one client and share it among tasks. It connects on its first call, so you can create it before the event
     loop starts. Buffers and subscriptions belong to the event loop that opened them, and are not thread-safe. A new
@@ -407,7 +429,11 @@ class AsyncClient(AsyncLog):
         timeout: Duration | None = None,
         connect_timeout: Duration | None = None,
         compression: str | None = None,
+        application: str | None = None,
+        task_defaults: TaskArguments | None = None,
     ) -> None:
+        if application is not None or task_defaults is not None:
+            self._tasks = new_registry(application, task_defaults)
         self._connector = Connector(ClientArguments(server, user, password, timeout, connect_timeout, compression))
         self._new_session: Callable[[], ClientSession] = self._connector.new_session
         super().__init__(self._open(), SYSTEM_CLOCK.now_ms)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Self
 
 from logmq.api.arguments.values import Duration
-from logmq.api.log import Log
+from logmq.api.log import Log, new_registry
 from logmq.api.session.connector import ClientArguments, Connector
 from logmq.api.session.runner import Runners, SessionThread
 from logmq.api.topic import Buffer, Subscription, Topic, Transaction
@@ -16,6 +16,7 @@ from logmq.clock import SYSTEM_CLOCK
 
 if TYPE_CHECKING:
     from logmq.api.session.session import ClientSession
+    from logmq.api.task_queue.options import TaskArguments
 
 __all__ = ["Buffer", "Client", "Subscription", "Topic", "Transaction"]  # earlier releases defined them all here
 
@@ -33,8 +34,10 @@ class Client(Log):
     - `connect_timeout` shortens that while no broker accepts a connection. With 0, a call fails as soon as each address
       has been tried once. If you set neither, the first call to a broker on this machine gives up after 5 seconds.
     - `compression` is `"zstd"`, `"lz4"`, `"snappy"` or `"gzip"` to compress messages before they are sent.
+    - `application` is a name such as `"shop"`. It keeps the client's tasks apart from those of other applications.
+    - `task_defaults` are options for all its tasks that have none of their own, such as `{"max_attempts": 3}`.
 
-    Raises `ValueError` for an invalid address, an incomplete login or an unknown codec.
+    Raises `ValueError` for an invalid address or name, an incomplete login or an unknown codec.
 
     Create one client and share it: it is thread-safe. It connects on its first call, and again in each process after a
     fork. A new `with` block opens a closed client again.
@@ -49,7 +52,11 @@ class Client(Log):
         timeout: Duration | None = None,
         connect_timeout: Duration | None = None,
         compression: str | None = None,
+        application: str | None = None,
+        task_defaults: TaskArguments | None = None,
     ) -> None:
+        if application is not None or task_defaults is not None:
+            self._tasks = new_registry(application, task_defaults)
         self._connector = Connector(ClientArguments(server, user, password, timeout, connect_timeout, compression))
         self._new_session: Callable[[], ClientSession] = self._connector.new_session
         self._open()

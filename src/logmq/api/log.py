@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, Unpack, ov
 from logmq.threads import shared_property
 
 if TYPE_CHECKING:
+    from uuid import UUID
+
     from logmq.api.admin.tasks import SearchArguments, TaskAdmin
     from logmq.api.admin.topics import Admin
     from logmq.api.arguments.positions import Position
@@ -68,6 +70,7 @@ class Log(ABC):
         from logmq.api.topic import Topic  # noqa: PLC0415
 
         topic: Topic[Any] = Topic(name, type, self._time_source(), self._runner)
+        topic._client = self
         topic._add_handler = partial(add_handler, self)
         return topic
 
@@ -245,11 +248,29 @@ class Log(ABC):
             count_pages = mq.remote_task("documents.count_pages", result=int).using(queue="ocr")
 
         This makes no request. Only the worker can check the arguments. `result` is the type of the return value, by
-        default plain JSON. The queue is `"default"` and the priority 0, unless you change them with `using`.
+        default plain JSON. The queue and the priority are the client's defaults, unless you change them with `using`.
         """
         from logmq.api.task_queue.task import Task, stand_in  # noqa: PLC0415 - most programs only send and read
 
         return Task(self, stand_in(name, result), {"name": name}, is_remote=True)
+
+    def job(self, uuid: str | UUID) -> TaskJob[Any]:
+        """Return the job with this uuid, whichever task of the application it calls. This makes no request.
+
+            status = mq.job(uuid).status()
+
+        Its result has the task's return type if this client has the task, and is plain JSON otherwise.
+        Raises `UnknownJob` for a string that is not a uuid, as the job's methods do for an unknown one.
+        """
+        from logmq.api.task_queue import jobs, task  # noqa: PLC0415 - most programs only send and read
+
+        return task.job_of_any_task(jobs.TaskJob, self, uuid)
+
+    def ajob(self, uuid: str | UUID) -> AsyncTaskJob[Any]:
+        """As `job`, for async code with any kind of client: the methods of the job are awaited."""
+        from logmq.api.task_queue import jobs, task  # noqa: PLC0415 - most programs only send and read
+
+        return task.job_of_any_task(jobs.AsyncTaskJob, self, uuid)
 
     @property
     def middleware(self) -> Sequence[Middleware]:
@@ -314,19 +335,20 @@ class Log(ABC):
 
         worker.run(self, worker.plan_work(self._tasks, handlers, group, queues, options, groups=groups))
 
-    def list_tasks(self, *, queue: str | None = None, group: str = "tasks") -> list[TaskInfo]:
+    def list_tasks(self, *, queue: str | None = None, group: str | None = None) -> list[TaskInfo]:
         """Return the tasks that have had jobs since the broker started, with their outcomes, rates and times.
 
-        `queue` is the name of one queue, such as `"default"`. For Django's or Celery's tasks, pass their `group`.
+        `queue` is the name of one queue, such as `"default"`. `group` is that of the client's application, unless you
+        name another application, or the group of Django's or Celery's tasks.
         """
-        return self._administer(lambda admin: task_admin(admin, group, queue).tasks())
+        return self._administer(lambda admin: task_admin(self, admin, group, queue).tasks())
 
-    def list_workers(self, *, queue: str | None = None, group: str = "tasks") -> list[WorkerInfo]:
+    def list_workers(self, *, queue: str | None = None, group: str | None = None) -> list[WorkerInfo]:
         """Return the workers that hold jobs or wait for one. The arguments are those of `list_tasks`."""
-        return self._administer(lambda admin: task_admin(admin, group, queue).workers())
+        return self._administer(lambda admin: task_admin(self, admin, group, queue).workers())
 
     def search_jobs(
-        self, words: str = "", *, queue: str | None = None, group: str = "tasks", **filters: Unpack[SearchArguments]
+        self, words: str = "", *, queue: str | None = None, group: str | None = None, **filters: Unpack[SearchArguments]
     ) -> list[FoundJob]:
         """Return jobs in any state, including finished ones, the newest first.
 
@@ -337,24 +359,24 @@ class Log(ABC):
         - `since` and `until` are a `datetime`, or a `timedelta` for an age.
         - `limit` is the most jobs to return; 100 by default. `queue` and `group` are as in `list_tasks`.
         """
-        return self._administer(lambda admin: task_admin(admin, group, queue).search(words, filters))
+        return self._administer(lambda admin: task_admin(self, admin, group, queue).search(words, filters))
 
-    def retry_jobs(self, task: str, *states: RetriedState, queue: str | None = None, group: str = "tasks") -> int:
+    def retry_jobs(self, task: str, *states: RetriedState, queue: str | None = None, group: str | None = None) -> int:
         """Make the jobs of a task in these states ready, by default the `"failed"` ones. Returns their number."""
-        return self._administer(lambda admin: task_admin(admin, group, queue).change("retry", task, states))
+        return self._administer(lambda admin: task_admin(self, admin, group, queue).change("retry", task, states))
 
-    def cancel_jobs(self, task: str, *states: CancelledState, queue: str | None = None, group: str = "tasks") -> int:
+    def cancel_jobs(
+        self, task: str, *states: CancelledState, queue: str | None = None, group: str | None = None
+    ) -> int:
         """Cancel the jobs of a task in these states, and return their number.
 
         The default is `"ready"`, `"delayed"` and `"waiting"`. The other states are `"running"` and `"failed"`.
         """
-        return self._administer(lambda admin: task_admin(admin, group, queue).change("cancel", task, states))
+        return self._administer(lambda admin: task_admin(self, admin, group, queue).change("cancel", task, states))
 
     @shared_property
     def _tasks(self) -> TaskRegistry:
-        from logmq.api.task_queue.registry import Registry  # noqa: PLC0415
-
-        return Registry()
+        return new_registry()
 
     def _session(self) -> ClientSession:
         """The session of the running event loop, for `Task.aenqueue`. Raises: ClientClosed."""
@@ -363,6 +385,13 @@ class Log(ABC):
     def _administer(self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
         runner = self._runner()
         return runner.call(call(runner.session.admin))
+
+
+def new_registry(application: str | None = None, task_defaults: TaskArguments | None = None) -> TaskRegistry:
+    """For the tasks of a client with these arguments. Raises: TypeError, ValueError, RequestError."""
+    from logmq.api.task_queue.registry import Registry  # noqa: PLC0415 - most programs only send and read
+
+    return Registry(application, task_defaults)
 
 
 def add_handler(
@@ -374,8 +403,8 @@ def add_handler(
     EventHandler(log, codec, group, function, options).register()
 
 
-def task_admin(admin: Admin, group: str, queue: str | None) -> TaskAdmin:
-    """The calls about the tasks of a group."""
+def task_admin(log: TaskClient, admin: Admin, group: str | None, queue: str | None) -> TaskAdmin:
+    """The calls about the tasks of a group, by default that of the client's application."""
     from logmq.api.admin.tasks import TaskAdmin  # noqa: PLC0415 - most programs only send and read
 
-    return TaskAdmin(admin, group, queue)
+    return TaskAdmin(admin, log._tasks.group if group is None else group, queue)

@@ -1,4 +1,4 @@
-"""The relay of a transactional outbox: it moves jobs from a table in the application's database to the broker.
+"""The relay of a transactional outbox: it moves jobs and events from a table of the application to the broker.
 
     claim the oldest rows -> send their jobs -> delete the rows
 
@@ -16,7 +16,7 @@ import asyncio
 import threading
 from abc import ABC, abstractmethod
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from math import inf
@@ -90,7 +90,21 @@ class Message(msgspec.Struct, frozen=True):
     headers: list[tuple[str, bytes | None]]
 
 
-def encode_message(id: str, topic: TopicHandle[Any], value: bytes, key: bytes | None, headers: Any) -> bytes:
+class Event(msgspec.Struct, frozen=True, rename={"value": "event"}):
+    """A message in the table that is not a job.
+
+    Workers of earlier releases would make a queue of its topic. They cannot decode this, and so leave it to others.
+    """
+
+    id: str
+    value: bytes | None
+    key: bytes | None
+    headers: list[tuple[str, bytes | None]]
+
+
+def encode_message(
+    id: str, topic: TopicHandle[Any], value: bytes | None, key: bytes | None, headers: Any, kind: type = Message
+) -> bytes:
     """The column `message` of a new row, whose `id` is unique. It carries the trace of the caller."""
     with hooks.sending(hooks.SendCall(topic, headers, value, is_deferred=True)) as call:
         pairs = header_bytes(call.headers or [])
@@ -98,12 +112,20 @@ def encode_message(id: str, topic: TopicHandle[Any], value: bytes, key: bytes | 
     pairs.append((_OUTBOX_ID, id.encode()))
     if all(name != DEDUP_ID for name, _ in pairs):
         pairs.append((DEDUP_ID, id.encode()))
-    return msgspec.msgpack.encode(Message(id, value, key, pairs))
+    return msgspec.msgpack.encode(kind(id, value, key, pairs))
 
 
-def decode_message(data: bytes) -> Message:
-    """The job in the column `message`."""
+def decode_message(data: bytes) -> Message | Event:
+    """What is in the column `message`."""
+    with suppress(msgspec.ValidationError):
+        return msgspec.msgpack.decode(data, type=Event)
     return msgspec.msgpack.decode(data, type=Message)
+
+
+def decode_job(data: bytes) -> Message | None:
+    """The same, unless it is an event."""
+    message = decode_message(data)
+    return message if isinstance(message, Message) else None
 
 
 def message_range(id: str) -> tuple[bytes, bytes]:
@@ -319,7 +341,7 @@ class Relay(ABC):
             self.prepare(topic, rows[0].message)
             stored = self.stored_jobs(topic, [row for row in rows if row.try_count > 1])
             self._learn_request_limit(rows)
-            refusals = self._send(topic, [row for row in rows if row.id not in stored])
+            refusals = self._send(topic, _unsent(rows, stored))
             sent = [row for row in rows if row.id not in refusals]
             self.on_sent(topic, sent)
         except RequestError as error:
@@ -379,7 +401,25 @@ class Relay(ABC):
         return topic
 
 
-def send_all(topic: Topic[bytes], messages: Sequence[Message], time: datetime | None) -> dict[int, BaseException]:
+def _unsent(rows: list[Row], stored: Container[int]) -> list[Row]:
+    """The rows to send, given the ids of those that were found in the topic.
+
+    Compaction may have removed an event that was sent. The later ones of its key then have to follow it again.
+    """
+    unsent = []
+    keys = set()
+    for row in rows:
+        message = decode_message(row.message)
+        if row.id not in stored or message.key in keys:
+            unsent.append(row)
+            if isinstance(message, Event) and message.key is not None:
+                keys.add(message.key)
+    return unsent
+
+
+def send_all(
+    topic: Topic[bytes], messages: Sequence[Message | Event], time: datetime | None
+) -> dict[int, BaseException]:
     """Send messages in order, and return the errors of those that the broker does not take, by index.
 
     Raises: LogMQError: the failure is not that of a single message.
@@ -401,7 +441,7 @@ def send_all(topic: Topic[bytes], messages: Sequence[Message], time: datetime | 
     return refusals
 
 
-def _send_within_limit(topic: Topic[bytes], messages: Sequence[Message], time: datetime | None) -> None:
+def _send_within_limit(topic: Topic[bytes], messages: Sequence[Message | Event], time: datetime | None) -> None:
     """Send no more at once than fits in a request, so that a larger message goes alone. Raises: SendError."""
     request_limit = topic._runner().session.request_limit
     buffered_size = 0
@@ -415,9 +455,9 @@ def _send_within_limit(topic: Topic[bytes], messages: Sequence[Message], time: d
             buffered_size += size
 
 
-def _request_size(message: Message) -> int:
+def _request_size(message: Message | Event) -> int:
     header_sizes = [len(name.encode()) + len(value or b"") + _HEADER_OVERHEAD_SIZE for name, value in message.headers]
-    return len(message.value) + len(message.key or b"") + sum(header_sizes) + REQUEST_OVERHEAD_SIZE
+    return len(message.value or b"") + len(message.key or b"") + sum(header_sizes) + REQUEST_OVERHEAD_SIZE
 
 
 def _is_caused_by_one_message(error: BaseException) -> bool:

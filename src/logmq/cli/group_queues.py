@@ -53,7 +53,7 @@ from logmq.wire.http.queues import (
     QueueAnswer,
 )
 from logmq.wire.http.records import RecordAnswer, bytes_of
-from logmq.wire.http.tasks import DEFAULT_GROUP, short_name_warning
+from logmq.wire.http.tasks import short_name_warning
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import JobState, as_queue_word
@@ -89,8 +89,6 @@ class StateChoice(click.Choice):
 
 def _topic_of(server: Address, group: str, name: str) -> str:
     """The topic that a command means. A queue of tasks can also be given by its own name, such as `default`."""
-    if group != DEFAULT_GROUP:
-        return name
     try:
         topics = {queue.topic for queue in call(server, LIST_QUEUES_OF_GROUP(group=group)).queues}
     except (UnknownGroup, NotAuthorized):

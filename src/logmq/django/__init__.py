@@ -1,6 +1,13 @@
-"""A backend for Django's tasks framework, which needs Django 6.0 or newer. docs/django.md is the manual.
+"""LogMQ in a Django project: a client for `@mq.task`, and a backend for `django.tasks`. docs/django.md is the manual.
 
-The worker, its flags, schedules and reloading are those of api/task_queue/. Here is only what is Django's:
+The worker, its flags, schedules and reloading are those of api/task_queue/. Any worker looks after Django's
+connections: see api/work/django/. Here is the rest of what is Django's:
+
+client.py          `mq`, which the setting `LOGMQ` configures
+management/        the command `logmq_worker`, for either
+outbox/            the table for the option `OUTBOX`, for either
+
+The backend, which needs Django 6.0 or newer:
 
 backend.py         `TaskBackend`: enqueues tasks and looks up their results
 options.py         its `OPTIONS`
@@ -9,27 +16,28 @@ lookup.py          finds a task by its name
 messages.py        the JSON of a task and of its result
 store.py           the topics that hold them
 job_keys.py        what earlier releases need there in order to find the job of a task
+worker.py          plans its worker
 attempt.py         one attempt at a task, in the worker
-environment.py     database connections and logging in the worker
+environment.py     logging and the project's set-up in the worker
 event_loop.py      the event loop of its async tasks
-management/        the command `logmq_worker`
-outbox/            the table for the option `OUTBOX`
 """
 
 from __future__ import annotations
 
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from logmq.django.backend import TaskBackend
+    from logmq.django.client import mq as mq
 
 __all__ = ["TaskBackend"]
 
+_MODULES = {"TaskBackend": "backend", "mq": "client"}
+
 
 def __getattr__(name: str) -> object:
-    """Import the backend on first use, so that this package can be imported without Django."""
-    if name not in __all__:
+    """Import each name on first use, so that this package can be imported without Django."""
+    if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from logmq.django.backend import TaskBackend  # noqa: PLC0415
-
-    return TaskBackend
+    return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)

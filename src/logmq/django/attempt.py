@@ -25,7 +25,7 @@ from django.db import connections
 from django.tasks import TaskContext, task_backends
 from django.tasks.exceptions import InvalidTask
 from django.tasks.signals import task_finished, task_started
-from django.utils import timezone
+from django.utils import timezone, translation
 from django.utils.json import normalize_json
 from msgspec.structs import replace
 
@@ -40,7 +40,6 @@ from logmq.api.work.interrupts import JobInterrupted, Reaction
 from logmq.api.work.stacks import Stack, task_stack, thread_stack, with_stack
 from logmq.api.work.threads import ThreadExecutor, TimeoutHooks
 from logmq.django.backend import TaskBackend, django_time
-from logmq.django.environment import as_in_a_request
 from logmq.django.event_loop import Caller, LoopOptions, Router
 from logmq.django.lookup import check_arguments, import_task
 from logmq.django.messages import Call, Failure, Result, decode
@@ -89,9 +88,10 @@ class TaskRunner:
             earlier = _despite_outages(partial(backend._store.load, call.id)) or Result(call)
         if earlier.status == "SUCCESSFUL":
             return
-        with as_in_a_request():
-            if not _leave_to_other_workers(backend, job, call):
-                _Attempt(backend, self, job, replace(earlier, call=call)).run()
+        translation.deactivate()  # as in a request, whatever an earlier task has left on this thread
+        timezone.deactivate()
+        if not _leave_to_other_workers(backend, job, call):
+            _Attempt(backend, self, job, replace(earlier, call=call)).run()
 
     def untimed(self, job: logmq.Job[bytes]) -> AbstractContextManager[None]:
         """A block that waits for the broker, so that an outage does not make a task exceed its time limit."""

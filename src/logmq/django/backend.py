@@ -6,10 +6,9 @@ import time
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 from uuid import UUID
 
-from django.apps import apps
 from django.conf import settings
 from django.core import checks
 from django.tasks import DEFAULT_TASK_QUEUE_NAME, Task, TaskResult, TaskResultStatus
@@ -28,15 +27,12 @@ from logmq.django.declared import Declarations
 from logmq.django.lookup import check_arguments, import_task, placeholder
 from logmq.django.messages import Call, Failure, Result
 from logmq.django.options import Options
+from logmq.django.outbox.backend import BackendOutbox
 from logmq.django.store import TaskStore
 from logmq.limits import JOB_DELAY_MAX_MS
 from logmq.wire.job_records import new_uuid
 from logmq.wire.job_state import task_state
 
-if TYPE_CHECKING:
-    from logmq.django.outbox.table import OutboxTable
-
-_OUTBOX_APP = "logmq.django.outbox"
 _ID_SIZE_MAX = 64
 """Django's limit for the id of a result."""
 
@@ -67,16 +63,13 @@ class TaskBackend(BaseTaskBackend):
         return TaskStore(self._options)
 
     @cached_property
-    def _outbox(self) -> OutboxTable | None:
+    def _outbox(self) -> BackendOutbox | None:
         if (database := self._options.outbox_database) is None:
             return None
-        if database not in settings.DATABASES:
-            raise InvalidTaskBackend(f"TASKS[{self.alias!r}]: OUTBOX must be a name in DATABASES, not {database!r}")
-        if not apps.is_installed(_OUTBOX_APP):
-            raise InvalidTaskBackend(f"TASKS[{self.alias!r}]: OUTBOX needs {_OUTBOX_APP!r} in INSTALLED_APPS")
-        from logmq.django.outbox.table import OutboxTable  # noqa: PLC0415 - its model needs that application
-
-        return OutboxTable(self.alias, database, self._store)
+        try:
+            return BackendOutbox(self.alias, database, self._store)
+        except ValueError as error:
+            raise InvalidTaskBackend(f"TASKS[{self.alias!r}]: {error}") from None
 
     def check(self, **_: Any) -> list[checks.Error]:
         """Return the mistakes in `OPTIONS`, for `manage.py check`. This does not connect to the broker."""

@@ -1,19 +1,15 @@
-"""What surrounds the tasks in a worker's process: database connections, logging, and the project's set-up."""
+"""What surrounds the backend's tasks in a worker's process: logging, and the project's set-up."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import threading
 from collections.abc import Iterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, nullcontext
-from contextvars import ContextVar
 from typing import Any
 
 import django
 from django.apps import apps
-from django.db import close_old_connections, connections, reset_queries
-from django.utils import timezone, translation
 from django.utils.log import AdminEmailHandler
 from django.utils.module_loading import import_string
 
@@ -22,9 +18,6 @@ from logmq.django.event_loop import Router
 from logmq.log_relay import logger as relayed_logger
 
 _log = relayed_logger("logmq.django")
-
-_idle_connections: ContextVar[dict[threading.Thread, list[Any]]] = ContextVar("logmq idle connections")
-"""Those of this worker's threads that are between two tasks. Another worker's threads may start one at any time."""
 
 
 def set_up_django() -> None:
@@ -59,19 +52,16 @@ def _on_shared_loop(lifespan: LifespanTask) -> Iterator[None]:
 
 @contextmanager
 def worker_process() -> Iterator[None]:
-    """Prepare the worker's process, or one of its children, and clean up at the end."""
+    """Within this block, the worker's process or one of its children shows the errors of tasks."""
     logger = logging.getLogger("django.tasks")
     handler = logging.StreamHandler()
     handler.setLevel(logging.ERROR)
     if not _shows_errors(logger):
         logger.addHandler(handler)
-    token = _idle_connections.set({})
     try:
         yield
     finally:
         logger.removeHandler(handler)
-        _close_idle_connections()
-        _idle_connections.reset(token)
 
 
 def _shows_errors(logger: logging.Logger) -> bool:
@@ -82,40 +72,3 @@ def _shows_errors(logger: logging.Logger) -> bool:
         logger = logger.parent
         handlers += logger.handlers
     return any(handler.filter(record) for handler in handlers if not isinstance(handler, AdminEmailHandler))
-
-
-@contextmanager
-def as_in_a_request() -> Iterator[None]:
-    """Reset what an earlier task has left on this thread, and close broken or expired database connections."""
-    thread = threading.current_thread()
-    idle = _idle_connections.get()
-    idle.pop(thread, None)
-    translation.deactivate()
-    timezone.deactivate()
-    reset_queries()
-    close_old_connections()
-    try:
-        yield
-    finally:
-        close_old_connections()
-        idle[thread] = connections.all(initialized_only=True)
-
-
-def _close_idle_connections() -> None:
-    """With CONN_MAX_AGE they would outlive their threads, and a test's database could not be dropped."""
-    idle = _idle_connections.get()
-    for thread in list(idle):
-        for connection in idle.pop(thread, []):
-            connection.inc_thread_sharing()
-            try:
-                connection.close()
-            finally:
-                connection.dec_thread_sharing()
-
-
-def close_before_fork() -> None:
-    """Close this thread's database connections and PostgreSQL's pools, which children must not share."""
-    for connection in connections.all(initialized_only=True):
-        connection.close()
-        if hasattr(connection, "close_pool"):
-            connection.close_pool()

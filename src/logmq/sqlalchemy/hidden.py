@@ -14,7 +14,7 @@ from weakref import WeakKeyDictionary
 import sqlalchemy as sa
 from sqlalchemy import orm
 
-from logmq.api.outbox import Message, decode_message
+from logmq.api.outbox import Message, decode_job
 from logmq.api.outbox_testing import HiddenJob, hidden_jobs
 from logmq.sqlalchemy.connection import is_in_memory, is_shared
 
@@ -51,8 +51,8 @@ class HiddenRows:
 
     def find(self, id: str) -> Message | None:
         """The waiting job with this id, if there is one."""
-        messages = [decode_message(job.message) for job in self._own_jobs() if job.is_current()]
-        return next((message for message in messages if message.id == id), None)
+        messages = [decode_job(job.message) for job in self._own_jobs() if job.is_current()]
+        return next((message for message in messages if message is not None and message.id == id), None)
 
     def _own_jobs(self) -> list[HiddenJob]:
         return [job for job in hidden_jobs.copy() if job.outbox is self]

@@ -1,21 +1,22 @@
-"""`Outbox`, which adds tasks to the application's transactions."""
+"""`Outbox`, which adds tasks and events to the application's transactions."""
 
 from __future__ import annotations
 
 from collections.abc import Coroutine, Iterable
-from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, Unpack, cast, overload
+from weakref import WeakSet
 
 import sqlalchemy as sa
 from sqlalchemy import orm
 
 from logmq.api.arguments.values import Duration
-from logmq.api.outbox import Message, Relay, decode_message, encode_message, send_all
+from logmq.api.outbox import Message, Relay, decode_message, send_all
 from logmq.api.outbox_testing import HiddenJob, test_brokers
+from logmq.api.session.handles import TopicHandle
 from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.enqueueing import BoundTask, checked_calls, enqueueing
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
-from logmq.api.task_queue.messages import TaskMessage
+from logmq.api.task_queue.outboxes import ClientRelay, NewRow, SendArguments, event_row, job_row
 from logmq.api.task_queue.task import AsyncTask, Task
 from logmq.arguments import check_seconds, checked
 from logmq.errors import RequestError
@@ -44,7 +45,7 @@ _log = logger("logmq.outbox")
 
 
 class Outbox:
-    """A table through which tasks are enqueued if, and only if, a database transaction commits.
+    """A table through which tasks are enqueued, and events are sent, if and only if a database transaction commits.
 
         outbox = Outbox(mq, engine, Base.metadata)
 
@@ -61,6 +62,7 @@ class Outbox:
       every 25 ms while there are rows, slowing down to every 200 ms when there have been none for ten seconds.
 
     Create it where the tasks are defined, so that workers know it. That does no I/O. It is thread-safe.
+    An application factory may create it again, with the same `metadata`.
     """
 
     def __init__(
@@ -86,8 +88,8 @@ class Outbox:
         orm.registry().map_imperatively(self._row_class, self._table)
         self._hidden = HiddenRows(sync_engine)
         replace_pool_after_fork(sync_engine)
-        log._tasks.outboxes.append(self._relay)
-        log._tasks.outbox_lookups.append(self._find)
+        self._siblings = _Siblings.of(log._tasks, self._table)
+        self._siblings.use(self)
 
     @overload
     def enqueue(
@@ -140,22 +142,32 @@ class Outbox:
         _check_target(session)
         return cast(list[J], self._add(session, checked_calls(self._log, calls)))
 
+    def send(
+        self, session: _Target, topic: TopicHandle[R], value: R | None, /, **options: Unpack[SendArguments]
+    ) -> None:
+        """Add a message for `topic` to the session's transaction. A worker stores it there after the commit.
+
+            outbox.send(session, orders, OrderPaid(order.id), key=str(order.id))
+
+        `session` is as in `enqueue`. The options are `key`, `headers`, `delay`, `due`, `dedup_id` and `priority`, as in
+        `Topic.send`. Raises `TypeError` for a value of the wrong type, and `ValueError` for a topic of another client.
+        """
+        _check_target(session)
+        self._insert(session, [event_row(self._log, topic, value, **options)])
+
     def _add(self, session: _Target, calls: list[BoundTask[Any]]) -> list[TaskJob[Any] | AsyncTaskJob[Any]]:
         with enqueueing(self._log, calls) as messages:
             if messages:
-                self._insert(session, list(map(self._row_of, messages)))
+                self._insert(session, [job_row(self._log, message) for message in messages])
 
         return [
             (AsyncTaskJob if isinstance(call._task, AsyncTask) else TaskJob)(call._task, message.uuid)
             for call, message in zip(calls, messages, strict=True)
         ]
 
-    def _row_of(self, message: TaskMessage) -> dict[str, object]:
-        topic = self._log.topic(message.topic)
-        encoded = encode_message(message.uuid, topic, message.value, message.key, message.headers)
-        return {"topic": message.topic, "message": encoded}
-
-    def _insert(self, session: _Target, rows: list[dict[str, object]]) -> None:
+    def _insert(self, session: _Target, new_rows: list[NewRow]) -> None:
+        self._siblings.use(self)
+        rows: list[dict[str, object]] = [{"topic": row.topic, "message": row.message} for row in new_rows]
         if isinstance(session, sa.Connection):
             session.execute(self._table.insert(), rows)
         elif hasattr(session, "add"):
@@ -172,7 +184,39 @@ class Outbox:
 
     def _relay(self, log: WorkerClient) -> Relay:
         table = OutboxTable(self._table, self._engine)
-        return _TaskRelay(log, table, self._poll_interval_s, self._log._tasks, self._hidden)
+        return _TaskRelay(log, self._log._tasks, table, self._poll_interval_s, self._hidden)
+
+
+class _Siblings:
+    """The outboxes of a client that have the same table, as after several calls of an application factory."""
+
+    def __init__(self, table: sa.Table) -> None:
+        self.table = table
+        self._outboxes: WeakSet[Outbox] = WeakSet()
+
+    @classmethod
+    def of(cls, tasks: TaskRegistry, table: sa.Table) -> _Siblings:
+        for known in tasks.outboxes:
+            if isinstance(known, cls) and known.table is table:
+                return known
+        siblings = cls(table)
+        tasks.outboxes.append(siblings)
+        tasks.outbox_lookups.append(siblings.find)
+        return siblings
+
+    def use(self, outbox: Outbox) -> None:
+        self._outboxes.add(outbox)
+        self._latest = outbox
+
+    def __call__(self, log: WorkerClient) -> list[Relay]:
+        return [outbox._relay(log) for outbox in self._in_use()]
+
+    def find(self, uuid: str) -> Message | None:
+        return next(filter(None, (outbox._find(uuid) for outbox in self._in_use())), None)
+
+    def _in_use(self) -> list[Outbox]:
+        """In a test, the others belong to the applications of earlier tests."""
+        return [self._latest] if test_brokers else list(self._outboxes)
 
 
 def _check_target(session: _Target) -> None:
@@ -181,21 +225,17 @@ def _check_target(session: _Target) -> None:
         raise TypeError(f"session must be a session or an open connection, not {type(session).__name__}")
 
 
-class _TaskRelay(Relay):
+class _TaskRelay(ClientRelay):
     def __init__(
         self,
         log: WorkerClient,
+        tasks: TaskRegistry,
         table: OutboxTable,
         poll_interval_s: float | None,
-        tasks: TaskRegistry,
         hidden: HiddenRows,
     ) -> None:
-        super().__init__(log, table, poll_interval_s)
-        self._prepare = partial(tasks.prepare, log)
+        super().__init__(log, tasks, table, poll_interval_s)
         self._hidden = hidden
-
-    def prepare(self, topic: str, message: bytes) -> None:
-        self._prepare(topic)
 
     def relay_batch(self) -> bool:
         """In a test, the jobs whose rows are hidden go first: the engine may have no database there."""

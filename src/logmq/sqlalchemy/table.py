@@ -4,20 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import closing
+from weakref import WeakSet
 
 import sqlalchemy as sa
 
-from logmq.api.outbox import Message, Row, decode_message, message_range
+from logmq.api.outbox import Message, Row, decode_job, message_range
 from logmq.api.outbox_databases import mysql_delete_hint
 from logmq.sqlalchemy.connection import configuration_of, is_shared, relay_connection
 
 _MESSAGE_SIZE_MAX = 2**32 - 1
 """Makes MySQL choose LONGBLOB. The limit that counts is the broker's."""
 
+_defined: WeakSet[sa.Table] = WeakSet()
+
 
 def define_table(name: str, metadata: sa.MetaData) -> sa.Table:
-    """Users have created it in their databases, so it must not change."""
-    return sa.Table(
+    """Users have created it in their databases, so it must not change. A factory may ask for it again."""
+    for table in metadata.tables.values():
+        if table.name == name and table in _defined:
+            return table
+
+    table = sa.Table(
         name,
         metadata,
         sa.Column("id", sa.BigInteger().with_variant(sa.Integer(), "sqlite"), primary_key=True),
@@ -29,6 +36,8 @@ def define_table(name: str, metadata: sa.MetaData) -> sa.Table:
         sa.Column("retry_ms", sa.BigInteger(), nullable=False, default=0),
         sqlite_autoincrement=True,  # a slow relay must not delete a new row that has the id of an old one
     )
+    _defined.add(table)
+    return table
 
 
 def find_message(table: sa.Table, engine: sa.Engine, id: str) -> Message | None:
@@ -39,7 +48,7 @@ def find_message(table: sa.Table, engine: sa.Engine, id: str) -> Message | None:
     select = sa.select(table.c.message).where(table.c.message.between(*message_range(id)))
     with closing(relay_connection(engine)) as connection:
         rows = connection.read(select, {})
-    return decode_message(rows[0].message) if rows else None
+    return decode_job(rows[0].message) if rows else None
 
 
 class OutboxTable:

@@ -16,13 +16,15 @@ from logmq.api.jobs.handles import JobHandle
 from logmq.api.jobs.reasons import reason_text
 from logmq.api.jobs.state import Hold
 from logmq.api.record import Record
+from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.current import Attempt, running_attempt
 from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.messages import checked_headers
-from logmq.api.task_queue.options import DEFAULT_ATTEMPTS, GROUP, queue_topic
+from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
 from logmq.arguments import check_count, checked
 from logmq.clock import SYSTEM_CLOCK
 from logmq.limits import JOB_LOCK_MAX_MS, JOB_RESULT_SIZE_MAX
+from logmq.wire.http.tasks import DEFAULT_GROUP
 from logmq.wire.job_records import new_uuid
 from logmq.wire.jobs import Outcome
 
@@ -110,7 +112,7 @@ class _Job(AsyncJob[bytes], eq=False):
 class _Handle(JobHandle):
     """Takes the place of the worker, and accepts every outcome."""
 
-    group = GROUP
+    group = DEFAULT_GROUP
     raise_errors = True
 
     def __init__(self, fake: FakeJob) -> None:

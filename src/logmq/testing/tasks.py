@@ -6,13 +6,13 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 
+from logmq.api.task_queue.applications import group_of, queue_prefix
 from logmq.api.task_queue.conversion.annotations import signature_of
 from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.messages import decode, task_name_in
-from logmq.api.task_queue.options import GROUP
 from logmq.api.task_queue.task import AsyncTask, Task
+from logmq.api.work import django
 from logmq.errors import UnknownQueue, UnknownTopic
-from logmq.model import TASK_TOPIC_PREFIX
 
 if TYPE_CHECKING:
     from logmq.api.log import Log
@@ -23,8 +23,8 @@ def waiting_calls(broker: Log, task: TaskDefinition[..., Any]) -> list[dict[str,
     """See `Broker.enqueued`."""
     if not isinstance(task, Task | AsyncTask):
         raise TypeError(f"task must be a function with the decorator mq.task, not {type(task).__name__}")
-    with ThreadPoolExecutor(1) as thread:  # an async test has an event loop on this one
-        messages = thread.submit(_waiting_messages, broker, task).result()
+    with django.lent_by_test(to_jobs=False), ThreadPoolExecutor(1) as thread:
+        messages = thread.submit(_waiting_messages, broker, task).result()  # an async test has an event loop here
 
     calls = []
     for message in messages:
@@ -42,13 +42,13 @@ def _waiting_messages(broker: Log, task: Task[..., Any] | AsyncTask[..., Any]) -
     if (chosen := task._sending.topic) is not None:
         topics = [chosen]
     else:
-        topics = [topic for topic in broker.topics() if topic.startswith(TASK_TOPIC_PREFIX)]
+        topics = [topic for topic in broker.topics() if topic.startswith(queue_prefix(task._log._tasks.group))]
     messages = [message for topic in topics for message in _waiting_in(broker, topic)]
     return sorted(messages, key=lambda message: (message.timestamp, message.partition, message.offset))
 
 
 def _waiting_in(broker: Log, topic: str) -> list[Record[bytes]]:
-    queue = broker.queue(GROUP, topic)
+    queue = broker.queue(group_of(topic), topic)
     try:
         # In this order, a job that becomes due meanwhile is not missed.
         jobs = {job.id: job.message for job in [*queue.list_jobs("delayed"), *queue.list_jobs("ready")]}

@@ -59,8 +59,9 @@ class TopicHandle(Generic[T]):
 
     _is_internal = False
     """Whether a backend uses it for its own state, such as results and heartbeats. That traffic is not traced."""
+    _client: object = None
     _add_handler: Callable[[ValueCodec, str, Callable[..., object], Any], None]
-    """Set by the client whose handle it is."""
+    """These two are set by the client whose handle it is."""
 
     def __init__(self, name: str, kind: object, now_ms: Callable[[], int]) -> None:
         self._codec = ValueCodec(name, kind, now_ms)

@@ -3,8 +3,8 @@
 It decides what a job means: its JSON, its options and its result. `work/` runs the jobs, and `jobs/` takes them from
 the broker; neither knows what a task is.
 
-    tasks.queue.<queue>    the jobs of a queue, which the group `tasks` works on
-    tasks.declared         whose schedules are in force
+    <group>.queue.<queue>    the jobs of a queue. The group is the application's name, by default `tasks`
+    <group>.declared         whose schedules are in force
 
 Each module imports only from those below it, even for annotations. Those marked * also serve Django's backend.
 
@@ -25,6 +25,7 @@ Enqueueing them, and following their jobs:
 
 task.py            `Task` and `AsyncTask`, which enqueue calls
 enqueueing.py      makes messages of calls, within the middleware; `enqueue_many`
+outboxes.py        the rows of an outbox for jobs and events, and their relay
 parents.py         the jobs that the running job has waited for
 jobs.py            `TaskJob` and `AsyncTaskJob`: state, progress, result and cancelling
 merging.py         follows a unique job to the one that does its work
@@ -48,5 +49,6 @@ middleware.py      `Middleware`, the application's code around enqueueing and ru
 signature.py       checks and converts arguments and return values
 keys.py            the keys for `unique` and `exclusive`
 messages.py        the JSON of a job
+applications.py    the names of its group and its topic
 conversion/        values as JSON, by their annotations
 """

@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from logmq.api.task_queue.options import GROUP, SCHEDULE_PREFIX
+from logmq.api.task_queue.applications import group_of, queue_prefix
+from logmq.api.task_queue.options import SCHEDULE_PREFIX
 from logmq.api.task_queue.schedules import QueueDeclarations, QueueKeys
 from logmq.errors import NotAuthorized, UnknownQueue, UnknownSchedule, UnknownTopic
 from logmq.log_relay import logger
-from logmq.model import TASK_TOPIC_PREFIX
 
 if TYPE_CHECKING:
     from logmq.api.task_queue.clients import WorkerClient
@@ -159,13 +159,13 @@ def _new_namesakes(log: WorkerClient, topic: str, names: set[str]) -> set[Place]
     """Where those of these schedules are that the topic does not have yet."""
     if not names or not (new_names := names - _schedule_names(log, topic)):
         return set()
-    others = [other for other in log.topics() if other.startswith(TASK_TOPIC_PREFIX)]
+    others = [other for other in log.topics() if other.startswith(queue_prefix(group_of(topic)))]
     return {(other, name) for other in others for name in new_names & _schedule_names(log, other)}
 
 
 def _has_workers(log: WorkerClient, topic: str) -> bool:
     try:
-        return bool(log.queue(GROUP, topic).info().workers)
+        return bool(log.queue(group_of(topic), topic).info().workers)
     except UnknownQueue:
         return False
 

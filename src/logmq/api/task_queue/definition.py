@@ -9,12 +9,13 @@ from functools import cached_property, update_wrapper
 from typing import Any, Generic, NamedTuple, ParamSpec, Protocol, Self, TypeAlias, TypeVar
 
 from logmq.api.arguments.values import Duration, bytes_of, header_bytes, with_job_headers
+from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.clients import SessionClient
 from logmq.api.task_queue.conditions import KeyRule, Parent
 from logmq.api.task_queue.identity import Identity
 from logmq.api.task_queue.messages import Call, TaskMessage, checked_headers, encode
 from logmq.api.task_queue.middleware import Parameters
-from logmq.api.task_queue.options import TaskArguments, TaskOptions, queue_topic, task_options
+from logmq.api.task_queue.options import TaskArguments, TaskOptions, task_options
 from logmq.api.task_queue.registry import Registry
 from logmq.api.task_queue.signature import TaskSignature
 from logmq.clock import SYSTEM_CLOCK
@@ -77,8 +78,8 @@ class Definition(ABC, Generic[P, R_co]):
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co:
         """Call the function here and now, without a broker and without middleware."""
-        for name in self._options.provided:
-            if name not in kwargs:
+        if not hasattr(self._function, "__wrapped__"):  # otherwise a decorator may provide them
+            for name in self._options.provided.difference(kwargs):
                 raise TypeError(f"task {self.name} needs the argument {name}, which no middleware has provided")
         return self._function(*args, **kwargs)
 
@@ -94,7 +95,8 @@ class TaskDefinition(Definition[P, R_co]):
     def __init__(
         self, log: TaskClient, function: Callable[P, R_co], arguments: TaskArguments, *, is_remote: bool = False
     ) -> None:
-        super().__init__(log, function, task_options(function, arguments)._replace(is_remote=is_remote))
+        options = task_options(function, log._tasks.defaults | arguments, log._tasks.group)
+        super().__init__(log, function, options._replace(is_remote=is_remote))
         self._replacement: Callable[..., object] | None = None
         """The function that was defined in place of this one, until somebody has been told."""
         self._sending = _Sending(priority=self._options.priority)
@@ -136,7 +138,7 @@ class TaskDefinition(Definition[P, R_co]):
         Raises `TypeError` or `ValueError` for a wrong option.
         """
         raw_key = None if key is None else bytes_of(key, "key")
-        topic = None if queue is None else queue_topic(queue)
+        topic = None if queue is None else queue_topic(queue, self._log._tasks.group)
         if headers is not None:
             headers = {**(self._sending.own_headers or {}), **checked_headers(headers)}
         given = _Sending(delay, due, dedup_id, priority, raw_key, topic, headers)._asdict()
@@ -172,6 +174,11 @@ class TaskDefinition(Definition[P, R_co]):
     def _topic(self) -> str:
         """That of the queue in which this copy of the task enqueues."""
         return self._sending.topic or self._options.topic
+
+    def _other_task(self, name: str) -> TaskDefinition[..., Any]:
+        """The client's task with this name, or else a remote task like this one."""
+        known = self._log._tasks.by_name.get(name)
+        return known or type(self)(self._log, self._function, {"name": name}, is_remote=True)
 
     def _encode(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Call:
         """Check and encode a call. Raises: TypeError."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from copy import deepcopy
 from operator import call as call_now
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
@@ -18,7 +18,7 @@ from logmq.api.task_queue.conditions import NO_CONDITIONS
 from logmq.api.task_queue.current import must_be_awaited
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
 from logmq.api.task_queue.messages import Call, TaskMessage, checked_headers
-from logmq.api.task_queue.middleware import TaskCall
+from logmq.api.task_queue.middleware import TaskCall, warn_of_ignored_change
 from logmq.client.errors import SendError
 
 if TYPE_CHECKING:
@@ -97,6 +97,7 @@ def _within_middleware(
                 if (block := middleware.enqueueing(visible_calls)) is not None:
                     stack.enter_context(block)
             for one, call, message in zip(calls, visible_calls, messages, strict=True):
+                _warn_of_changes(one, call)
                 message.headers.extend(header_bytes(checked_headers(call.headers)))
                 message.headers.extend(one._task._conditions.headers(call, one._call))
             yield messages
@@ -112,6 +113,17 @@ def _visible_call(call: BoundTask[Any], message: TaskMessage) -> TaskCall:
     return TaskCall(call._task, call._args, call._kwargs, topic=message.topic, uuid=message.uuid, headers=headers)
 
 
+def _warn_of_changes(one: BoundTask[Any], call: TaskCall) -> None:
+    """The arguments were encoded before the middleware, so even a change within one of them is lost."""
+    call._warn_of_changes()
+    if call._shown:
+        with suppress(TypeError):
+            if one._task._signature.call_of(one._args, one._kwargs) == one._call:
+                return
+        if not any(isinstance(value, Iterator) for value in (*one._args, *one._kwargs.values())):  # which is used up
+            warn_of_ignored_change(one._task.name, "arguments")
+
+
 # -- many at once ------------------------------------------------------------------------------------------------------
 
 
@@ -119,6 +131,9 @@ def enqueue_many(log: TaskClient, given: Iterable[BoundTask[Any]]) -> list[TaskJ
     """See `Log.enqueue_many`."""
     calls = checked_calls(log, given)
     with enqueueing(log, calls) as messages:
+        if log._tasks.outbox is not None:
+            log._tasks.outbox.add(messages)
+            return _unrelayed(TaskJob, calls, messages)
         bulk = _Bulk(log, messages)
         runner = log._runner()
         runner.call(bulk.prepare(runner.session))
@@ -133,6 +148,9 @@ async def enqueue_many_async(log: TaskClient, given: Iterable[BoundTask[Any]]) -
     """See `AsyncLog.enqueue_many`."""
     calls = checked_calls(log, given)
     with enqueueing(log, calls) as messages:
+        if log._tasks.outbox is not None:
+            await log._tasks.outbox.add_async(messages)
+            return _unrelayed(AsyncTaskJob, calls, messages)
         bulk = _Bulk(log, messages)
         session = log._session()
         await bulk.prepare(session)
@@ -140,6 +158,10 @@ async def enqueue_many_async(log: TaskClient, given: Iterable[BoundTask[Any]]) -
             with hooks.sending(hooks.SendCall(topic, None)) as send:
                 send.returning(await bulk.send(session, topic, send.headers))
     return bulk.jobs(AsyncTaskJob, calls)
+
+
+def _unrelayed(kind: type[J], calls: list[BoundTask[Any]], messages: list[TaskMessage]) -> list[J]:
+    return [kind(call._task, message.uuid) for call, message in zip(calls, messages, strict=True)]
 
 
 class _Bulk:

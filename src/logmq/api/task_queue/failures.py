@@ -17,7 +17,7 @@ from logmq.api.jobs.handles import HeldJob
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.task_queue.jobs import TaskFailed, TaskStatus
 from logmq.api.task_queue.middleware import Middleware, TaskCall
-from logmq.api.work import calls
+from logmq.api.work import calls, django
 from logmq.api.work.child import JobRunner
 from logmq.api.work.signals import is_due_to_signal
 from logmq.clock import monotonic
@@ -164,3 +164,4 @@ class LostAttempts:
                 asyncio.run(report_async(task, call, error))
             else:
                 report(task, call, error)
+        django.end_thread()

@@ -18,11 +18,13 @@ from msgspec.structs import replace
 from logmq.api.admin.queues import QueueAdmin
 from logmq.api.arguments.values import ValueCodec, group_name
 from logmq.api.record import Record
+from logmq.api.task_queue.applications import queue_prefix
 from logmq.api.task_queue.conversion.annotations import resolved, signature_of
 from logmq.api.task_queue.definition import Definition, TaskClient
-from logmq.api.task_queue.options import GROUP, TaskArguments, task_options
+from logmq.api.task_queue.options import TaskArguments, task_options
 from logmq.errors import NotAuthorized
 from logmq.model import TASK_TOPIC_PREFIX
+from logmq.wire.http.tasks import DEFAULT_GROUP
 
 if TYPE_CHECKING:
     from logmq.api.session.session import ClientSession
@@ -39,9 +41,9 @@ class EventHandler(Definition[..., Any]):
     ) -> None:
         """Raises: TypeError, ValueError, RequestError."""
         _check_function(function)
-        if group_name(group) == GROUP:
-            raise ValueError(f"the group {GROUP!r} runs the tasks; give the handler a group of its own")
-        if codec.topic.startswith(TASK_TOPIC_PREFIX):
+        if group_name(group) in {DEFAULT_GROUP, log._tasks.group}:
+            raise ValueError(f"the group {group!r} runs the tasks; give the handler a group of its own")
+        if codec.topic.startswith((TASK_TOPIC_PREFIX, queue_prefix(log._tasks.group))):
             raise ValueError(f"topic {codec.topic} has the jobs of tasks, and cannot have a handler")
         options = task_options(function, {**arguments, "keep_result": False})
         super().__init__(log, function, options._replace(rules=options.rules._replace(handler=options.name)))

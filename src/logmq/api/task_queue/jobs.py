@@ -15,15 +15,14 @@ from logmq.api.admin.queues import QueueAdmin
 from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.job_reports import JobInfo, JobRecord
 from logmq.api.jobs.blocking_waits import blocking_wait
+from logmq.api.task_queue.applications import group_of, queue_of
 from logmq.api.task_queue.current import must_be_awaited, running_attempt
 from logmq.api.task_queue.merging import Original, merged_into
-from logmq.api.task_queue.options import GROUP
 from logmq.arguments import checked
 from logmq.client.errors import ServerError, TimedOut
 from logmq.clock import monotonic
 from logmq.errors import JobFinished, LogMQError, UnknownJob, UnknownQueue, UnknownTopic
 from logmq.log_relay import logger
-from logmq.model import TASK_TOPIC_PREFIX
 from logmq.records.job_headers import UNIQUE, read_job_headers
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, as_uuid, identity_in
 from logmq.wire.job_state import TaskState, task_state
@@ -37,6 +36,9 @@ T = TypeVar("T")
 R_co = TypeVar("R_co", covariant=True)
 
 _log = logger("logmq.jobs")
+
+ANY_TASK = "(any)"
+"""The name of the task of a job from `mq.job`, until the job has been found."""
 
 _RELAY_POLL_MIN_S = 0.025
 _RELAY_POLL_MAX_S = 1.0
@@ -160,7 +162,7 @@ class _JobOfTask(Generic[R_co]):
         task = self._task
         if task is task._original:
             return vars(self)
-        using = {"queue": task._topic.removeprefix(TASK_TOPIC_PREFIX), "unique": bool(task._conditions.unique)}
+        using = {"queue": queue_of(task._topic), "unique": bool(task._conditions.unique)}
         return {**vars(self), "_task": task._original, "_using": using}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
@@ -227,7 +229,7 @@ class _JobOfTask(Generic[R_co]):
 
     def _queue(self, admin: Admin) -> QueueAdmin:
         topic = self._task._topic if self._place is None else self._place[0]
-        return QueueAdmin(admin, GROUP, topic, decodes_results=False)
+        return QueueAdmin(admin, group_of(topic), topic, decodes_results=False)
 
     async def _find(self, admin: Admin) -> JobInfo[bytes]:
         """Raises: UnknownJob."""
@@ -354,6 +356,8 @@ class _JobOfTask(Generic[R_co]):
             task, uuid = job.task, job.uuid
         else:  # an earlier release has stored its result, without a record
             return
+        if self._task.name == ANY_TASK and task is not None and self._uuid == uuid:
+            self._task = self._task._other_task(task)
         if task != self._task.name[:TASK_NAME_LENGTH_MAX] or self._uuid not in {None, uuid}:
             raise self._unknown()
 

@@ -11,15 +11,25 @@ from __future__ import annotations
 import inspect
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from functools import cache
 from typing import TYPE_CHECKING, Any, Protocol
 
+from logmq.api.task_queue.applications import queue_of
 from logmq.api.task_queue.messages import RESERVED_HEADER_PREFIX
 from logmq.arguments import checked
-from logmq.model import TASK_TOPIC_PREFIX
+from logmq.log_relay import logger
 from logmq.wire.job_records import identity_in
 
 if TYPE_CHECKING:
     from logmq.api.record import Record
+
+
+_log = logger("logmq.jobs")
+
+_REMEDIES = {
+    "queue": "choose the queue with task.using(queue=...)",
+    "arguments": "pass the value in call.headers, or with call.provide",
+}
 
 
 class Parameters(Protocol):
@@ -53,6 +63,7 @@ class TaskCall:
     - `task` is the name of the task, and `queue` that of the job's queue.
     - `uuid` is the job's. It is `None` for a job that a schedule has sent.
     - `headers` are the application's own. What `Middleware.enqueueing` puts there is stored with the job.
+      Changes to anything else have no effect, and are logged once.
 
     For an event, `task` is the name of its handler, `queue` is its topic, and `uuid` is `None`.
     """
@@ -66,20 +77,26 @@ class TaskCall:
         topic: str,
         uuid: str | None,
         headers: dict[str, str],
+        is_event: bool = False,
     ) -> None:
         self.task: str = task.name
-        self.queue: str = topic.removeprefix(TASK_TOPIC_PREFIX)
+        self.queue: str = topic if is_event else queue_of(topic) or topic
         self.uuid = uuid
         self.headers = headers
         self._task = task
         self._args = args
         self._kwargs = kwargs
         self._provided: dict[str, object] = {}
+        self._facts = (self.task, self.queue, uuid)
+        self._shown: list[tuple[Mapping[str, Any], dict[str, Any]]] = []
+        """What `arguments` has returned, each with a copy."""
 
     @property
     def arguments(self) -> Mapping[str, Any]:
         """The arguments by the names of their parameters, including defaults."""
-        return self._task._signature.by_name(self._args, self._kwargs)
+        arguments = self._task._signature.by_name(self._args, self._kwargs)
+        self._shown.append((arguments, dict(arguments)))
+        return arguments
 
     @property
     def needs(self) -> frozenset[str]:
@@ -94,7 +111,24 @@ class TaskCall:
         return f"TaskCall({self.task!r}, uuid={self.uuid!r})"
 
     def _run(self) -> Any:
+        self._warn_of_changes()
         return self._task(*self._args, **self._kwargs, **self._provided)
+
+    def _warn_of_changes(self) -> None:
+        """Call this after the middleware."""
+        for name, value in zip(("task", "queue", "uuid"), self._facts, strict=True):
+            if getattr(self, name) != value:
+                warn_of_ignored_change(self._task.name, name)
+        for shown, copy in self._shown:
+            if shown.keys() != copy.keys() or any(shown[name] is not value for name, value in copy.items()):
+                warn_of_ignored_change(self._task.name, "arguments")
+
+
+@cache
+def warn_of_ignored_change(task: str, attribute: str) -> None:
+    """Log once that middleware has changed what it can only read."""
+    problem = f"middleware has changed call.{attribute} of task {task}, which has no effect"
+    _log.warning("%s; %s", problem, _REMEDIES.get(attribute, "only call.headers can be changed"))
 
 
 class Middleware:
@@ -171,12 +205,14 @@ def _check_methods(middleware: Middleware) -> None:
             raise TypeError(f"{owner}.{name} must return a context manager; add @contextlib.asynccontextmanager")
 
 
-def call_in(job: Record[bytes], task: CalledTask, args: Sequence[object], kwargs: Mapping[str, object]) -> TaskCall:
+def call_in(
+    job: Record[bytes], task: CalledTask, args: Sequence[object], kwargs: Mapping[str, object], *, is_event: bool
+) -> TaskCall:
     """The call that a worker has got as a job."""
     headers = {
         name: value
         for name, value in job.headers.items()
         if value is not None and not name.startswith(RESERVED_HEADER_PREFIX)
     }
-    uuid = identity_in(job.value, job.raw_headers).uuid if job.topic.startswith(TASK_TOPIC_PREFIX) else None
-    return TaskCall(task, args, kwargs, topic=job.topic, uuid=uuid, headers=headers)
+    uuid = None if is_event else identity_in(job.value, job.raw_headers).uuid
+    return TaskCall(task, args, kwargs, topic=job.topic, uuid=uuid, headers=headers, is_event=is_event)

@@ -4,36 +4,51 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, tzinfo
 from pathlib import Path
-from typing import Any, NamedTuple, TypedDict
+from typing import Any, NamedTuple, NoReturn, TypedDict, cast
 
-from logmq.api.arguments.values import Duration, duration_ms, topic_name, with_job_headers
+from logmq.api.arguments.values import Duration, duration_ms, with_job_headers
+from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.conditions import NO_CONDITIONS, JobConditions, KeyRule
 from logmq.api.task_queue.conversion.annotations import signature_of
 from logmq.api.work.rules import JobRules
 from logmq.arguments import check_count, check_seconds, check_several, checked
 from logmq.config.groups import QUEUE_SETTINGS
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_DELAY_MAX_MS
-from logmq.model import TASK_TOPIC_PREFIX
 from logmq.wire.http.schedules import check_schedule_name
+from logmq.wire.http.tasks import DEFAULT_GROUP
 
-GROUP = "tasks"
 DEFAULT_ATTEMPTS: int = QUEUE_SETTINGS["share.delivery.count.limit"].default
 SCHEDULE_PREFIX = "task:"
 """Marks the schedules that come from the decorator. No others are ever deleted."""
+_OWN_OPTIONS = {"name", "cron", "every", "timezone", "unique", "exclusive", "max_per_key"}
+"""These say what a task is, so they cannot be defaults."""
 
 ExceptionTypes = type[Exception] | tuple[type[Exception], ...]
 
 
+_NOT_PROVIDED = "the task has used an argument that no middleware or decorator has provided (logmq.PROVIDED)"
+
+
 class _Provided:
+    """It cannot be used as a value. Only so does it show that a task's decorators have not replaced it."""
+
     def __repr__(self) -> str:
         return "logmq.PROVIDED"
 
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(_NOT_PROVIDED)
+
+    def _refuse(self, *_: object) -> NoReturn:
+        raise TypeError(_NOT_PROVIDED)
+
+    __bool__ = __format__ = __str__ = _refuse
+
 
 PROVIDED: Any = _Provided()
-"""The default of a task's keyword-only parameter whose value comes from `Middleware`, and not from `enqueue`."""
+"""The default of a task's keyword-only parameter whose value comes from `Middleware` or from a decorator."""
 
 
 class TaskArguments(TypedDict, total=False):
@@ -98,12 +113,16 @@ class TaskOptions(NamedTuple):
     """Whether only the task's name is known here."""
 
 
-def queue_topic(queue: str) -> str:
-    """The name of a queue's topic. Raises: TypeError, InvalidTopicName."""
-    return topic_name(TASK_TOPIC_PREFIX + topic_name(checked(queue, str, "queue")))
+def checked_defaults(given: Mapping[str, Any] | None) -> TaskArguments:
+    """A copy of the argument `task_defaults` of a client. Raises: TypeError, ValueError, RequestError."""
+    defaults = cast(TaskArguments, {} if given is None else dict(checked(given, Mapping, "task_defaults")))
+    for option in _OWN_OPTIONS & defaults.keys():
+        raise ValueError(f"task_defaults cannot have {option!r}; give that option to each task that needs it")
+    task_options(lambda: None, defaults)
+    return defaults
 
 
-def task_options(function: Callable[..., Any], given: TaskArguments) -> TaskOptions:
+def task_options(function: Callable[..., Any], given: TaskArguments, group: str = DEFAULT_GROUP) -> TaskOptions:
     """Check a function and the arguments of its decorator. Raises: TypeError, ValueError, RequestError."""
     if not inspect.isfunction(function):
         raise TypeError(f"a task must be a function, not {type(function).__name__}; options are given by keyword")
@@ -118,7 +137,7 @@ def task_options(function: Callable[..., Any], given: TaskArguments) -> TaskOpti
         raise ValueError("name must not be empty")
     priority = checked(given.get("priority", 0), int, "priority")
     with_job_headers(None, None, None, None, priority)
-    topic = queue_topic(given.get("queue", "default"))
+    topic = queue_topic(given.get("queue", "default"), group)
     other_queues = given.get("other_queues", ())
     check_several(other_queues, "other_queues")
     return TaskOptions(
@@ -130,7 +149,7 @@ def task_options(function: Callable[..., Any], given: TaskArguments) -> TaskOpti
         checked(given.get("keep_result", True), bool, "keep_result"),
         checked(given.get("strict", False), bool, "strict"),
         "name" in given,
-        frozenset([topic, *map(queue_topic, other_queues)]),
+        frozenset([topic, *(queue_topic(queue, group) for queue in other_queues)]),
         _exception_types(given.get("retry_on", Exception)),
         _provided_parameters(function, name),
         _conditions(given),

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from logmq.api.admin.queues import FoundParent, QueueAdmin
+from logmq.api.task_queue.applications import group_of
 from logmq.api.task_queue.current import Attempt, current_attempt
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
-from logmq.api.task_queue.options import GROUP
 from logmq.client.errors import ServerError
 from logmq.records.job_headers import AFTER
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX
@@ -41,7 +41,8 @@ def _needs_request(attempt: Attempt) -> bool:
 
 
 async def _fetch(attempt: Attempt, admin: Admin) -> None:
-    attempt.parents = await QueueAdmin(admin, GROUP, attempt.job.topic).parents(attempt.job.id)
+    topic = attempt.job.topic
+    attempt.parents = await QueueAdmin(admin, group_of(topic), topic).parents(attempt.job.id)
 
 
 def _jobs_of(kind: type[J], task: TaskDefinition[..., Any], parents: list[FoundParent]) -> list[J]:

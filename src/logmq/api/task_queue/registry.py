@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 from weakref import WeakKeyDictionary
@@ -11,22 +11,22 @@ from weakref import WeakKeyDictionary
 from logmq.api.admin.queues import QueueAdmin
 from logmq.api.admin.restoring import KeptTopic
 from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS, MissingSettings, as_it_is, describe_or_create
-from logmq.api.task_queue.options import GROUP
+from logmq.api.task_queue.applications import group_of, group_of_application, queue_of
+from logmq.api.task_queue.options import checked_defaults
 from logmq.api.task_queue.schedules import DeclaredTask, QueueSchedules
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.log_relay import logger
-from logmq.model import TASK_TOPIC_PREFIX
 
 if TYPE_CHECKING:
     from logmq.api.outbox import Message, Relay
     from logmq.api.session.session import ClientSession
     from logmq.api.task_queue.clients import SessionClient, WorkerClient
     from logmq.api.task_queue.identity import Identity
+    from logmq.api.task_queue.messages import TaskMessage
     from logmq.api.task_queue.middleware import Middleware
 
 _log = logger("logmq.jobs")
 
-_QUEUE_TOPIC = KeptTopic(None, QUEUE_TOPIC_SETTINGS, GROUP)
 _NAME_REMEDY = "if you need both, give each a name=, or use functools.wraps in their decorator"
 
 
@@ -38,25 +38,41 @@ class RegisteredTask(DeclaredTask, Protocol):
     _replacement: Callable[..., object] | None
 
 
+class DefaultOutbox(Protocol):
+    """An outbox that knows the caller's transaction without being told, as in Django."""
+
+    def add(self, messages: Sequence[TaskMessage]) -> None:
+        """Store jobs in that transaction."""
+
+    async def add_async(self, messages: Sequence[TaskMessage]) -> None:
+        """The same, for async code."""
+
+
 T = TypeVar("T", bound=RegisteredTask)
 
 
 class Registry(Generic[T]):
     """Belongs to a `Log` or an `AsyncLog`, and is the `Application` of its workers. Thread-safe."""
 
-    def __init__(self) -> None:
+    middleware: tuple[Middleware, ...] = ()
+
+    def __init__(self, application: str | None = None, defaults: Mapping[str, Any] | None = None) -> None:
+        """Raises: TypeError, ValueError, RequestError."""
+        self.group = group_of_application(application)
+        self.defaults = checked_defaults(defaults)
         self.by_name: dict[str, T] = {}
         self.handlers: dict[tuple[str, str], Any] = {}
         """Each `EventHandler`, by its group and its topic."""
-        self.middleware: tuple[Middleware, ...] = ()
         self.is_configured = False
         """Whether the client's `configure` has been called."""
         self.served_topics: set[str] = set()
         """Those that a worker in this process was told to serve."""
-        self.outboxes: list[Callable[[WorkerClient], Relay]] = []
-        """For each, the function that makes its relay."""
+        self.outboxes: list[Callable[[WorkerClient], Sequence[Relay]]] = []
+        """For each, the function that makes a relay for each of its databases."""
         self.outbox_lookups: list[Callable[[str], Message | None]] = []
         """For each, a blocking function that finds a committed job that has not been relayed, by its uuid."""
+        self.outbox: DefaultOutbox | None = None
+        """The one of them that `enqueue` itself uses, if there is one."""
         self._prepared: WeakKeyDictionary[ClientSession, set[str]] = WeakKeyDictionary()
         self._preparing: dict[tuple[ClientSession, str], asyncio.Future[LogMQError | None]] = {}
         """The set-ups in progress. Other calls wait for them, since each would need a connection of its own."""
@@ -92,8 +108,8 @@ class Registry(Generic[T]):
         return [QueueSchedules(log, topic, self.tasks()) for topic in topics]
 
     def relays(self, log: WorkerClient) -> list[Relay]:
-        """A new relay for each outbox."""
-        return [new_relay(log) for new_relay in self.outboxes]
+        """New relays for all outboxes."""
+        return [relay for new_relays in self.outboxes for relay in new_relays(log)]
 
     def prepare(self, log: SessionClient, topic: str) -> None:
         """As `prepare_async`, for a blocking client."""
@@ -132,19 +148,20 @@ def _are_different(earlier: RegisteredTask, later: RegisteredTask) -> bool:
 
 async def _warn_if_unserved(session: ClientSession, topic: str) -> None:
     with suppress(LogMQError):  # as without the right to look at the queue
-        if not (await QueueAdmin(session.admin, GROUP, topic).info()).workers:
-            queue = topic.removeprefix(TASK_TOPIC_PREFIX)
+        if not (await QueueAdmin(session.admin, group_of(topic), topic).info()).workers:
+            queue = queue_of(topic)
             remedy = f"start one with --queue {queue}, or name it in the other_queues of a task"
             _log.warning("jobs are enqueued in the queue %r, which no worker serves; %s", queue, remedy)
 
 
 async def _set_up(session: ClientSession, topic: str) -> None:
     admin = session.admin
+    wanted = KeptTopic(None, QUEUE_TOPIC_SETTINGS, group_of(topic))
     with suppress(NotAuthorized):  # without the rights, the set-up is up to the operator
-        found = await describe_or_create(admin, topic, _QUEUE_TOPIC)
+        found = await describe_or_create(admin, topic, wanted)
         if admin.restorer.is_behind(found.loss_epoch):
             await admin.restorer.catch_up(found.loss_epoch)
-        found = await MissingSettings().add(admin, found, _QUEUE_TOPIC)
-        admin.restorer.note_topic(topic, as_it_is(found, _QUEUE_TOPIC))
+        found = await MissingSettings().add(admin, found, wanted)
+        admin.restorer.note_topic(topic, as_it_is(found, wanted))
     with suppress(NotAuthorized):
-        await QueueAdmin(admin, GROUP, topic).create()
+        await QueueAdmin(admin, group_of(topic), topic).create()

@@ -17,7 +17,6 @@ from logmq.api.task_queue.current import AnyJob, Attempt, running_attempt
 from logmq.api.task_queue.deployments import DEPLOYMENT_WAIT_S, Waits, can_snooze, next_delay_s
 from logmq.api.task_queue.messages import decode, task_name_in
 from logmq.api.task_queue.middleware import TaskCall, call_in
-from logmq.api.task_queue.options import GROUP
 from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.task_queue.signature import TaskSignature
 from logmq.api.work.options import WrongHandler
@@ -67,10 +66,13 @@ class TaskRunner:
         self.awaited: set[Hold] = set()
         """The jobs of async tasks that are running within middleware."""
 
+    def _handler_of(self, hold: Hold) -> EventHandler | None:
+        return self._handlers.get((hold.group, hold.topic))
+
     def rules_of(self, hold: Hold) -> JobRules:
         """The rules of the task that a job calls, or of its handler."""
-        if self._handlers and hold.group != GROUP:
-            return self._handlers[hold.group, hold.topic]._options.rules
+        if (handler := self._handler_of(hold)) is not None:
+            return handler._options.rules
         task = self._tasks.get(task_name_in(hold.record.value) or "")
         return _UNKNOWN_TASK if task is None else task._options.rules
 
@@ -78,8 +80,8 @@ class TaskRunner:
         """What a job calls; None if it is nothing that this worker could run."""
         task: Definition[..., Any]
         try:
-            if self._handlers and hold.group != GROUP:
-                task = handler = self._handlers[hold.group, hold.topic]
+            if (handler := self._handler_of(hold)) is not None:
+                task = handler
                 args, kwargs = [handler.argument_for(hold.record)], dict[str, Any]()
             else:
                 stored = decode(hold.record.value)
@@ -87,12 +89,12 @@ class TaskRunner:
                 args, kwargs = known._signature.arguments_of(stored)
         except (ValueError, KeyError, TypeError):
             return None
-        return task, call_in(hold.record, task, args, kwargs)
+        return task, call_in(hold.record, task, args, kwargs, is_event=handler is not None)
 
     def run(self, job: AnyJob) -> Awaitable[None] | None:
         """Run the task in a job, or its handler. If that is async, return what the worker has to await."""
-        if self._handlers and job._hold.group != GROUP:
-            return self._handle_event(job, self._handlers[job._hold.group, job.topic])
+        if (handler := self._handler_of(job._hold)) is not None:
+            return self._handle_event(job, handler)
         try:
             call = decode(job.value)
         except ValueError as error:
@@ -128,7 +130,8 @@ class TaskRunner:
         is_async = task._options.rules.is_async
         if task._log._tasks.middleware or task._options.provided:
             call_in_middleware = self._await_in_middleware if is_async else self._call_in_middleware
-            return call_in_middleware(job, task, call_in(job, task, args, kwargs))
+            call = call_in(job, task, args, kwargs, is_event=self._handler_of(job._hold) is not None)
+            return call_in_middleware(job, task, call)
         if is_async:
             return _await_task(job, task, args, kwargs)
         with _attempt(job, task) as attempt:

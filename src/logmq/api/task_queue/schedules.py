@@ -7,10 +7,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from logmq.api.job_features import require_features
+from logmq.api.task_queue.applications import group_of
 from logmq.api.task_queue.declared import Declarations, allow_attempts, delete_other_schedules
 from logmq.api.task_queue.messages import Call, encode
 from logmq.api.task_queue.middleware import CalledTask, TaskCall
-from logmq.api.task_queue.options import GROUP, SCHEDULE_PREFIX, TaskOptions, Timing
+from logmq.api.task_queue.options import SCHEDULE_PREFIX, TaskOptions, Timing
 from logmq.errors import NotAuthorized, UnknownTopic
 
 if TYPE_CHECKING:
@@ -18,8 +19,6 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.clients import WorkerClient
     from logmq.api.topic import Topic
     from logmq.log_relay import Logger
-
-_DECLARED = f"{GROUP}.declared"
 
 
 class DeclaredTask(CalledTask, Protocol):
@@ -54,11 +53,11 @@ def set_schedules(topic: Topic[bytes], prefix: str, schedules: Sequence[Schedule
 
 
 class QueueKeys:
-    """The keys of one queue in the topic `tasks.declared`. Each has its own, since its workers need not know others."""
+    """The keys of one queue in the topic `<group>.declared`. Each has its own: its workers need not know others."""
 
     def __init__(self, log: WorkerClient, topic: str) -> None:
         self._log = log
-        self._table = log.topic(_DECLARED)
+        self._table = log.topic(f"{group_of(topic)}.declared")
         self._table._is_internal = True
         self._prefix = f"{topic} ".encode()
 
@@ -71,8 +70,8 @@ class QueueKeys:
 
     def set(self, key: bytes, value: bytes | None) -> None:
         """Store a value durably, or remove the key."""
-        if _DECLARED not in self._log.topics():
-            self._log.create_topic(_DECLARED, 1, {"cleanup.policy": "compact"}, exist_ok=True)
+        if self._table.name not in self._log.topics():
+            self._log.create_topic(self._table.name, 1, {"cleanup.policy": "compact"}, exist_ok=True)
         self._table.send(value, key=self._prefix + key)
 
 
@@ -103,15 +102,17 @@ class QueueSchedules(QueueDeclarations):
         super().__init__(log, topic, f"the schedules of {topic}", self._schedules, has_entries=bool(self._schedules))
 
     def _apply_entries(self) -> None:
-        allow_attempts(self._log.queue(GROUP, self._topic.name), self._attempts_max)
+        topic = self._topic.name
+        allow_attempts(self._log.queue(group_of(topic), topic), self._attempts_max)
         require_features(self._log._runner(), self._schedules)
         set_schedules(self._topic, SCHEDULE_PREFIX, self._schedules, self._logger)
 
 
 def _schedule_of(task: DeclaredTask, timing: Timing) -> Schedule:
     options = task._options
+    call = TaskCall(task, (), {}, topic=options.topic, uuid=None, headers={})
     try:
-        headers = options.conditions.headers(TaskCall(task, (), {}, topic=options.topic, uuid=None, headers={}))
+        headers = options.conditions.headers(call)
     except Exception as error:  # the user's function for a key may raise anything
         problem = f"cannot make the key for the schedule of task {task.name}, whose calls have no headers"
         raise ValueError(f"{problem}: {error!r}") from error

@@ -9,15 +9,19 @@ from uuid import UUID
 from logmq.api.async_topic import AsyncTopic
 from logmq.api.job_features import require_features, require_features_async
 from logmq.api.task_queue.current import must_be_awaited
-from logmq.api.task_queue.definition import TaskDefinition
+from logmq.api.task_queue.definition import TaskClient, TaskDefinition
 from logmq.api.task_queue.enqueueing import BoundTask, bound_for_later, enqueueing
-from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
+from logmq.api.task_queue.jobs import ANY_TASK, AsyncTaskJob, TaskJob
 from logmq.api.task_queue.parents import parents_of, parents_of_async
 from logmq.api.topic import Topic
+from logmq.arguments import checked
+from logmq.client.errors import ServerError
+from logmq.wire.job_records import as_uuid
 from logmq.wire.jobs import JobId
 
 P = ParamSpec("P")
 R = TypeVar("R")
+J = TypeVar("J", TaskJob[Any], AsyncTaskJob[Any])
 R_co = TypeVar("R_co", covariant=True)
 
 
@@ -59,6 +63,9 @@ class _TaskOfAnyClient(TaskDefinition[P, R_co]):
     def _enqueue(self, args: Sequence[object], kwargs: Mapping[str, object]) -> TaskJob[Any]:
         log = self._log
         with enqueueing(log, [BoundTask(self, args, kwargs)]) as (message,):
+            if log._tasks.outbox is not None:
+                log._tasks.outbox.add([message])
+                return TaskJob(self, message.uuid)
             log._tasks.prepare(log, message.topic)
             if message.headers:
                 require_features(log._runner(), [message])
@@ -69,6 +76,9 @@ class _TaskOfAnyClient(TaskDefinition[P, R_co]):
     async def _enqueue_async(self, args: Sequence[object], kwargs: Mapping[str, object]) -> AsyncTaskJob[Any]:
         log = self._log
         with enqueueing(log, [BoundTask(self, args, kwargs)]) as (message,):
+            if log._tasks.outbox is not None:
+                await log._tasks.outbox.add_async([message])
+                return AsyncTaskJob(self, message.uuid)
             await log._tasks.prepare_async(log._session(), message.topic)
             if message.headers:
                 await require_features_async(log._session(), [message])
@@ -194,3 +204,11 @@ class AsyncTask(_TaskOfAnyClient[P, R_co]):
     def job(self, id: str | UUID) -> AsyncTaskJob[Any]:
         """Return the job of this task that has the given `uuid` or `id`, in any process. This makes no request."""
         return AsyncTaskJob(self, id)
+
+
+def job_of_any_task(kind: type[J], log: TaskClient, uuid: str | UUID) -> J:
+    """See `Log.job`."""
+    text = str(uuid) if isinstance(uuid, UUID) else checked(uuid, str, "uuid")
+    if as_uuid(text) is None:
+        raise ServerError("UNKNOWN_JOB", f"there is no job {text[:100]!r}, since that is not a uuid")
+    return kind(Task(log, stand_in(ANY_TASK, Any), {"name": ANY_TASK}, is_remote=True), text)

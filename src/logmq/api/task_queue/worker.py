@@ -4,21 +4,24 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from logmq.api.jobs.handles import codecs_of
+from logmq.api.outbox_testing import test_brokers
 from logmq.api.session.handles import TopicHandle
 from logmq.api.task_queue import declared
 from logmq.api.task_queue.abandoned import find_abandoned
+from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.attempt_log import AttemptLog
 from logmq.api.task_queue.definition import TaskRegistry
 from logmq.api.task_queue.failures import LostAttempts
 from logmq.api.task_queue.handlers import EventHandler
-from logmq.api.task_queue.options import DEFAULT_ATTEMPTS, GROUP, queue_topic
+from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
 from logmq.api.task_queue.running import TaskRunner
+from logmq.api.work import django
 from logmq.api.work.awaiting import await_executor
 from logmq.api.work.mixed import work_mixed
 from logmq.api.work.options import Label, WorkArguments, WorkOptions, check_handler, is_coroutine_handler, work_options
@@ -93,7 +96,7 @@ def plan_work(
     if handlers is None:
         if group is not None:
             remedy = "to choose among the declared handlers, use groups"
-            raise ValueError(f"group needs handlers; tasks always run in the group {GROUP!r}; {remedy}")
+            raise ValueError(f"group needs handlers; tasks always run in the group {registry.group!r}; {remedy}")
         return _work_on_tasks(registry, queues, groups, arguments, label)
     if group is None or queues is not None or groups is not None:
         raise ValueError("handlers need a group, and cannot be combined with queues or groups")
@@ -117,16 +120,17 @@ def _work_on_tasks(
     if not runs_everything:
         handlers = [] if groups is None else _chosen_handlers(handlers, groups)
     tasks = dict(registry.by_name) if runs_everything or queues is not None else {}
-    if not tasks and (queues is not None or not handlers):
+    has_other_work = handlers or (runs_everything and registry.outboxes)
+    if not tasks and (queues is not None or not has_other_work):
         raise ValueError("there are no tasks; define them with @mq.task, and import their modules first")
     functions = [*tasks.values(), *handlers]
     for one in functions:
         _ = one._signature  # a wrong annotation must not look like a job that waits for newer code
 
     used_topics = registry.declared_topics()
-    chosen = {} if queues is None else _chosen_queues(queues)
+    chosen = {} if queues is None else _chosen_queues(queues, registry.group)
     drained = {topic: queue for topic, queue in chosen.items() if topic not in used_topics}
-    topics = {GROUP: sorted(chosen or used_topics)} if tasks else {}
+    topics = {registry.group: sorted(chosen or used_topics)} if tasks or not handlers else {}
     for handler in handlers:
         topics.setdefault(handler.group, []).append(handler.topic)
 
@@ -158,10 +162,10 @@ def _chosen_handlers(handlers: list[EventHandler], groups: Iterable[str]) -> lis
     return [handler for handler in handlers if handler.group in chosen]
 
 
-def _chosen_queues(queues: Iterable[str]) -> dict[str, str]:
+def _chosen_queues(queues: Iterable[str], group: str) -> dict[str, str]:
     """Their names by topic."""
     check_several(queues, "queues")
-    chosen = {queue_topic(queue): queue for queue in queues}
+    chosen = {queue_topic(queue, group): queue for queue in queues}
     if not chosen:
         raise ValueError("queues must not be empty; None stands for all")
     return chosen
@@ -248,6 +252,12 @@ def run(log: WorkerClient, work: Work) -> bool:
     declarations = _set_up(log, work)  # first, so that a signal still ends a worker that cannot reach its broker
     options = _with_upkeep(log, work, lambda: declarations)
 
+    is_one_at_a_time = options.processes is None and options.concurrency == 1
+    with django.lent_by_test(to_jobs=is_one_at_a_time) if test_brokers and work.application else nullcontext():
+        return _execute(log, work, options)
+
+
+def _execute(log: WorkerClient, work: Work, options: WorkOptions) -> bool:
     executor: ProcessExecutor | ThreadExecutor
     if options.processes is not None:
         executor = ProcessExecutor(work.handler, options, log._runner, is_async=work.has_coroutines)

@@ -11,6 +11,7 @@ rules.py         what can differ between the kinds of job in one worker
 calls.py         calls the handler
 contexts.py      the context variables of a job, and the program's set-up and tear-down
 stacks.py        where a job is when it is interrupted
+django/          Django's connections around jobs and forks, if the program uses Django
 signals.py       SIGTERM and Ctrl-C
 first_process.py an init process for a command that runs first in a container
 

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from logmq.api.jobs import observing
 from logmq.api.jobs.handles import HeldJob
 from logmq.api.jobs.state import Hold
+from logmq.api.work import django
 from logmq.api.work.options import wrong_handler
 from logmq.log_relay import logger
 from logmq.wire.jobs import Outcome
@@ -24,16 +25,17 @@ J = TypeVar("J", bound=HeldJob[Any])
 _log = logger("logmq.jobs")
 
 
-def call_handler(handler: Callable[[J], object], job: J) -> None:
+def call_handler(handler: Callable[[J], object], job: J, threads: django.JobThreads) -> None:
     """Run a job with a blocking handler. Raises: what it raises; WrongHandler."""
-    with observing.running(job):
+    with observing.running(job), threads.job():
         result_of(handler, job)
 
 
 async def await_handler(handler: Callable[[J], Awaitable[object]], job: J) -> None:
     """Run a job with an asynchronous handler. Raises: what it raises; WrongHandler."""
     with observing.running(job):
-        await awaitable_of(handler, job)
+        async with django.async_job():
+            await awaitable_of(handler, job)
 
 
 def result_of(handler: Callable[[J], object], job: J) -> object:

@@ -24,7 +24,7 @@ from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.handles import JobHandle, log_failure
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.jobs.state import Hold
-from logmq.api.work import buffers, calls, files, forks
+from logmq.api.work import buffers, calls, django, files, forks
 from logmq.api.work.contexts import JobContexts, Kept, Lifespan, LifespanTask, Variables, adopt_variables, living
 from logmq.api.work.interrupts import Interrupts, JobInterrupted, Pipes, Reaction
 from logmq.api.work.memory import OwnMemory
@@ -81,6 +81,8 @@ class ChildPlan(NamedTuple):
     """Configures a child that has not inherited its parent's state, before anything else."""
     inherited_files: files.Inherited | None = None
     """Set if the child is a copy of its parent."""
+    load_program: Callable[[], object] | None = None
+    """See `WorkOptions.load_program`."""
 
 
 class ChildEnds(NamedTuple):
@@ -170,6 +172,7 @@ class JobRunner(JobHandle):
         self._sending = threading.RLock()
         self._asyncio = asyncio.Runner()
         """All asynchronous jobs share its event loop, so that they can share connections."""
+        self._django = django.JobThreads()
         self._memory = None
         if (size_max := plan.limits.memory_size_max) is not None:
             self._memory = OwnMemory(size_max, is_forked=plan.start_method != "spawn")
@@ -194,6 +197,9 @@ class JobRunner(JobHandle):
 
     def _set_up(self, stack: ExitStack) -> Variables:
         plan = self._plan
+        if plan.start_method == "fork":
+            django.after_fork()
+        stack.callback(django.end_thread)
         if plan.prepare is not None:
             plan.prepare()
         if plan.start_method == "fork":
@@ -246,7 +252,7 @@ class JobRunner(JobHandle):
                 if job is not None and is_async:
                     self._call_async(job)
                 elif job is not None:
-                    calls.call_handler(self._call_handler, job)
+                    calls.call_handler(self._call_handler, job, self._django)
             except BaseException as error:
                 if os.getpid() != self._pid:  # the job has forked, and this is the exit of its own child
                     raise

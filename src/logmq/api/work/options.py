@@ -87,6 +87,8 @@ class WorkOptions(NamedTuple):
     """Called on the event loop before a running job is made to fail with this error, as at its time limit."""
     prepare_child: Callable[[], object] | None = None
     """What each child process calls first."""
+    load_program: Callable[[], object] | None = None
+    """Imports the program as this process has done, for a child that needs Django before it can import the handler."""
     on_killed: Callable[[Any, Exception], None] | None = None
     """Called on the caller's thread with a job whose process has crashed or had to be killed.
 

@@ -206,6 +206,7 @@ class ProcessExecutor(BlockingExecutor):
             listener_keys=list(self._log_handlers),
             connect=self._runner.session.connect_child,
             prepare=options.prepare_child,
+            load_program=options.load_program,
         )
         self._children: list[_Child] = []
         """Only the caller's thread changes this."""

@@ -11,10 +11,11 @@ from collections.abc import Callable
 from concurrent.futures import wait
 from contextlib import ExitStack, closing
 from contextvars import copy_context
+from functools import partial
 from multiprocessing.process import BaseProcess
 from typing import Any, Protocol, cast
 
-from logmq.api.work import forks, interrupts, orphans
+from logmq.api.work import django, forks, interrupts, orphans
 from logmq.api.work.child import PROCESS_NAME, ChildEnds, ChildPlan, main, mark_value
 from logmq.api.work.template import Template
 from logmq.clock import monotonic
@@ -153,7 +154,10 @@ class Starter:
 
     def __init__(self, plan: ChildPlan) -> None:
         self._plan = plan
-        self._template = Template(plan) if plan.start_method == "fork" else None
+        self._template = None
+        if plan.start_method == "fork":
+            django.before_fork()
+            self._template = Template(plan)
         self._guard = None
         if sys.executable and not getattr(sys, "frozen", False):  # otherwise there is no interpreter to run it
             try:
@@ -196,7 +200,11 @@ class Starter:
     def _new_process(self, ends: ChildEnds, check_wait: Callable[[], None]) -> _Process:
         if self._template is not None:
             return self._template.start(ends, check_wait)
-        process = multiprocessing.Process(target=main, args=(self._plan, ends), name=PROCESS_NAME)
+        target: Callable[[ChildPlan, ChildEnds], None] = main
+        if django.is_set_up():
+            set_up = django.ChildSetUp(self._plan.load_program, self._plan.start_method == "forkserver")
+            target = partial(_main_after, set_up)
+        process = multiprocessing.Process(target=target, args=(self._plan, ends), name=PROCESS_NAME)
         _start_on_thread(process, check_wait)
         return _Spawned(process) if self._plan.start_method == "spawn" else process
 
@@ -210,6 +218,11 @@ class Starter:
         if self._template is not None:
             self._template.poll()
         orphans.reap()
+
+
+def _main_after(_set_up: object, plan: ChildPlan, ends: ChildEnds) -> None:
+    """A process's target is unpickled before its arguments."""
+    main(plan, ends)
 
 
 def _is_running(pid: int) -> bool:

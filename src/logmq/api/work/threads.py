@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.observing import job_scope
 from logmq.api.jobs.state import Hold
-from logmq.api.work import calls, pools
+from logmq.api.work import calls, django, pools
 from logmq.api.work.blocking import BlockingExecutor
 from logmq.api.work.contexts import JobContexts, Variables, living
 from logmq.api.work.options import WorkOptions, check_handler
@@ -53,6 +53,7 @@ class ThreadExecutor(BlockingExecutor):
         self._options = options
         self._variables: Variables = {}
         """Those that the program's set-up has set."""
+        self._django = django.JobThreads()
         self._thread_count = 0
         self._unassigned: deque[Hold] = deque()
         """The jobs that wait for a new thread."""
@@ -72,6 +73,7 @@ class ThreadExecutor(BlockingExecutor):
             try:
                 super().run()
             finally:
+                self._django.close()
                 if self._options.abandon_pools and self._callers:
                     pools.leave_at_exit()
 
@@ -190,7 +192,7 @@ class ThreadExecutor(BlockingExecutor):
         with job_scope(hold):
             try:
                 if (job := self._handles[hold.group].job(Job, hold, self._options.codecs[hold.topic])) is not None:
-                    calls.call_handler(self._handler, job)
+                    calls.call_handler(self._handler, job, self._django)
             except BaseException as error:
                 self._dispatcher.decide(hold, error)
             else:

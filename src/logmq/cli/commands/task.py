@@ -43,6 +43,7 @@ from logmq.wire.http.queues import (
     DESCRIBE_JOB,
     FIND_JOB,
     LIST_PARENTS,
+    LIST_QUEUES,
     LIST_QUEUES_OF_GROUP,
     RETRY_JOBS,
     JobAnswer,
@@ -51,6 +52,7 @@ from logmq.wire.http.queues import (
     JobsToRetry,
     ParentAnswer,
     ParentsQuery,
+    QueuesQuery,
 )
 from logmq.wire.job_records import as_uuid
 from logmq.wire.job_state import as_task_word
@@ -63,7 +65,12 @@ _ARGUMENTS_SIZE = 60
 _PARENTS_SHOWN = 10
 
 _group_option = click.option(
-    "--group", default=calls.DEFAULT_GROUP, metavar="NAME", help="The application's group, such as django or celery."
+    "group",
+    "--group",
+    "--application",
+    default=calls.DEFAULT_GROUP,
+    metavar="NAME",
+    help="The application's name, or a group such as django or celery.",
 )
 _queue_option = click.option("--queue", metavar="NAME", help="Only this queue, such as default.")
 _uuid_argument = argument("uuid", metavar="UUID", help="The job's uuid, or its id together with --queue.")
@@ -102,6 +109,15 @@ def list_tasks(group: str, queue: str | None, server: Address, output: OutputFor
     tasks = _call(server, calls.LIST_TASKS(calls.ApplicationQuery(group, queue))).tasks
     headers = ["TASK", "QUEUES", "DONE", "RETRIED", "FAILED", "CANCELLED", "EXPIRED", "PER MINUTE", "DURATION", "WAIT"]
     _print(output, tasks, headers, list(map(_task_row, tasks)), "no job of a task has ended since the broker started")
+    if not tasks and output is not OutputFormat.JSON:
+        _name_other_applications(server, group)
+
+
+def _name_other_applications(server: Address, group: str) -> None:
+    queues = call(server, LIST_QUEUES(QueuesQuery())).queues
+    others = {one.group for one in queues if calls.queue_name(one.group, one.topic) != one.topic} - {group}
+    if others:
+        click.echo(f"for another application, pass --application with its name: {', '.join(sorted(others))}", err=True)
 
 
 def _task_row(one: calls.TaskLine) -> list[Cell]:

@@ -16,9 +16,9 @@ import click
 
 from logmq.api.async_client import AsyncLog, BlockingTwin
 from logmq.api.log import Log
+from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.command import FLAGS, LOG_FLAGS, flag_name, run_command, work_arguments
 from logmq.api.task_queue.log_setup import FORMATS, LEVELS, LogSetup
-from logmq.api.task_queue.options import queue_topic
 from logmq.api.task_queue.reloading import Reloader
 from logmq.api.task_queue.worker import NoSuchQueue, plan_work
 from logmq.api.work.first_process import run_under_init_if_safe
@@ -88,14 +88,16 @@ def worker(
         work = plan_work(log._tasks, None, None, queues or None, arguments, flag_name, groups or None)
     except (TypeError, ValueError) as error:
         raise click.UsageError(str(error)) from None
-    if inspect.isfunction(_imported(application)):
-        work = work._replace(options=work.options._replace(prepare_child=partial(_client, application)))
+    load = partial(_client, application)
+    prepare_child = load if inspect.isfunction(_imported(application)) else None
+    work = work._replace(options=work.options._replace(load_program=load, prepare_child=prepare_child))
 
     topics = work.task_topics
     used_topics = log._tasks.declared_topics()
     names = sorted(task.name for task in log._tasks.tasks() if task._options.topics.intersection(topics))
-    names += [f"the queue {queue}" for queue in queues if queue_topic(queue) not in used_topics]
+    names += [f"the queue {queue}" for queue in queues if queue_topic(queue, log._tasks.group) not in used_topics]
     names += dict.fromkeys(handler.name for handler in work.event_handlers)
+    names = names or ["the outbox"]
     setup = LogSetup(flags["log_level"], flags["log_format"])
     work = work._replace(on_ready=partial(_announce, log, names, setup))
     reloader = _reloader(application) if reload else None

@@ -6,22 +6,30 @@ api/outbox_databases.py explains the settings.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
 from django.conf import settings
 from django.db import OperationalError, connections
 
 from logmq.api.outbox_databases import MYSQL_ISOLATION, SQLITE_RETRY_S, is_sqlite_locked, mysql_write, sqlite_write
+from logmq.api.work.django import lending
 from logmq.clock import monotonic
-from logmq.django.outbox import lending
 from logmq.log_relay import logger
 
 _log = logger("logmq.outbox")
 
 _RELAY_LOCK_S = 0.1
 """How long a relay may have reserved SQLite before it notices a reader and gives way, if it loses the processor."""
+
+
+@contextmanager
+def borrowed(database: str) -> Iterator[bool]:
+    """Within this block, this thread uses the connection that a test has lent. Yields whether there is one."""
+    loan = lending.loan_of(database)
+    with nullcontext() if loan is None else loan.borrowed():
+        yield loan is not None
 
 
 class RelayConnection:
@@ -35,7 +43,7 @@ class RelayConnection:
     @contextmanager
     def reading(self) -> Iterator[None]:
         """A block with one query."""
-        with lending.borrowed(self._database) as is_borrowed:
+        with borrowed(self._database) as is_borrowed:
             if not is_borrowed:
                 self._prepare(connections[self._database])
             yield
@@ -83,8 +91,9 @@ def on_connection_created(connection: Any, **_: object) -> None:
     """Protect each connection to a SQLite database that has an outbox."""
     if connection.vendor != "sqlite" or _outlast_relay in connection.execute_wrappers:
         return
-    backends = getattr(settings, "TASKS", {}).values()
-    if any(backend.get("OPTIONS", {}).get("OUTBOX") == connection.alias for backend in backends):
+    of_backends = [backend.get("OPTIONS", {}) for backend in getattr(settings, "TASKS", {}).values()]
+    all_options = [getattr(settings, "LOGMQ", None), *of_backends]
+    if any(isinstance(options, Mapping) and options.get("OUTBOX") == connection.alias for options in all_options):
         connection.execute_wrappers.insert(0, _outlast_relay)  # `execute_wrapper` removes the last one at its end
 
 

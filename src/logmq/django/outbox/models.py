@@ -6,7 +6,7 @@ from django.db import models
 
 
 class OutboxJob(models.Model):
-    """A task that was enqueued, and that no relay has finished sending."""
+    """A job or an event that no relay has finished sending. `backend` is an alias in TASKS, or `@` and a group."""
 
     id = models.BigAutoField(primary_key=True)
     backend = models.CharField(max_length=100)

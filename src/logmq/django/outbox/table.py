@@ -1,63 +1,94 @@
-"""The rows of one backend in the outbox table, and their relay."""
+"""The rows of the outbox table, and the statements of their relay."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
+from contextlib import closing
 from functools import partial
 from typing import Any
 
-from django.db import connections, reset_queries
+from django.apps import apps
+from django.conf import settings
+from django.db import connections, reset_queries, transaction
 from django.db.models import BigIntegerField, F
 from django.db.models.functions import Coalesce
 
-from logmq.api.arguments.values import with_job_headers
-from logmq.api.outbox import Relay, Row, decode_message, encode_message
+from logmq.api.outbox import Row, Table
 from logmq.api.outbox_databases import mysql_delete_hint
-from logmq.django.messages import Call, decode, encode
-from logmq.django.outbox import lending
-from logmq.django.outbox.connection import RelayConnection
-from logmq.django.outbox.models import OutboxJob
-from logmq.django.store import TaskStore
+from logmq.api.task_queue.outboxes import NewRow
+from logmq.api.work import django
+from logmq.api.work.django import lending
+from logmq.django.outbox.connection import RelayConnection, borrowed
+
+_APP = "logmq.django.outbox"
+_INSERT_COUNT_MAX = 100
+"""MySQL limits the size of a statement."""
 
 
-class OutboxTable:
-    """Adds and finds calls, on any thread."""
+class OutboxRows:
+    """The rows of one owner, which is a backend or an application. Thread-safe."""
 
-    def __init__(self, backend_alias: str, database: str, store: TaskStore) -> None:
-        self._backend_alias = backend_alias
+    def __init__(self, owner: str, database: str) -> None:
+        """Raises: ValueError: the project's settings do not allow this outbox."""
+        if database not in settings.DATABASES:
+            raise ValueError(f"OUTBOX must be a name in DATABASES, not {database!r}")
+        if not apps.is_installed(_APP):
+            raise ValueError(f"OUTBOX needs {_APP!r} in INSTALLED_APPS")
+        self._owner = owner
         self._database = database
-        self._store = store
+        self._model = apps.get_model("logmq_outbox", "OutboxJob")
+        self._test_connection: Any = None
+        """The last one that has added rows within a transaction, if this process runs tests."""
 
-    def add(self, call: Call) -> None:
-        """Insert a call, in the current transaction if there is one. This does not contact the broker."""
-        assert call.queue_name is not None
-        topic = self._store.namespace.topic("queue", call.queue_name)
-        headers = with_job_headers(None, None, call.run_after, None, call.priority)
-        message = encode_message(call.id, topic, encode(call), None, headers)
-        row = OutboxJob(backend=self._backend_alias, result_id=call.id, topic=topic.name, message=message)
-        lending.write(self._database, partial(row.save, force_insert=True, using=self._database))
+    def add(self, new_rows: Sequence[NewRow]) -> None:
+        """Insert rows in this thread's transaction, if it has one. Their uuids have no hyphens."""
+        rows = [
+            self._model(backend=self._owner, result_id=one.uuid, topic=one.topic, message=one.message)
+            for one in new_rows
+        ]
+        loan = lending.loan_of(self._database)
+        if loan is None or loan.connections.get(self._database) is connections[self._database]:
+            self._insert(rows)
+        else:  # a job in a test has a connection of its own, on which SQLite could not write
+            transaction.on_commit(partial(self._insert, rows), self._database)
 
-    def find(self, id: str) -> Call | None:
-        """The call with this id, if it is still in the table."""
-        if not id.isalnum():  # none of ours, and PostgreSQL would raise an error for some characters
-            return None
-        rows = _rows_of(self._backend_alias, self._database)
-        with lending.borrowed(self._database):
-            message = rows.filter(result_id=id).values_list("message", flat=True).first()
-        return None if message is None else _call_in(message)
+    def _insert(self, rows: list[Any]) -> None:
+        with borrowed(self._database):
+            self._model.objects.using(self._database).bulk_create(rows, batch_size=_INSERT_COUNT_MAX)
+            if django.is_testing() and connections[self._database].in_atomic_block:
+                self._test_connection = connections[self._database]
 
-    def relay(self) -> Relay:
-        """A new relay for these rows."""
-        return _CallRelay(self._backend_alias, self._database, self._store)
+    def find(self, id: str) -> bytes | None:
+        """The message of the row with this id, as this thread sees it."""
+        with borrowed(self._database):
+            return self._message_of(id)
+
+    def find_from_other_thread(self, id: str) -> bytes | None:
+        """The same on a thread of a pool, while the caller waits. Only in a test does it see uncommitted rows."""
+        if (connection := self._test_connection) is not None and connection.in_atomic_block:
+            with lending.using(connection):
+                return self._message_of(id)
+        with closing(connections[self._database]):
+            return self._message_of(id)
+
+    def _message_of(self, id: str) -> bytes | None:
+        message = self._query().filter(result_id=id).values_list("message", flat=True).first()
+        return None if message is None else bytes(message)
+
+    def for_relay(self) -> Table:
+        """The same rows for a new relay."""
+        return _RelayTable(self._query(), self._database)
+
+    def _query(self) -> Any:
+        return self._model.objects.using(self._database).filter(backend=self._owner)
 
 
 class _RelayTable:
     """The `Table` of api/outbox.py."""
 
-    def __init__(self, backend_alias: str, database: str) -> None:
+    def __init__(self, rows: Any, database: str) -> None:
         self._database = database
-        self._rows = _rows_of(backend_alias, database)
+        self._rows = rows
         self._connection = RelayConnection(database)
 
     @property
@@ -98,40 +129,10 @@ class _RelayTable:
     def delete(self, ids: Sequence[int]) -> None:
         """This is SQL, because `QuerySet.delete` opens a transaction."""
         with self._connection.writing(), connections[self._database].cursor() as cursor:
-            name = OutboxJob._meta.db_table
+            name = self._rows.model._meta.db_table
             hint = mysql_delete_hint(name) if cursor.db.vendor == "mysql" else ""
             places = ", ".join("%s" for _ in ids)
             cursor.execute(f"DELETE {hint} FROM {cursor.db.ops.quote_name(name)} WHERE id IN ({places})", ids)
 
     def disconnect(self) -> None:
         connections[self._database].close()
-
-
-class _CallRelay(Relay):
-    def __init__(self, backend_alias: str, database: str, store: TaskStore) -> None:
-        super().__init__(store.namespace.log, _RelayTable(backend_alias, database))
-        self._database = database
-        self._store = store
-
-    @contextmanager
-    def running(self, *, is_brief: bool = False) -> Iterator[None]:
-        with lending.lent_by_test(self._database), super().running(is_brief=is_brief):
-            yield
-
-    def prepare(self, topic: str, message: bytes) -> None:
-        queue_name = _call_in(message).queue_name
-        assert queue_name is not None
-        self._store.queue_topic(queue_name)
-
-    def on_sent(self, topic: str, rows: Sequence[Row]) -> None:
-        """The jobs are looked up, because ours may be the duplicates that the queue skips."""
-        jobs = self.stored_jobs(topic, rows)
-        self._store.job_keys.save_relayed(jobs.values())
-
-
-def _rows_of(backend_alias: str, database: str) -> Any:
-    return OutboxJob.objects.using(database).filter(backend=backend_alias)
-
-
-def _call_in(message: bytes) -> Call:
-    return decode(decode_message(message).value, Call)

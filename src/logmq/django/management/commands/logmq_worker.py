@@ -1,37 +1,38 @@
-"""`manage.py logmq_worker`: runs the tasks of a `TaskBackend`."""
+"""`manage.py logmq_worker`: runs the tasks and handlers of `mq`, or the tasks of a `TaskBackend`."""
 
 from __future__ import annotations
 
 import os
+import sys
 from argparse import ArgumentParser, BooleanOptionalAction
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from django.apps import apps
 from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError
-from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, DEFAULT_TASK_QUEUE_NAME, task_backends
-from django.tasks.exceptions import InvalidTaskBackend
+from django.db import connections
 from django.utils.autoreload import get_child_arguments
-from django.utils.module_loading import import_string
+from django.utils.module_loading import autodiscover_modules, import_string
 
+from logmq.api.task_queue.applications import queue_of
 from logmq.api.task_queue.command import FLAGS, LOG_FLAGS, flag_name, run_command, work_arguments
 from logmq.api.task_queue.log_setup import FORMATS, LEVELS, LogSetup
 from logmq.api.task_queue.reloading import Reloader
-from logmq.api.task_queue.worker import Work, task_work_options
-from logmq.api.work.contexts import Lifespan
+from logmq.api.task_queue.worker import NoSuchQueue, Work, plan_work
 from logmq.api.work.first_process import run_under_init_if_safe
 from logmq.config.quantities import parse_duration, parse_size
-from logmq.django.attempt import CLEAN_UP_S, TaskRunner
-from logmq.django.backend import TaskBackend
-from logmq.django.declared import Declarations
-from logmq.django.environment import close_before_fork, project_lifespan, set_up_django, worker_process
-from logmq.django.event_loop import LoopOptions
+from logmq.django.environment import worker_process
 from logmq.errors import LogMQError
 
 if TYPE_CHECKING:
-    from logmq.api.outbox import Relay
+    from logmq.api.task_queue.clients import WorkerClient
+
+_DEFAULT_BACKEND = "default"
+_HAS_TASKS_FRAMEWORK = find_spec("django.tasks") is not None
+_CHECK_CODE = "from django.utils.module_loading import autodiscover_modules; autodiscover_modules('tasks')"
 
 
 def seconds(text: str) -> float:
@@ -57,7 +58,7 @@ _KINDS: dict[str, dict[str, Any]] = {
 class Command(BaseCommand):
     """The worker."""
 
-    help = "Run the tasks of a LogMQ backend, until SIGTERM or Ctrl-C."
+    help = "Run the project's tasks and event handlers, until SIGTERM or Ctrl-C."
 
     _is_the_program = False
 
@@ -70,8 +71,13 @@ class Command(BaseCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Define the flags."""
         add = parser.add_argument
-        add("--backend", default=DEFAULT_TASK_BACKEND_ALIAS, help="The backend's name in TASKS (default: %(default)s).")
-        add("--queue", action="append", help="A queue to work on; can be repeated (default: all in QUEUES).")
+        add(
+            "--backend",
+            help="Run the tasks of this backend in TASKS (default: the backend 'default', if that is LogMQ's).",
+        )
+        add("--no-backend", action="store_true", help="Run the tasks of mq, although TASKS has a backend of LogMQ.")
+        add("--queue", action="append", help="A queue to work on; can be repeated (default: all).")
+        add("--group", action="append", help="A group of mq's handlers to run; can be repeated (default: all).")
         for flag in FLAGS + LOG_FLAGS:
             add(flag.name, default=flag.default, help=flag.help, **_KINDS[flag.kind])
         add("--reload", action=BooleanOptionalAction, help="Restart when code changes (default: with DEBUG).")
@@ -79,28 +85,69 @@ class Command(BaseCommand):
             "--event-loop",
             choices=("shared", "own", "auto"),
             default="shared",
-            help="Whether async code shares one event loop (the default), or each call has its own. auto means shared.",
+            help="Whether a backend's async code shares one event loop, or each call has its own (default: shared).",
         )
 
     def handle(self, **flags: Any) -> None:
         """Work until there is a reason to stop. Raises: CommandError."""
-        backend = _backend(flags["backend"])
-        queues = _queues(backend, flags["queue"])
-        work = _plan(backend, queues, flags)
-        if flags["verbosity"]:
-            work = work._replace(on_ready=partial(self._announce, backend, queues))
-        if flags["processes"] is not None:
-            close_before_fork()
-
+        alias = _chosen_backend(flags)
         try:
-            with worker_process():
-                reloader = _reloader() if self._reloads(flags) else None
-                run_command(backend._store.namespace.log, work, reloader, self._log_setup(flags))
-        except LogMQError as error:
+            if alias is None:
+                self._run_client(flags)
+            else:
+                self._run_backend(alias, flags)
+        except (LogMQError, NoSuchQueue) as error:
             raise CommandError(str(error)) from error
 
-    def _announce(self, backend: TaskBackend, queues: list[str]) -> None:
-        self.stdout.write(f"Working on {', '.join(queues)} at {backend._options.url.masked()}")
+    def _run_client(self, flags: dict[str, Any]) -> None:
+        from logmq.django.client import mq  # noqa: PLC0415 - a project that uses only the backend has no such setting
+
+        if flags["event_loop"] == "own":
+            raise CommandError("--event-loop own is only for a backend in TASKS")
+        autodiscover_modules("tasks")
+        if not (mq._tasks.by_name or mq._tasks.handlers or mq._tasks.outboxes):
+            remedy = "define them with @mq.task in the tasks.py of an installed application"
+            raise CommandError(f"there are no tasks; {remedy}, or put logmq.django.TaskBackend into TASKS")
+
+        arguments = work_arguments(flags)
+        try:
+            if mq._lifespan_path is not None:
+                arguments["lifespan"] = import_string(mq._lifespan_path)
+            work = plan_work(mq._tasks, None, None, flags["queue"], arguments, flag_name, flags["group"])
+        except (ImportError, TypeError, ValueError) as error:
+            raise CommandError(str(error)) from error
+
+        names = [*map(queue_of, work.task_topics), *(handler.name for handler in work.event_handlers)]
+        place = ", ".join(map(str, mq._runner().session.seeds))
+        check = ["shell", "--command", _CHECK_CODE]
+        self._run(mq, work, flags, f"{', '.join(names) or 'the outbox'} at {place}", check)
+
+    def _run_backend(self, alias: str, flags: dict[str, Any]) -> None:
+        if not _HAS_TASKS_FRAMEWORK:
+            raise CommandError("a backend in TASKS needs Django 6.0 or newer")
+        if flags["group"]:
+            raise CommandError("--group is only for the handlers of mq; add --no-backend")
+        from logmq.django import worker  # noqa: PLC0415 - it needs Django 6
+
+        backend = worker.checked_backend(alias)
+        queues = worker.chosen_queues(backend, flags["queue"])
+        work = worker.plan_backend_work(backend, queues, flags)
+        if flags["backend"] is None and "logmq.django.client" in sys.modules:
+            self.stderr.write("This worker runs the backend in TASKS. For the tasks of mq, start one with --no-backend")
+        with worker_process():
+            subject = f"{', '.join(queues)} at {backend._options.url.masked()}"
+            self._run(backend._store.namespace.log, work, flags, subject, ["check"])
+
+    def _run(self, log: WorkerClient, work: Work, flags: dict[str, Any], subject: str, check: list[str]) -> None:
+        """`check` is a management command that fails if the code cannot be loaded."""
+        if flags["verbosity"]:
+            work = work._replace(on_ready=partial(self._announce, subject))
+        if self._is_the_program:  # whatever the import has opened would stay idle for ever
+            _close_connections()
+        run_command(log, work, _reloader(check) if self._reloads(flags) else None, self._log_setup(flags))
+
+    def _announce(self, subject: str) -> None:
+        self.stdout.write(f"Working on {subject}")
         self.stdout.flush()
 
     def _log_setup(self, flags: dict[str, Any]) -> LogSetup | None:
@@ -119,84 +166,27 @@ class Command(BaseCommand):
         return bool(settings.DEBUG) and flags["timeout"] is None and os.name == "posix"
 
 
-class _Project(NamedTuple):
-    """The worker's `Application`."""
+def _chosen_backend(flags: dict[str, Any]) -> str | None:
+    """The name in TASKS of the backend to run; None for `mq`."""
+    if flags["backend"] is not None and flags["no_backend"]:
+        raise CommandError("use either --backend or --no-backend")
+    if flags["backend"] is not None:
+        return str(flags["backend"])
+    if flags["no_backend"] or not _HAS_TASKS_FRAMEWORK:
+        return None
+    from logmq.django.worker import is_backend  # noqa: PLC0415 - it needs Django 6
 
-    backend: TaskBackend
-    queue_names: dict[str, str]
-    """By topic."""
-
-    def prepare(self, _: object, topic: str) -> None:
-        self.backend._store.queue_topic(self.queue_names[topic])
-
-    def declarations(self, *_: object) -> list[Declarations]:
-        return [Declarations(self.backend)]
-
-    def relays(self, _: object) -> list[Relay]:
-        outbox = self.backend._outbox
-        return [] if outbox is None else [outbox.relay()]
+    return _DEFAULT_BACKEND if is_backend(_DEFAULT_BACKEND) else None
 
 
-def _plan(backend: TaskBackend, queues: list[str], flags: dict[str, Any]) -> Work:
-    namespace = backend._store.namespace
-    queue_names = {namespace.topic("queue", queue).name: queue for queue in queues}
-    arguments = work_arguments(flags)
-    arguments["lifespan"] = _lifespan(backend)
-    try:
-        options = task_work_options(queue_names, namespace.name, arguments, flag_name)
-    except ValueError as error:
-        raise CommandError(str(error)) from error
-
-    loop_options = LoopOptions(
-        is_shared=flags["event_loop"] != "own",
-        is_concurrent=flags["concurrency"] > 1,
-        time_limit_s=options.time_limit_s,
-    )
-    runner = TaskRunner(backend.alias, queue_names, options.plan.name, options.time_limit_s, loop_options)
-    options = options._replace(prepare_child=set_up_django, on_killed=runner.on_killed, clean_up_s=CLEAN_UP_S)
-    return Work(runner.run, options, application=_Project(backend, queue_names))
+def _close_connections() -> None:
+    for connection in connections.all(initialized_only=True):
+        connection.close()
+        if hasattr(connection, "close_pool"):
+            connection.close_pool()
 
 
-def _reloader() -> Reloader:
+def _reloader(check: list[str]) -> Reloader:
     command = list(map(str, get_child_arguments()))
     program = command[: command.index("logmq_worker")]
-    return Reloader(command, [*program, "check"], [Path(app.path) for app in apps.get_app_configs()])
-
-
-def _lifespan(backend: TaskBackend) -> Lifespan:
-    """Children import the project's function by its path. Raises: CommandError."""
-    if (path := backend._options.lifespan_path) is not None:
-        try:
-            import_string(path)
-        except ImportError as error:
-            raise CommandError(f"cannot import the LIFESPAN {path}: {error}") from error
-    return partial(project_lifespan, path)
-
-
-def _backend(alias: str) -> TaskBackend:
-    try:
-        backend = task_backends[alias]
-    except InvalidTaskBackend as error:
-        raise CommandError(str(error)) from error
-    if not isinstance(backend, TaskBackend):
-        raise CommandError(f"TASKS[{alias!r}] uses {type(backend).__name__}, not logmq.django.TaskBackend")
-    if errors := backend.check():  # `call_command` skips the system checks
-        raise CommandError("\n".join(error.msg for error in errors))
-    return backend
-
-
-def _queues(backend: TaskBackend, named: list[str] | None) -> list[str]:
-    """An empty `QUEUES` allows any name. A queue that has left it can still be drained."""
-    queues = sorted(set(named or backend.queues or [DEFAULT_TASK_QUEUE_NAME]))
-    for queue in queues:
-        if backend.queues and queue not in backend.queues and not _exists(backend, queue):
-            raise CommandError(f"unknown queue {queue!r}; QUEUES has {', '.join(sorted(backend.queues))}")
-    return queues
-
-
-def _exists(backend: TaskBackend, queue: str) -> bool:
-    namespace = backend._store.namespace
-    try:
-        return namespace.topic("queue", queue).name in namespace.log.topics()
-    except LogMQError as error:
-        raise CommandError(f"unknown queue {queue!r}, which the broker cannot be asked about: {error}") from error
+    return Reloader(command, [*program, *check], [Path(app.path) for app in apps.get_app_configs()])

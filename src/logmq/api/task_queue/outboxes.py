@@ -1,0 +1,76 @@
+"""What the outboxes of SQLAlchemy and Django share: the rows for jobs and events, and their relay."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, Unpack
+
+from logmq.api.arguments.values import Duration, bytes_of, with_job_headers
+from logmq.api.outbox import Event, Relay, Table, decode_job, encode_message
+from logmq.api.session.handles import Headers, Key, TopicHandle
+from logmq.clock import SYSTEM_CLOCK
+from logmq.wire.job_records import new_uuid
+
+if TYPE_CHECKING:
+    from logmq.api.task_queue.clients import WorkerClient
+    from logmq.api.task_queue.definition import TaskClient, TaskRegistry
+    from logmq.api.task_queue.messages import TaskMessage
+
+
+class SendArguments(TypedDict, total=False):
+    """The keyword arguments of an outbox's `send`."""
+
+    key: Key | None
+    headers: Headers | None
+    delay: Duration | None
+    due: datetime | None
+    dedup_id: Key | None
+    priority: int | None
+
+
+class NewRow(NamedTuple):
+    """A row that has yet to be inserted."""
+
+    uuid: str
+    topic: str
+    message: bytes
+
+
+def job_row(log: TaskClient, job: TaskMessage) -> NewRow:
+    """The row for a job."""
+    topic = TopicHandle[bytes](job.topic, bytes, log._time_source())
+    return NewRow(job.uuid, job.topic, encode_message(job.uuid, topic, job.value, job.key, job.headers))
+
+
+def event_row(log: TaskClient, topic: TopicHandle[Any], value: object, /, **options: Unpack[SendArguments]) -> NewRow:
+    """Check and encode the arguments of `send`. Raises: TypeError, ValueError."""
+    if not isinstance(topic, TopicHandle):
+        raise TypeError(f"topic must be what mq.topic(name, type) returns, not {type(topic).__name__}")
+    if topic._client is not log:
+        raise ValueError(f"topic {topic.name} belongs to another client than this outbox")
+    known = SendArguments.__annotations__
+    for option in options.keys() - known:
+        raise TypeError(f"an outbox cannot send with {option!r}; its options are {', '.join(known)}")
+
+    get = options.get
+    headers = with_job_headers(get("headers"), get("delay"), get("due"), get("dedup_id"), get("priority"))
+    key = None if get("key") is None else bytes_of(get("key"), "key")
+    encoded = None if value is None else topic._codec.encode(value)
+    uuid = new_uuid(SYSTEM_CLOCK.now_ms())
+    return NewRow(uuid, topic.name, encode_message(uuid, topic, encoded, key, headers, Event))
+
+
+class ClientRelay(Relay):
+    """Relays the jobs and events of a client."""
+
+    def __init__(
+        self, log: WorkerClient, tasks: TaskRegistry, table: Table, poll_interval_s: float | None = None
+    ) -> None:
+        super().__init__(log, table, poll_interval_s)
+        self._worker_client = log
+        self._tasks = tasks
+
+    def prepare(self, topic: str, message: bytes) -> None:
+        """The topic of an event needs no set-up."""
+        if decode_job(message) is not None:
+            self._tasks.prepare(self._worker_client, topic)

@@ -1,0 +1,115 @@
+"""Lets the threads of a worker that is started in a `TestCase` use the test's database connections.
+
+No other connection sees the rows in the test's transaction, and with SQLite no other could add one.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
+from typing import Any
+
+from django import db
+
+_PATIENCE_S = 1.0
+"""A job waits so long for the connections. Only a job that has exceeded its time limit keeps them for longer."""
+
+
+class Loan:
+    """The connections of a test that is waiting for a worker. One thread at a time uses them."""
+
+    def __init__(self) -> None:
+        self.connections = {one.alias: one for one in db.connections.all(initialized_only=True) if one.in_atomic_block}
+        self._lock = threading.RLock()
+
+    @contextmanager
+    def borrowed(self, patience_s: float = -1) -> Iterator[None]:
+        """Within this block, they are this thread's connections."""
+        with ExitStack() as stack:
+            if self._lock.acquire(timeout=patience_s):
+                stack.callback(self._lock.release)
+            for connection in list(self.connections.values()):
+                stack.enter_context(using(connection))
+            yield
+
+    @contextmanager
+    def job(self) -> Iterator[None]:
+        """A block for a job. Its `on_commit` callbacks run at the end, and its errors spare the test's transaction."""
+        with self.borrowed(_PATIENCE_S), ExitStack() as stack:
+            for connection in list(self.connections.values()):
+                stack.enter_context(_committing(connection))
+                stack.enter_context(_recovering(connection))
+            yield
+
+
+_loans: list[Loan] = []
+_loan_to_jobs: ContextVar[Loan | None] = ContextVar("logmq loan", default=None)
+
+
+@contextmanager
+def lent_by_test(to_jobs: bool) -> Iterator[None]:
+    """Within this block, relays borrow the connections on which this thread has a transaction, and so may jobs."""
+    loan = Loan()
+    if not loan.connections:
+        yield
+        return
+
+    _loans.append(loan)
+    token = _loan_to_jobs.set(loan if to_jobs else None)
+    try:
+        yield
+    finally:
+        _loan_to_jobs.reset(token)
+        _loans.remove(loan)
+        loan.connections = {}
+
+
+def loan_of(database: str) -> Loan | None:
+    """The current loan, if it includes the connection to this database."""
+    return next((loan for loan in _loans.copy() if database in loan.connections), None)
+
+
+def loan_to_jobs() -> Loan | None:
+    """The loan for the jobs of the worker to which the current context belongs."""
+    return _loan_to_jobs.get()
+
+
+@contextmanager
+def using(connection: Any) -> Iterator[None]:
+    """Within this block, this thread uses another thread's connection."""
+    own = db.connections[connection.alias]
+    connection.inc_thread_sharing()
+    db.connections[connection.alias] = connection
+    try:
+        yield
+    finally:
+        db.connections[connection.alias] = own
+        connection.dec_thread_sharing()
+
+
+@contextmanager
+def _committing(connection: Any) -> Iterator[None]:
+    from django.test import TestCase  # noqa: PLC0415 - only tests get here
+
+    earlier_count = len(connection.run_on_commit)
+    try:
+        with TestCase.captureOnCommitCallbacks(using=connection.alias, execute=True):
+            yield
+    finally:
+        del connection.run_on_commit[earlier_count:]  # or the test could run them again
+
+
+@contextmanager
+def _recovering(connection: Any) -> Iterator[None]:
+    """Unlike `atomic`, this keeps what a failed job has written, unless the database cannot go on."""
+    savepoint = connection.savepoint()
+    try:
+        yield
+    finally:
+        try:
+            connection.savepoint_commit(savepoint)
+        except db.DatabaseError:
+            connection.set_rollback(False)
+            connection.savepoint_rollback(savepoint)

@@ -1,0 +1,100 @@
+"""`mq`, the project's client. It is made from the setting `LOGMQ` when it is first imported."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping
+from functools import cache, cached_property
+from typing import TYPE_CHECKING, Any
+
+from django.conf import settings
+from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
+from django.utils.module_loading import import_string
+
+from logmq.api.client import Client
+from logmq.api.session.runner import SessionThread
+from logmq.api.task_queue.middleware import Middleware, checked_middleware
+from logmq.api.task_queue.registry import Registry
+from logmq.api.work import django
+from logmq.arguments import check_several, checked
+from logmq.django.options import check_names
+from logmq.django.outbox.client import ClientOutbox
+from logmq.errors import RequestError
+
+if TYPE_CHECKING:
+    from logmq.testing import Broker
+
+_CONNECTION_KEYS = ("SERVER", "USER", "PASSWORD", "TIMEOUT", "CONNECT_TIMEOUT", "COMPRESSION")
+_KEYS = (*_CONNECTION_KEYS, "APPLICATION", "TASK_DEFAULTS", "MIDDLEWARE", "LIFESPAN", "OUTBOX")
+
+
+class _ProjectTasks(Registry[Any]):
+    """Imports its middleware on first use, since that may import models, or `mq` itself."""
+
+    def __init__(self, setting: Mapping[str, Any]) -> None:
+        super().__init__(setting.get("APPLICATION"), setting.get("TASK_DEFAULTS"))
+        check_several(paths := setting.get("MIDDLEWARE", ()), "MIDDLEWARE")
+        self._middleware_paths = [checked(path, str, "each path in MIDDLEWARE") for path in paths]
+
+    @cached_property
+    def middleware(self) -> tuple[Middleware, ...]:  # type: ignore[override]
+        try:
+            return checked_middleware([import_string(path)() for path in self._middleware_paths])
+        except (ImportError, TypeError) as error:
+            raise ImproperlyConfigured(f"LOGMQ: cannot load MIDDLEWARE: {error}") from error
+
+
+class ProjectClient(Client):
+    """While Django runs tests, it uses a temporary broker instead of the configured one."""
+
+    def __init__(self, setting: Mapping[str, Any]) -> None:
+        """Raises: TypeError, ValueError, RequestError."""
+        check_names(setting, _KEYS, "the setting")
+        super().__init__(**{key.lower(): setting[key] for key in _CONNECTION_KEYS if key in setting})
+        self._tasks = _ProjectTasks(setting)
+        self._lifespan_path = _optional_text(setting, "LIFESPAN")
+        self._outbox = None
+        if (database := _optional_text(setting, "OUTBOX")) is not None:
+            self._outbox = ClientOutbox(self, database)
+        self._redirecting = threading.Lock()
+
+    def _runner(self) -> SessionThread:
+        if django.is_testing():
+            with self._redirecting:
+                if self._new_session == self._connector.new_session:  # the test has attached no broker of its own
+                    self._reconnect(_test_broker()._runner().session._new_session)
+        return super()._runner()
+
+
+def _optional_text(setting: Mapping[str, Any], key: str) -> str | None:
+    return None if setting.get(key) is None else checked(setting[key], str, key)
+
+
+@cache
+def _test_broker() -> Broker:
+    from logmq.testing import Broker  # noqa: PLC0415 - only tests get here
+
+    return Broker().start()
+
+
+def _project_client() -> ProjectClient:
+    try:
+        return ProjectClient(getattr(settings, "LOGMQ", {}))
+    except (TypeError, ValueError, RequestError) as error:
+        raise ImproperlyConfigured(f"LOGMQ: {error}") from None
+
+
+def _check(**_: object) -> list[checks.Error]:
+    """What can only be checked once all applications are loaded."""
+    try:
+        mq._tasks.middleware  # noqa: B018 - this imports it
+        if mq._outbox is not None:
+            mq._outbox.check()
+    except ImproperlyConfigured as error:
+        return [checks.Error(str(error), id="logmq.E002")]
+    return []
+
+
+mq = _project_client()
+checks.register(_check)

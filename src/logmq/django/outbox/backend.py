@@ -1,0 +1,59 @@
+"""The outbox of a `TaskBackend`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from logmq.api.arguments.values import with_job_headers
+from logmq.api.outbox import Relay, Row, Table, decode_message, encode_message
+from logmq.api.task_queue.outboxes import NewRow
+from logmq.django.messages import Call, decode, encode
+from logmq.django.outbox.table import OutboxRows
+from logmq.django.store import TaskStore
+
+
+class BackendOutbox:
+    """Adds and finds calls, on any thread."""
+
+    def __init__(self, backend_alias: str, database: str, store: TaskStore) -> None:
+        """Raises: as `OutboxRows`."""
+        self._rows = OutboxRows(backend_alias, database)
+        self._store = store
+
+    def add(self, call: Call) -> None:
+        """Insert a call, in the current transaction if there is one. This does not contact the broker."""
+        assert call.queue_name is not None
+        topic = self._store.namespace.topic("queue", call.queue_name)
+        headers = with_job_headers(None, None, call.run_after, None, call.priority)
+        self._rows.add([NewRow(call.id, topic.name, encode_message(call.id, topic, encode(call), None, headers))])
+
+    def find(self, id: str) -> Call | None:
+        """The call with this id, if it is still in the table."""
+        if not id.isalnum():  # none of ours, and PostgreSQL would raise an error for some characters
+            return None
+        message = self._rows.find(id)
+        return None if message is None else _call_in(message)
+
+    def relay(self) -> Relay:
+        """A new relay for these rows."""
+        return _CallRelay(self._rows.for_relay(), self._store)
+
+
+class _CallRelay(Relay):
+    def __init__(self, table: Table, store: TaskStore) -> None:
+        super().__init__(store.namespace.log, table)
+        self._store = store
+
+    def prepare(self, topic: str, message: bytes) -> None:
+        queue_name = _call_in(message).queue_name
+        assert queue_name is not None
+        self._store.queue_topic(queue_name)
+
+    def on_sent(self, topic: str, rows: Sequence[Row]) -> None:
+        """The jobs are looked up, because ours may be the duplicates that the queue skips."""
+        jobs = self.stored_jobs(topic, rows)
+        self._store.job_keys.save_relayed(jobs.values())
+
+
+def _call_in(message: bytes) -> Call:
+    return decode(decode_message(message).value, Call)

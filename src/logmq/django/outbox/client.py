@@ -1,0 +1,65 @@
+"""The outbox of `mq`, through which all its tasks are enqueued."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Unpack
+from uuid import UUID
+
+from asgiref.sync import sync_to_async
+from django.core.exceptions import ImproperlyConfigured
+
+from logmq.api.outbox import Message, Relay, decode_job
+from logmq.api.task_queue.outboxes import ClientRelay, NewRow, SendArguments, event_row, job_row
+from logmq.django.outbox.table import OutboxRows
+
+if TYPE_CHECKING:
+    from logmq.api.log import Log
+    from logmq.api.session.handles import TopicHandle
+    from logmq.api.task_queue.clients import WorkerClient
+    from logmq.api.task_queue.messages import TaskMessage
+
+
+class ClientOutbox:
+    """The client's `DefaultOutbox`. Thread-safe."""
+
+    def __init__(self, log: Log, database: str) -> None:
+        self._log = log
+        self.database = database
+        log._tasks.outbox = self
+        log._tasks.outboxes.append(self._relays)
+        log._tasks.outbox_lookups.append(self._find)
+
+    @cached_property
+    def _rows(self) -> OutboxRows:
+        try:
+            return OutboxRows(f"@{self._log._tasks.group}", self.database)
+        except ValueError as error:
+            raise ImproperlyConfigured(f"LOGMQ: {error}") from None
+
+    def check(self) -> None:
+        """Raises: ImproperlyConfigured."""
+        self._rows  # noqa: B018 - this checks the option
+
+    def add(self, messages: Sequence[TaskMessage]) -> None:
+        """Insert jobs, in the current transaction if there is one. This does not contact the broker."""
+        self._insert([job_row(self._log, message) for message in messages])
+
+    async def add_async(self, messages: Sequence[TaskMessage]) -> None:
+        """The same, on the thread that Django uses for the queries of async code."""
+        await sync_to_async(self.add)(messages)
+
+    def send(self, topic: TopicHandle[Any], value: object, **options: Unpack[SendArguments]) -> None:
+        """Insert an event."""
+        self._insert([event_row(self._log, topic, value, **options)])
+
+    def _insert(self, rows: list[NewRow]) -> None:
+        self._rows.add([row._replace(uuid=UUID(row.uuid).hex) for row in rows])
+
+    def _find(self, uuid: str) -> Message | None:
+        message = self._rows.find_from_other_thread(UUID(uuid).hex)
+        return None if message is None else decode_job(message)
+
+    def _relays(self, log: WorkerClient) -> list[Relay]:
+        return [ClientRelay(log, self._log._tasks, self._rows.for_relay())]

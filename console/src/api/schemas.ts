@@ -472,6 +472,7 @@ export interface components {
             worker?: string | null;
             error?: string | null;
             duplicate_of?: string | null;
+            release?: string | null;
         };
         ParentPage: {
             parents: components["schemas"]["ParentAnswer"][];

@@ -52,6 +52,7 @@ class QueueInfo:
     paused: bool = False
 
 
+@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class JobRecord:
     """How one attempt at a job has ended, or the job itself if it never started.
@@ -59,7 +60,7 @@ class JobRecord:
     `outcome` is `"done"`, `"failed"`, `"cancelled"`, `"expired"` or `"duplicate"`, or `"retried"` for an attempt that
     was followed by another. `attempts` includes this one. `error` is that of the last attempt that failed, also for a
     job that is done, or says why the job never started. `duplicate_of` is the uuid, or else the id, of the job that
-    does the work of a duplicate.
+    does the work of a duplicate. `release` is that of the worker, if it was started with one.
 
     A job of Celery is `"acknowledged"`, and has no `started`, until its worker reports how the task has run. After
     `"retried"`, such a task goes on as a new job.
@@ -73,6 +74,7 @@ class JobRecord:
     worker: str | None
     error: str | None
     duplicate_of: str | None
+    release: str | None = None
 
 
 @loads_older_pickles

@@ -449,6 +449,7 @@ def job_record_of(record: job_records.JobRecord) -> JobRecord:
         worker=record.worker,
         error=record.error,
         duplicate_of=record.duplicate_of,
+        release=record.release,
     )
 
 

@@ -26,6 +26,7 @@ nav:
       - docs/jobs/modules.md
       - docs/jobs/workers.md
       - docs/jobs/results.md
+      - docs/jobs/secrets.md
       - docs/jobs/progress.md
       - docs/jobs/records.md
       - docs/jobs/cancelling.md

@@ -14,7 +14,7 @@ export interface Task {
 /** Each argument is cut at this length, so that a large one does not hide those behind it. */
 const ARGUMENT_LENGTH = 200;
 const IMPORT_PATH = /^[\p{ID_Continue}]+(\.[\p{ID_Continue}]+)+$/u;
-const CALL_FIELDS = ["task", "args", "kwargs", "id"];
+const CALL_FIELDS = ["task", "args", "kwargs", "id", "secrets"];
 
 /** Null for any other message. `isTask` says that the broker has found a task in it, and that its queue is one of tasks. */
 export function taskOf(message: Message, isTask = false): Task | null {

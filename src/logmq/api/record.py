@@ -9,6 +9,7 @@ from typing import Generic, NamedTuple, TypeVar
 from msgspec import Struct
 
 from logmq.pickles import loads_older_pickles
+from logmq.wire.masking import masked_repr
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -91,7 +92,7 @@ class Record(Struct, Generic[T_co], eq=False, gc=False):
     def __repr__(self) -> str:
         place = f"topic={self.topic!r}, partition={self.partition}, offset={self.offset}"
         headers = f", headers={self.headers!r}" if self.raw_headers else ""
-        return f"Record({place}, key={self.key!r}, value={_VALUE.__get__(self)!r}{headers})"
+        return f"Record({place}, key={self.key!r}, value={masked_repr(_VALUE.__get__(self))}{headers})"
 
 
 _VALUE = Record.__dict__["value"]

@@ -10,7 +10,8 @@ a task, it sends a new message with the same id.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
 from typing import Any, Generic, TypeAlias, TypeVar
 
 import msgspec
@@ -23,6 +24,11 @@ CELERY_HEADER = "celery"
 _REPR_LENGTH_MAX = 4_096
 """Celery shortens its descriptions to 1024 characters by default."""
 _REPR_TOKENS = re.compile(r"""'(?:[^'\\]|\\.)*'?|"(?:[^"\\]|\\.)*"?|[][(){},]""")
+_CUT_LENGTH_MIN = 1_000
+"""A shorter description with `...` was not cut off by Celery, but written by the application."""
+_DESCRIBED_DEPTH = 3
+"""Celery writes `...` for the collections below this level."""
+_PUNCTUATION = re.compile(r"""(?:b['"]|[][(){}'",: ]|None|True|False)*""")
 _REPR_KEY = re.compile(r"""^['"](\w+)['"]: """)
 
 
@@ -61,6 +67,53 @@ def arguments_in(headers: _Headers) -> list[str] | None:
         return None
     named = [_REPR_KEY.sub(r"\1=", item) for item in _items_of(arguments.kwargsrepr)]
     return _items_of(arguments.argsrepr) + named
+
+
+def hides_arguments(headers: _Headers, body: bytes) -> bool:
+    """Whether the body of a message may have something that the descriptions of its arguments leave out on purpose.
+
+    Nothing says whether an application has replaced Celery's own descriptions, so they are compared with the body. That
+    cannot be done with a pickled or compressed one, which therefore counts as secret.
+    """
+    if (described := _from_envelope(headers, _ARGUMENTS_DECODER)) is None:
+        return False
+    if b'argsrepr"' in body:  # a later task of a chain, or a callback, has a description of its own
+        return True
+    try:
+        args, kwargs, *_ = msgspec.json.decode(body, type=list)
+        return not (_describes(described.argsrepr, args) and _describes(described.kwargsrepr, kwargs))
+    except (ValueError, msgspec.DecodeError, RecursionError):
+        return True
+
+
+def _describes(description: str, arguments: object) -> bool:
+    """Whether a description has all strings and numbers of the arguments, up to where Celery has cut it off."""
+    rest = description[:_REPR_LENGTH_MAX]
+    depth = _DESCRIBED_DEPTH if "..." in rest else _REPR_LENGTH_MAX
+    for text in filter(None, islice(_texts_in(arguments, depth), _REPR_LENGTH_MAX)):
+        forms = [text, text.replace("'", "\\'"), repr(text[:_REPR_LENGTH_MAX])[1:-1]]
+        found = next((form for form in forms if form in rest), None)
+        if found is None:
+            return len(description) >= _CUT_LENGTH_MIN and _is_cut_within(rest, forms)
+        rest = rest.partition(found)[2]
+    return True
+
+
+def _is_cut_within(rest: str, forms: list[str]) -> bool:
+    """Whether the rest of a description has only the beginning of a text, in one of its forms, and then `...`."""
+    start, dots, _ = _PUNCTUATION.sub("", rest).partition("...")
+    return bool(dots) and any(_PUNCTUATION.sub("", form[:_REPR_LENGTH_MAX]).startswith(start) for form in forms)
+
+
+def _texts_in(value: object, depth: int) -> Iterator[str]:
+    """The text of each key, string and number in decoded JSON, in their order. Any other part has an empty one."""
+    if isinstance(value, dict) and "__type__" in value:  # of kombu's other types, only bytes are written as in JSON
+        value = value.get("__value__") if value["__type__"] == "bytes" else None
+
+    yield str(value) if type(value) in {str, int, float} else ""
+    if depth and isinstance(value, list | dict):
+        for part in chain.from_iterable(value.items()) if isinstance(value, dict) else value:
+            yield from _texts_in(part, depth - 1)
 
 
 def _from_envelope(headers: _Headers, decoder: msgspec.json.Decoder[_Envelope[T]]) -> T | None:

@@ -36,15 +36,10 @@ def test_the_types_and_constraints_of_pydantic_are_checked(own):
     def fetch(urls: list[pydantic.HttpUrl], pages: Annotated[int, pydantic.Field(gt=0)]) -> pydantic.HttpUrl:
         return urls[pages - 1]
 
-    @own.task
-    def log_in(password: pydantic.SecretStr): ...
-
     url = pydantic.HttpUrl("https://example.com/a")
     for pages in (0, "1"):
         with pytest.raises(TypeError, match="argument pages"):
             fetch.enqueue([url], pages)
-    with pytest.raises(TypeError, match="would be lost"):
-        log_in.enqueue(pydantic.SecretStr("secret"))
     job = fetch.enqueue([url], 1)
     own.work(timeout=0)
     assert job.result() == url

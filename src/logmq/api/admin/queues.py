@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 from uuid import UUID
 
 import msgspec
+from msgspec.structs import replace
 
 from logmq.api.admin.topics import Admin, record_of
 from logmq.api.arguments.values import duration_ms, group_name
@@ -165,7 +166,15 @@ class QueueAdmin:
         """One job, with bytes as its value."""
         id = self._id_of(job)
         with needing_uuids([id]):
-            return self._job_info(await self._call(f"find job {id} in {self._name}", self._describe(id, JobQuery())))
+            found = await self._call(f"find job {id} in {self._name}", self._describe(id, JobQuery()))
+        return self._job_info(await self._unmasked(found))
+
+    async def _unmasked(self, job: JobAnswer) -> JobAnswer:
+        """A program gets a message as it was sent. Only a broker that masks secrets knows the parameter for that."""
+        if not job.masked:
+            return job
+        whole = await self._call(f"read job {job.id} in {self._name}", self._describe(job.id, JobQuery(secrets=True)))
+        return replace(job, record=whole.record)
 
     async def history(self, job: JobReference) -> list[JobRecord]:
         """The records of a job's attempts."""
@@ -185,7 +194,8 @@ class QueueAdmin:
         except UnknownGroup:
             raise ServerError("UNKNOWN_JOB", f"group {self._group} has no job {uuid}") from None
         topic = found.topic or self._topic
-        return topic, QueueAdmin(self._admin, self._group, topic)._job_info(found)
+        queue = QueueAdmin(self._admin, self._group, topic)
+        return topic, queue._job_info(await queue._unmasked(found))
 
     async def parents(self, id: str) -> list[FoundParent]:
         """The jobs that a job runs after, with their results."""
@@ -225,7 +235,9 @@ class QueueAdmin:
         outcome = watch.outcome.result()
         if isinstance(outcome, LogMQError):
             raise outcome
-        return self._ended_job_info(outcome) if isinstance(outcome, JobReport) else self._job_info(outcome)
+        if isinstance(outcome, JobReport):
+            return self._ended_job_info(outcome)
+        return self._job_info(await self._unmasked(outcome))
 
     async def _await_end(self, watch: JobWatch, wait_s: float | None) -> None:
         """Wait for a watch, and log a warning if it goes on because the queue has no worker."""
@@ -300,6 +312,9 @@ class QueueAdmin:
         caller = self._admin.caller(f"list the jobs in {self._name}")
         with self._unknown_as_queue():
             jobs, _ = await listed_jobs(caller, self._group, self._topic, query, limit, list[JobAnswer])
+            if any(job.masked for job in jobs):
+                query = replace(query, secrets=True)
+                jobs, _ = await listed_jobs(caller, self._group, self._topic, query, limit, list[JobAnswer])
         return list(map(self._job_info, jobs))
 
     async def change_jobs(self, action: str, jobs: Sequence[JobReference], running: bool = False) -> int:

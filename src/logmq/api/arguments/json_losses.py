@@ -75,6 +75,11 @@ def is_equal(sent: object, decoded: object) -> bool:
         return False
 
 
+def is_secret(value: object) -> bool:
+    """Whether a value or a class is one of pydantic's secrets, such as `SecretStr`."""
+    return hasattr(value, "get_secret_value")
+
+
 def fields_of(value: Any) -> dict[str, object] | None:
     """The fields of an object by name; None if it is not of a kind that has fields."""
     kind = type(value)
@@ -134,7 +139,7 @@ def _paired_fields(sent: object, fields: dict[str, object], decoded: Any) -> _Pa
 def _is_scalar_kept(sent: Any, decoded: Any) -> bool:
     """Whether `decoded` says all that `sent` does, although the two are not equal."""
     plain = native(sent)
-    if hasattr(sent, "get_secret_value"):  # pydantic masks these, unless the model says otherwise
+    if is_secret(sent):  # pydantic masks these, unless the model says otherwise
         return is_equal(sent.get_secret_value(), decoded)
     if not is_equal(sent, sent) and not is_equal(decoded, decoded):  # both are NaN
         return True

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple, Union, get_args, get_origin
 import msgspec
 from msgspec import inspect
 
-from logmq.api.arguments.json_losses import Loss, fields_of, find_loss
+from logmq.api.arguments.json_losses import Loss, fields_of, find_loss, is_secret
 from logmq.arguments import checked, native
 
 
@@ -177,7 +177,7 @@ def _encode_nested(dumping: dict[str, Any], value: Any) -> object:
     """What to encode instead of a value that msgspec does not know."""
     if _is_pydantic(type(value)):
         return msgspec.Raw(_dump(value, dumping))
-    if isinstance(value, PurePath):
+    if isinstance(value, PurePath) or is_secret(value):  # a secret is masked, as within a model
         return str(value)
     for method in ("to_pydatetime", "to_pytimedelta"):  # pandas' Timestamp and Timedelta
         if isinstance(value, datetime | timedelta) and hasattr(value, method) and value == value:  # noqa: PLR0124 - NaT
@@ -195,6 +195,10 @@ def _decode_nested(validation: dict[str, Any], kind: Any, value: object) -> obje
         return _model_decoder(kind, validation)(msgspec.json.encode(value))
     if _is_path(kind):
         return kind(checked(value, str, "a path"))
+    if is_secret(kind):
+        from pydantic import TypeAdapter  # noqa: PLC0415 - the program has imported it already
+
+        return TypeAdapter(kind).validate_json(msgspec.json.encode(value))
     if isinstance(kind, EnumChoice):
         return kind.decode(value)
     if Iterable in (kind, get_origin(kind)):

@@ -17,9 +17,10 @@ from typing import Any
 
 import msgspec
 
-from logmq.api.arguments.json_losses import is_equal
+from logmq.api.arguments.json_losses import is_equal, is_secret
 from logmq.api.task_queue.conversion.changes import find_change, is_builtin
 from logmq.api.task_queue.conversion.fields import Part, has_factory, has_set, parts_of, without_root
+from logmq.api.task_queue.conversion.secrets import has_secrets, revealed
 
 _KEY_SIZE = 16
 _NO_FORM = (TypeError, ValueError, RecursionError)
@@ -68,6 +69,8 @@ def _canonical_form(value: object) -> Any:
     """Built-in values that are the same for equal values. Raises: TypeError, RecursionError."""
     plain = _to_builtins(value)
     is_plain_json = is_builtin(value) and is_equal(plain, value)  # which has nothing more to tell
+    if has_secrets(value):
+        plain = revealed(value, plain)
     return _canonical(plain, None if is_plain_json else value)
 
 
@@ -83,6 +86,8 @@ def _to_builtins(value: object) -> Any:
 def _as_plain(value: Any) -> object:
     if isinstance(value, os.PathLike):
         return os.fspath(value)
+    if is_secret(value):
+        return str(value)
     if hasattr(value, "model_dump"):
         return value.model_dump(mode="json")
     raise TypeError(f"it has a value of the type {type(value).__name__}")

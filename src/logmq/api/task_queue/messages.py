@@ -3,6 +3,7 @@
     {"task": "shop.send_receipt", "args": [7], "kwargs": {"copy": true}, "id": "01a2c019-c21a-786c-…"}
 
 Only `task` is required, so a schedule or any other producer can send one. `id` is the job's uuid.
+`secrets` says which parts of the arguments are masked wherever the job is shown (wire/masking.py).
 Django's jobs have more fields.
 """
 
@@ -27,6 +28,7 @@ class Call(Struct, omit_defaults=True, gc=False):
     args: list[Raw] = []
     kwargs: dict[str, Raw] = {}
     id: Any = None
+    secrets: Any = None
 
 
 class TaskMessage(Struct, frozen=True, gc=False):

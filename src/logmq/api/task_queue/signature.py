@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Mapping, Sequence
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from typing import Any, Protocol, TypeVar
 
 from msgspec import Raw
 
 from logmq.api.task_queue.conversion.annotations import resolved, signature_of
+from logmq.api.task_queue.conversion.secrets import has_secrets, secret_paths
 from logmq.api.task_queue.conversion.values import ValueType
 from logmq.api.task_queue.keys import argument_input
 from logmq.api.task_queue.messages import Call
 from logmq.log_relay import logger
+from logmq.wire.masking import JsonPath
 
 T = TypeVar("T")
 
@@ -70,6 +72,7 @@ class TaskSignature:
         """These two are the parameters that have been warned of."""
 
         self._types = {one.name: self._type_of(one.name) for one in parameters}
+        self._may_have_secrets = any(one.may_have_secrets for one in self._types.values())
         self._positional = [one.name for one in parameters if one.kind in _POSITIONAL]
         self._named = {one.name for one in parameters if one.kind in _NAMED}
         self._other_positional = next((one.name for one in parameters if one.kind is one.VAR_POSITIONAL), "")
@@ -90,7 +93,7 @@ class TaskSignature:
                 f"the types in the signature of task {self._name} must exist at run time: {error}"
             ) from None
         try:
-            return ValueType(kind)
+            return ValueType(kind, stores_secrets=parameter != _RETURN)
         except TypeError:
             name = kind.__name__ if isinstance(kind, type) else kind
             other_remedy = ", or pass keep_result=False" if parameter == _RETURN else ""
@@ -105,11 +108,24 @@ class TaskSignature:
 
     def call_of(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Call:
         """Check and encode the arguments of a call. Raises: TypeError."""
-        return Call(self._name, *self._convert(self._encode, args, kwargs))
+        call = Call(self._name, *self._convert(self._encode, args, kwargs))
+        if self._may_have_secrets:
+            call.secrets = self._secrets_of(args, kwargs, call) or None
+        return call
+
+    def _secrets_of(self, args: Sequence[object], kwargs: Mapping[str, object], call: Call) -> list[JsonPath]:
+        positional, named = self._convert(self._secret_paths, *_with_json(args, kwargs, call))
+        found = [("args", index, *path) for index, paths in enumerate(positional) for path in paths]
+        return [*found, *[("kwargs", name, *path) for name, paths in named.items() for path in paths]]
+
+    def _secret_paths(self, parameter: str, argument: tuple[object, Raw]) -> list[JsonPath]:
+        sent, raw = argument
+        return secret_paths(sent, bytes(raw)) if self._types[parameter].may_have_secrets else []
 
     def arguments_of(self, call: Call) -> tuple[list[Any], dict[str, Any]]:
         """Check and decode the arguments of a call. Raises: TypeError."""
-        return self._convert(self._decode_argument, call.args, call.kwargs)
+        decode = partial(self._decode_argument, is_discreet=True) if call.secrets else self._decode_argument
+        return self._convert(decode, call.args, call.kwargs)
 
     def by_name(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
         """The arguments of a valid call by the names of their parameters, including defaults."""
@@ -119,9 +135,7 @@ class TaskSignature:
 
     def key_input(self, args: Sequence[object], kwargs: Mapping[str, object], call: Call) -> dict[str, Any]:
         """As `by_name`, with values whose keys are the same if the task gets equal arguments. `call` has their JSON."""
-        positional = list(zip(args, call.args, strict=True))
-        named = {name: (value, call.kwargs[name]) for name, value in kwargs.items()}
-        return self.by_name(*self._convert(self._key_input, positional, named))
+        return self.by_name(*self._convert(self._key_input, *_with_json(args, kwargs, call)))
 
     def _key_input(self, parameter: str, argument: tuple[object, Raw]) -> object:
         sent, raw = argument
@@ -167,7 +181,10 @@ class TaskSignature:
         try:
             stored, change = kind.encode(value)
         except Exception as error:  # the user's serializers and validators may raise anything
-            raise TypeError(f"cannot store {self._describe(parameter)}: {_reason(error)}") from error
+            problem = f"cannot store {self._describe(parameter)}"
+            if kind.may_have_secrets and has_secrets(value) and _validation_error_in(error):
+                raise TypeError(f"{problem}: {_discreet_reason(error)}") from None
+            raise TypeError(f"{problem}: {_reason(error)}") from error
 
         # Only the worker of a remote task knows the types that it will make of the JSON.
         if change is not None and not self.is_remote and parameter not in self._reported_changes:
@@ -179,17 +196,18 @@ class TaskSignature:
             _log.warning("%s; %s. A task with strict=True refuses such a value", problem, remedy)
         return Raw(stored)
 
-    def _decode(self, parameter: str, stored: bytes) -> Any:
+    def _decode(self, parameter: str, stored: bytes, *, is_discreet: bool = False) -> Any:
         kind = self._type(parameter)
         try:
             return kind.decode(stored)
         except Exception as error:  # the user's validators may raise anything
-            problem = f"what was stored does not fit {kind.name}: {_reason(error)}"
+            reason = _discreet_reason(error) if is_discreet else _reason(error)
+            problem = f"what was stored does not fit {kind.name}: {reason}"
             raise TypeError(f"{self._describe(parameter)} has the wrong type: {problem}") from None
 
-    def _decode_argument(self, parameter: str, raw: Raw) -> Any:
+    def _decode_argument(self, parameter: str, raw: Raw, *, is_discreet: bool = False) -> Any:
         stored = bytes(raw)
-        value = self._decode(parameter, stored)
+        value = self._decode(parameter, stored, is_discreet=is_discreet)
         if parameter in self._reported_drops:
             return value
 
@@ -203,11 +221,39 @@ class TaskSignature:
         return value
 
 
+def _with_json(
+    args: Sequence[object], kwargs: Mapping[str, object], call: Call
+) -> tuple[list[tuple[object, Raw]], dict[str, tuple[object, Raw]]]:
+    """Each argument together with its JSON."""
+    named = {name: (value, call.kwargs[name]) for name, value in kwargs.items()}
+    return list(zip(args, call.args, strict=True)), named
+
+
 def _reason(error: Exception) -> str:
     """Why a value was refused, in one line."""
     if isinstance(error, RecursionError):
         return "it is nested too deeply, or contains itself"
-    if type(error).__module__.startswith("pydantic") and hasattr(error, "errors"):
-        problems = error.errors()[:_PROBLEMS_SHOWN_MAX]
-        return "; ".join(f"{'.'.join(map(str, one['loc']))}: {one['msg']}".removeprefix(": ") for one in problems)
-    return str(error)
+    return _problems_of(error, "msg") if _is_validation_error(error) else str(error)
+
+
+def _discreet_reason(error: Exception) -> str:
+    """The same for a value with secrets, which the text of any error may quote."""
+    cause = _validation_error_in(error)
+    reason = type(error).__name__ if cause is None else _problems_of(cause, "type")
+    return f"{reason} (the details are left out, since they may quote a secret)"
+
+
+def _problems_of(error: Any, detail: str) -> str:
+    problems = error.errors()[:_PROBLEMS_SHOWN_MAX]
+    return "; ".join(f"{'.'.join(map(str, one['loc']))}: {one[detail]}".removeprefix(": ") for one in problems)
+
+
+def _is_validation_error(error: BaseException) -> bool:
+    return type(error).__module__.startswith("pydantic") and hasattr(error, "errors")
+
+
+def _validation_error_in(error: BaseException | None) -> BaseException | None:
+    """pydantic's error, which another one may have wrapped."""
+    while error is not None and not _is_validation_error(error):
+        error = error.__context__
+    return error

@@ -12,6 +12,8 @@ from logmq.wire.http.records import DecodingQuery, RecordAnswer, Values
 from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import JobState, QueueCounts
 
+_Secrets = Annotated[bool, Meta(description="do not mask the secret arguments in `record`")]
+
 
 class QueuesQuery(Query, frozen=True):
     """Which queues to list."""
@@ -125,6 +127,7 @@ class JobQuery(DecodingQuery, frozen=True):
         Meta(ge=0, le=HTTP_READ_TIME_MAX_MS, description="long poll: how long to wait until it is finished or dead"),
     ] = 0
     history: Annotated[bool, Meta(description="add the records of all its attempts")] = False
+    secrets: _Secrets = False
 
 
 class FindJobQuery(JobQuery, frozen=True):
@@ -141,6 +144,7 @@ class JobsQuery(DecodingQuery, frozen=True):
     limit: Annotated[int, Meta(ge=1, le=JOBS_LISTED_MAX, description="jobs in one page")] = 100
     values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
     search: Annotated[str, Meta(description="a case-insensitive substring of the id, message or error")] = ""
+    secrets: _Secrets = False
 
 
 class JobAnswer(Struct, frozen=True, omit_defaults=True):
@@ -154,6 +158,7 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
 
     The job of a task has its `task` and its `uuid`. `ended` is the record of a job that is finished or dead, and
     `history` has those of all its attempts. `topic` is given if the job was found in any queue of its group.
+    `masked` says that `record` has `**********` in place of secret arguments.
     """
 
     id: str
@@ -174,6 +179,7 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
     history: list[JobRecord] | None = None
     topic: str | None = None
     waits_for: str | None = None
+    masked: bool = False
 
 
 class ParentsQuery(Query, frozen=True):

@@ -22,6 +22,7 @@ from logmq.api.task_queue.conversion.changes import Change, find_change, find_dr
 from logmq.api.task_queue.conversion.fields import Place, has_set
 from logmq.api.task_queue.conversion.fields import by_name as _by_name
 from logmq.api.task_queue.conversion.marked_json import set_part
+from logmq.api.task_queue.conversion.secrets import may_have_secrets, revealed_json
 from logmq.api.task_queue.conversion.unset_fields import as_inexact, decode_marked, with_marks
 
 T = TypeVar("T")
@@ -40,6 +41,10 @@ class _Dump(NamedTuple):
     def of(cls, encoder: Callable[..., Callable[[Any], bytes]], *, by_alias: bool) -> _Dump:
         return cls(encoder(by_alias=by_alias), encoder(by_alias=by_alias, exclude_unset=True))
 
+    def revealing(self) -> _Dump:
+        """The same formats, with secrets in place of their masks."""
+        return _Dump(*[partial(_revealed, dump) for dump in self])
+
     def marked(self, decode: Callable[[bytes], Any], value: object) -> bytes:
         whole = self.whole(value)
         may_have_models = b"{" in whole and "pydantic" in sys.modules
@@ -50,6 +55,10 @@ class _Dump(NamedTuple):
 
     def marked_inexact(self, decode: Callable[[bytes], Any], value: object) -> bytes:
         return as_inexact(self.marked(decode, value))
+
+
+def _revealed(dump: Callable[[Any], bytes], value: object) -> bytes:
+    return revealed_json(value, dump(value))
 
 
 class _Library(NamedTuple):
@@ -64,14 +73,15 @@ class _Library(NamedTuple):
 class ValueType:
     """The type of a parameter or of a return value. Thread-safe."""
 
-    def __init__(self, kind: Any) -> None:
-        """Raises: TypeError: its values cannot be stored as JSON."""
+    def __init__(self, kind: Any, *, stores_secrets: bool = False) -> None:
+        """Unless it `stores_secrets`, it refuses them. Raises: TypeError: its values cannot be stored as JSON."""
         self.name = kind.__name__ if isinstance(kind, type) else str(kind)
         kind = kinds.without_aliases(kind)
         self._takes_any_iterable = kinds.takes_any_iterable(kind)
         kind = kinds.with_lists(kind)
         self._is_declared = kinds.is_declared_in_full(kind)
         self._is_plain = kind is Any
+        self.may_have_secrets = stores_secrets and may_have_secrets(kind)
         self._exact_types = {one for one in (bool, int, str) if kind in (one, Any)}
         """Values of these types are always read back as they were, so they need no check."""
         self._libraries = _libraries_for(kind, self.name)
@@ -83,7 +93,7 @@ class ValueType:
         return [
             library.checking(Conversions(partial(encode, dump, self.decode), self.decode)).encode
             for library in self._libraries
-            for dump in library.dumps
+            for dump in (map(_Dump.revealing, library.dumps) if self.may_have_secrets else library.dumps)
         ]
 
     def encode(self, value: object) -> tuple[bytes, Change | None]:

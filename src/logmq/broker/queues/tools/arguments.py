@@ -16,6 +16,7 @@ from msgspec import Raw, Struct
 from logmq.limits import JOB_ARGUMENT_SEARCHED_SIZE, JOB_ARGUMENTS_SEARCHED_MAX
 from logmq.records.records import BatchRecord
 from logmq.wire.celery_messages import arguments_in
+from logmq.wire.masking import masked
 
 _ARGUMENT_SHOWN_LENGTH = 200
 _SHOWN_LENGTH = 1_000
@@ -33,11 +34,11 @@ _decode_call = msgspec.json.Decoder(_Call).decode
 
 
 def arguments_of(message: BatchRecord) -> list[str]:
-    """The text of each argument. A message that is not a call has its value as the only one."""
+    """The text of each argument, with secrets masked. A message that is not a call has its value as the only one."""
     if (described := arguments_in(message.headers)) is not None:
         return described
 
-    value = message.value or b""
+    value = masked(message).value or b""
     try:
         call = _decode_call(value)
     except (ValueError, msgspec.DecodeError, RecursionError):

@@ -25,6 +25,7 @@ from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.http.requests.long_poll import cancel_on_disconnect
 from logmq.protocols.jobs import opened, opening
 from logmq.security.access import Operation, ResourceType
+from logmq.turns import in_turns
 from logmq.wire.http.queues import (
     CountersAnswer,
     FindJobQuery,
@@ -51,6 +52,7 @@ from logmq.wire.http.queues import (
 from logmq.wire.http.records import RecordAnswer
 from logmq.wire.job_records import as_uuid
 from logmq.wire.jobs import NOT_READY, NOT_RUNNING, JobId, JobReport, JobState, ParentReport, QueueReport
+from logmq.wire.masking import masked
 
 _AUDITED_IDS_MAX = 10
 _KEY_SIZE_MAX = 100
@@ -168,8 +170,7 @@ async def list_jobs(request: Request) -> Response:
         jobs = await queues.jobs(*queue, query.state, after, query.limit)
         last = jobs[-1].id if jobs else None
     has_more = last is not None and await queues.jobs(*queue, query.state, last, 1)
-    records = await _records(context_of(request), queue[1], jobs, view)
-    answers = [_job_answer(job, records.get(job.id)) for job in jobs]
+    answers = await _job_answers(context_of(request), queue[1], jobs, view, with_secrets=query.secrets)
     return answer_json(JobPage(answers, str(last) if has_more else None))
 
 
@@ -178,7 +179,7 @@ async def _search(request: Request, query: JobsQuery, after: JobId | None) -> tu
     queues, needle, found = context_of(request).broker.queues, query.search.casefold(), list[JobReport]()
     for _ in range(JOBS_SEARCHED_MAX // JOBS_LISTED_MAX):
         jobs = await queues.jobs(*queue_of(request), query.state, after, JOBS_LISTED_MAX)
-        for job in jobs:
+        async for job in in_turns(jobs):
             if any(needle in text.casefold() for text in _texts_of(job)):
                 found.append(job)
                 if len(found) == query.limit:
@@ -191,7 +192,8 @@ async def _search(request: Request, query: JobsQuery, after: JobId | None) -> tu
 
 def _texts_of(job: JobReport) -> list[str]:
     texts = [str(job.id), job.error]
-    if (record := job.record) is not None:
+    if job.record is not None:
+        record = masked(job.record)
         texts += [name for name, _ in record.headers]
         parts = [record.key, record.value, *[value for _, value in record.headers]]
         texts += [_unescaped(part.decode(errors="replace")) for part in parts if part]
@@ -234,8 +236,7 @@ async def _described(request: Request, query: JobQuery, topic: str, id: JobId) -
     access.require(Operation.DESCRIBE, ResourceType.GROUP, group)
     access.require(Operation.READ, ResourceType.TOPIC, topic)
     await _charge_results(request, [job])
-    records = await _records(context, topic, [job], view_of(query, query.values))
-    answer = _job_answer(job, records.get(job.id))
+    (answer,) = await _job_answers(context, topic, [job], view_of(query, query.values), with_secrets=query.secrets)
     return replace(answer, history=job.history) if query.history else answer
 
 
@@ -267,16 +268,20 @@ def _parent_answer(parent: ParentReport) -> ParentAnswer:
     return ParentAnswer(parent.uuid, replace(_job_answer(parent.job, None), task=parent.task, topic=parent.topic))
 
 
-async def _records(
-    context: HttpContext, topic: str, jobs: Sequence[JobReport], view: RecordView
-) -> dict[JobId, RecordAnswer]:
-    """The messages of those jobs that still have one."""
-    found: dict[JobId, RecordAnswer] = {}
-    for partition, of_partition in groupby(jobs, lambda job: job.id.partition):
-        records = {job.id: job.record for job in of_partition if job.record is not None}
-        answers = await answers_of(context, context.broker.topics.get(topic), partition, list(records.values()), view)
-        found.update(zip(records, answers, strict=True))
-    return found
+async def _job_answers(
+    context: HttpContext, topic: str, jobs: Sequence[JobReport], view: RecordView, *, with_secrets: bool
+) -> list[JobAnswer]:
+    """Jobs with their messages, if they still have them."""
+    stored = {job.id: job.record for job in jobs if job.record is not None}
+    shown = stored if with_secrets else {id: masked(stored[id]) async for id in in_turns(list(stored))}
+
+    records: dict[JobId, RecordAnswer] = {}
+    for partition, of_partition in groupby(shown, lambda id: id.partition):
+        ids = list(of_partition)
+        messages = [shown[id] for id in ids]
+        answers = await answers_of(context, context.broker.topics.get(topic), partition, messages, view)
+        records.update(zip(ids, answers, strict=True))
+    return [replace(_job_answer(job, records.get(job.id)), masked=shown.get(job.id) is not job.record) for job in jobs]
 
 
 def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:

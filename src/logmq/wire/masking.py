@@ -1,0 +1,80 @@
+"""A job's message as it may be shown or searched: without its secret arguments.
+
+The call of a task lists the paths of its secrets, as in `"secrets": [["args", 0], ["kwargs", "login", "password"]]`.
+A call of Celery has secrets if its `argsrepr` or `kwargsrepr` leaves something out (celery_messages.py).
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, TypeAlias
+
+import msgspec
+from msgspec import Raw, Struct
+from msgspec.structs import replace
+
+from logmq.records.job_headers import EXCLUSIVE, UNIQUE
+from logmq.records.records import BatchRecord
+from logmq.wire.celery_messages import hides_arguments
+
+MASK = "**********"
+
+JsonPath: TypeAlias = tuple[str | int, ...]
+"""The keys and indexes that lead to a part of some JSON."""
+
+
+class _Call(Struct, gc=False):
+    task: str
+    secrets: list[JsonPath]
+
+
+_decode_call = msgspec.json.Decoder(_Call).decode
+_decode_exactly = msgspec.json.Decoder(float_hook=Raw).decode
+
+
+def masked(message: BatchRecord) -> BatchRecord:
+    """The message with `MASK` in place of its secrets. Returns the same object if it has none."""
+    value = message.value or b""
+    if hides_arguments(message.headers, value):
+        return replace(message, value=msgspec.json.encode(MASK))
+    if not (paths := _secrets_in(value)):
+        return message
+
+    # These keys are hashes of the arguments, against which a guessed password could be checked.
+    headers = [(name, MASK.encode() if name in {UNIQUE, EXCLUSIVE} else field) for name, field in message.headers]
+    return replace(message, value=_masked_json(value, paths), headers=tuple(headers))
+
+
+def masked_repr(value: object) -> str:
+    """The `repr` of a message's value, which logs and error trackers show."""
+    if isinstance(value, bytes) and (paths := _secrets_in(value)):
+        value = _masked_json(value, paths)
+    return repr(value)
+
+
+def _secrets_in(value: bytes) -> list[JsonPath]:
+    if b'"secrets"' not in value:
+        return []
+    try:
+        paths = _decode_call(value).secrets
+    except (ValueError, msgspec.DecodeError, RecursionError):  # an application's own JSON
+        return []
+    return [path for path in paths if len(path) > 1 and path[0] in {"args", "kwargs"}]
+
+
+def _masked_json(value: bytes, paths: list[JsonPath]) -> bytes:
+    try:
+        call = _decode_exactly(value)
+        for path in paths:
+            _mask(call, path)
+        return msgspec.json.encode(call)
+    except (ValueError, msgspec.DecodeError, RecursionError):
+        return msgspec.json.encode(MASK)
+
+
+def _mask(tree: Any, path: JsonPath) -> None:
+    *steps, last = path
+    with suppress(LookupError, TypeError):  # the path leads nowhere, or into a part that is masked already
+        for step in steps:
+            tree = tree[step]
+        tree[last] = MASK

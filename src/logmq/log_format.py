@@ -11,13 +11,35 @@ from __future__ import annotations
 import json
 import logging
 import time
+import traceback
+from contextlib import suppress
 from typing import Any
 
-_STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+from logmq.escaping import visible_entry, visible_traceback
+
+_UNESCAPED = "_unescaped"
+"""The attribute in which `escape_record` keeps a message that it has changed."""
+_STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName", _UNESCAPED}
 
 
 def _fields(record: logging.LogRecord) -> dict[str, Any]:
     return {name: value for name, value in vars(record).items() if name not in _STANDARD}
+
+
+def escape_record(record: logging.LogRecord) -> bool:
+    """A filter that keeps the users' text in a record from forging a line or controlling a terminal, in any handler.
+
+    It changes only a record that has such text, since the program's own formatter may have other ideas.
+    """
+    with suppress(Exception):  # the handler reports a record that cannot be formatted
+        if not hasattr(record, _UNESCAPED) and (escaped := visible_entry(text := record.getMessage())) != text:
+            vars(record).update({_UNESCAPED: text, "msg": escaped, "args": ()})
+    with suppress(Exception):
+        if record.exc_info:
+            parts = traceback.format_exception(*record.exc_info)
+            if (escaped := visible_traceback(parts)) != "".join(parts):
+                record.exc_text = escaped.removesuffix("\n")  # formatters prefer this to `exc_info`
+    return True
 
 
 class TextFormatter(logging.Formatter):
@@ -25,12 +47,13 @@ class TextFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Local time, level, logger, message and fields."""
+        escape_record(record)
         moment = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(record.created))
         head = f"{moment}.{record.msecs:03.0f} {record.levelname:<7} {record.name}  {record.getMessage()}"
         fields = " ".join(f"{name}={_quoted(value)}" for name, value in _fields(record).items())
         lines = [f"{head}  {fields}" if fields else head]
         if record.exc_info:
-            lines.append(self.formatException(record.exc_info))
+            lines.append(record.exc_text or self.formatException(record.exc_info))
         return "\n".join(lines)
 
 
@@ -44,7 +67,7 @@ class JsonFormatter(logging.Formatter):
             "time": f"{moment}.{int(record.msecs):03d}Z",
             "level": record.levelname.lower(),
             "logger": record.name,
-            "message": record.getMessage(),
+            "message": getattr(record, _UNESCAPED, None) or record.getMessage(),
             **_fields(record),
         }
         if record.exc_info:
@@ -54,6 +77,6 @@ class JsonFormatter(logging.Formatter):
 
 def _quoted(value: object) -> str:
     text = str(value)
-    if not text or any(c in text for c in ' "=\n'):
+    if not text or not text.isprintable() or any(c in text for c in ' "='):
         return json.dumps(text)
     return text

@@ -17,6 +17,7 @@ from contextlib import contextmanager, suppress
 from contextvars import Context, copy_context
 from typing import Any
 
+from logmq.log_format import escape_record
 from logmq.threads import unpatched
 
 _WAIT_S = 0.25
@@ -92,8 +93,9 @@ class Logger(logging.LoggerAdapter[logging.Logger]):
 
 
 def logger(name: str) -> Logger:
-    """The logger of this name, whose records are relayed where that is necessary."""
+    """The logger of this name, whose records are escaped, and relayed where that is necessary."""
     found = logging.getLogger(name)
+    found.addFilter(escape_record)
     found.addFilter(_is_handled_here)
     return Logger(found)
 

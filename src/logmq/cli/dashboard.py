@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from msgspec import UNSET
 
 from logmq.cli.details import count_cell
-from logmq.cli.terminal import Cell, visible_text
+from logmq.cli.terminal import Cell
 from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_groups, listed_topics, needing_http
+from logmq.escaping import visible_line
 from logmq.wire.http.broker import SHOW_STATISTICS, StatisticsAnswer
 from logmq.wire.http.groups import GroupLine
 from logmq.wire.http.topics import TopicLine
@@ -268,4 +269,4 @@ def _shown(cell: Cell, *, in_units: bool) -> Any:
 
     if isinstance(cell, int):
         return _size(cell) if in_units else f"{cell:,}"
-    return Text(visible_text(cell or "-"))
+    return Text(visible_line(cell or "-"))

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from enum import IntEnum
 
 from logmq.errors import InvalidConfig, LogMQError, RequestError
+from logmq.escaping import visible_text
 
 
 class ExitCode(IntEnum):
@@ -58,7 +59,7 @@ def reported() -> Iterator[None]:
         if known is None:
             raise
         code, message = known
-        sys.stderr.write(f"logmq: {message}\n")
+        sys.stderr.write(f"logmq: {visible_text(message)}\n")
         raise SystemExit(code) from None
 
 

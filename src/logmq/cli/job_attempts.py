@@ -15,9 +15,9 @@ from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.work.signals import STOPPED_CODES
 from logmq.cli.job_command import JobCommand, Result, environment_of
 from logmq.cli.standard_output import is_output_closed
-from logmq.cli.terminal import visible_text
 from logmq.clock import monotonic
 from logmq.errors import InvalidJobRequest, MessageTooLarge, StartupError
+from logmq.escaping import visible_line
 from logmq.limits import JOB_RESULT_SIZE_MAX
 
 ResultFormat: TypeAlias = Literal["text", "json"]
@@ -181,4 +181,4 @@ def _why_not_started(error: OSError) -> str:
 def say(news: str) -> None:
     """Print a line on standard error."""
     with suppress(OSError):  # a closed terminal must not keep a finished job from being acknowledged
-        click.echo(f"logmq: {visible_text(news)}", err=True)
+        click.echo(f"logmq: {visible_line(news)}", err=True)

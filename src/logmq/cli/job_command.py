@@ -7,6 +7,7 @@ reaches everything that it has started.
 from __future__ import annotations
 
 import asyncio
+import codecs
 import json
 import os
 import signal
@@ -78,6 +79,7 @@ class _Process(asyncio.SubprocessProtocol):
         self.silent: asyncio.Future[None] = loop.create_future()
         self.tail = b""
         self.output = bytearray()
+        self._decoder = codecs.getincrementaldecoder("utf-8")("surrogateescape")
         self._open_pipes = {_STDOUT, _STDERR} if keeps_output else {_STDERR}
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
@@ -87,8 +89,12 @@ class _Process(asyncio.SubprocessProtocol):
             return
         self.tail = (self.tail + data)[-_TAIL_SIZE:]
         with suppress(OSError):
-            sys.stderr.buffer.write(data)
+            sys.stderr.buffer.write(self._escaped(data) if sys.stderr.isatty() else data)
             sys.stderr.buffer.flush()
+
+    def _escaped(self, data: bytes) -> bytes:
+        """The command may quote its message. Carriage returns are kept, for progress bars."""
+        return "\r".join(map(visible_text, self._decoder.decode(data).split("\r"))).encode()
 
     def pipe_connection_lost(self, fd: int, exc: Exception | None) -> None:
         if self._open_pipes == {fd}:

@@ -7,7 +7,6 @@ Rich is never imported.
 from __future__ import annotations
 
 import json
-import re
 import sys
 import time
 from collections.abc import Collection, Sequence
@@ -16,14 +15,14 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 import click
 
+from logmq.escaping import visible_line
+from logmq.escaping import visible_text as visible_text  # noqa: PLC0414 - commands get all they print with from here
+
 if TYPE_CHECKING:
     from rich.progress import Progress as RichProgress
     from rich.progress import TaskID
 
 # -- escaping: stored text must not be able to control the terminal ----------------------------------------------------
-
-_HIDDEN = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
-"""Control characters, bidirectional overrides, and bytes that are not UTF-8."""
 
 
 def text_of(data: bytes) -> str:
@@ -34,16 +33,6 @@ def text_of(data: bytes) -> str:
 def visible(data: bytes) -> bytes:
     """As `visible_text`, for bytes."""
     return visible_text(text_of(data)).encode()
-
-
-def visible_text(text: str) -> str:
-    """Escape control characters, except newlines and tabs."""
-    return text if text.isprintable() else _HIDDEN.sub(_escape, text)
-
-
-def _escape(hidden: re.Match[str]) -> str:
-    code = ord(hidden[0])
-    return f"\\x{code - 0xDC00:02x}" if code >= 0xD800 else f"\\u{code:04x}"
 
 
 # -- tables ------------------------------------------------------------------------------------------------------------
@@ -80,7 +69,7 @@ def plain_lines(headers: Sequence[str], rows: Collection[Sequence[Cell]], numeri
 
 
 def _text_of(cell: Cell) -> str:
-    return "-" if cell is None else str(cell)
+    return "-" if cell is None else visible_line(str(cell))
 
 
 def _print_rich(
@@ -96,7 +85,7 @@ def _print_rich(
         cells = zip(headers, row, strict=True)
         table.add_row(
             *(
-                f"{cell:,}" if isinstance(cell, int) and header not in exact else visible_text(_text_of(cell))
+                f"{cell:,}" if isinstance(cell, int) and header not in exact else _text_of(cell)
                 for header, cell in cells
             )
         )

@@ -15,6 +15,7 @@ from django.utils.module_loading import import_string
 
 from logmq.api.work.contexts import LifespanTask, living
 from logmq.django.event_loop import Router
+from logmq.log_format import escape_record
 from logmq.log_relay import logger as relayed_logger
 
 _log = relayed_logger("logmq.django")
@@ -54,6 +55,7 @@ def _on_shared_loop(lifespan: LifespanTask) -> Iterator[None]:
 def worker_process() -> Iterator[None]:
     """Within this block, the worker's process or one of its children shows the errors of tasks."""
     logger = logging.getLogger("django.tasks")
+    logger.addFilter(escape_record)
     handler = logging.StreamHandler()
     handler.setLevel(logging.ERROR)
     if not _shows_errors(logger):

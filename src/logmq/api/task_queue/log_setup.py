@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import NamedTuple
 
-from logmq.log_format import JsonFormatter
+from logmq.log_format import JsonFormatter, escape_record
 
 LEVELS = ("debug", "info", "warning", "error")
 FORMATS = ("text", "json")
@@ -39,6 +39,7 @@ class LogSetup(NamedTuple):
         handler = _StandardError()
         text = logging.Formatter("%(asctime)s %(levelname)-7s %(message)s", "%Y-%m-%d %H:%M:%S")
         handler.setFormatter(JsonFormatter() if self.format == "json" else text)
+        handler.addFilter(escape_record)  # for what the tasks log
         handler.setLevel((self.level or "info").upper())
         if self.format is None:  # a lifespan or a task may still configure logging
             handler.addFilter(lambda _: not logging.getLogger().handlers)

@@ -34,6 +34,7 @@ from logmq.client.listings import needing_http
 from logmq.client.older_brokers import needing_records
 from logmq.clock import monotonic
 from logmq.errors import InvalidJobId
+from logmq.escaping import visible_line
 from logmq.records.job_headers import AFTER, UNIQUE
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.call import HttpRequest
@@ -117,7 +118,8 @@ def _name_other_applications(server: Address, group: str) -> None:
     queues = call(server, LIST_QUEUES(QueuesQuery())).queues
     others = {one.group for one in queues if calls.queue_name(one.group, one.topic) != one.topic} - {group}
     if others:
-        click.echo(f"for another application, pass --application with its name: {', '.join(sorted(others))}", err=True)
+        names = visible_line(", ".join(sorted(others)))
+        click.echo(f"for another application, pass --application with its name: {names}", err=True)
 
 
 def _task_row(one: calls.TaskLine) -> list[Cell]:

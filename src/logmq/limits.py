@@ -189,6 +189,12 @@ JOB_ERRORS_KEPT_MAX = 1_000
 JOB_SNOOZE_REASONS_KEPT_MAX = 10_000
 """Jobs of a queue for which lists show why they were snoozed. Their reasons share `JOB_REASONS_SIZE`."""
 
+JOB_DEPLOYMENT_WAIT_S = 3600.0
+"""How long a job waits for a worker with other code before it fails."""
+
+PARKED_TASKS_MAX = 100
+"""Tasks whose jobs a partition keeps from the workers that lack them. Those of further ones are sent, and snoozed."""
+
 JOB_RESULT_SIZE_MAX = MIB
 JOB_PROGRESS_SIZE_MAX = 4 * KIB
 """Bytes of JSON. A result passes through the queue's log, and progress is in memory while its job runs."""
@@ -248,7 +254,11 @@ JOB_HEADERS_COMPRESSED_SIZE = 4 * KIB
 completely only if their topic has a queue, since that would cost bulk producers a quarter more processor time."""
 
 WORKER_NAME_SIZE_MAX = 255
-"""Characters of a worker's name, which is stored with each of its locks."""
+"""Characters of a worker's name, and of its release. Both are stored with each of its locks."""
+
+WORKER_TASKS_MAX = 10_000
+WORKER_TASKS_SIZE_MAX = 256 * KIB
+"""The tasks that a worker can list, and the size of their names. One with more lists none, and is sent every job."""
 
 DEAD_LETTERS_AT_ONCE = 1_000
 """Dead letters in one batch."""

@@ -14,6 +14,7 @@ INVENTORIES = (
     "tests/integration/http/test_http_page.py::test_the_page_has_exactly_the_calls_that_exist",
     "tests/integration/python/test_features.py::test_the_reference_lists_the_features",
     "tests/integration/python/test_manual.py::test_the_reference_has_every",
+    "tests/unit/api/test_pickled_fields.py::test_the_table_has_every_field_of_every_public_value",
     "tests/unit/cli/test_cli_docs.py::test_every_command_has_a_section",
     "tests/unit/cli/test_cli_docs.py::test_every_option_is_in_the_table",
     "tests/unit/cli/test_exits.py::test_the_page_lists_every_code",

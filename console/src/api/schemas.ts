@@ -459,6 +459,7 @@ export interface components {
             history?: components["schemas"]["JobRecord"][] | null;
             topic?: string | null;
             waits_for?: string | null;
+            wait_reason?: string | null;
             masked?: boolean;
         };
         JobRecord: {

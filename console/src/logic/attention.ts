@@ -43,7 +43,9 @@ function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
   for (const problem of queue.problems) add("problem", "Queue problem", problem, 0);
   const advice = queue.dead === 1 ? "it does not run again until you retry it" : "they do not run again until you retry them";
   if (queue.dead > 0) add("dead", plural(queue.dead, "dead job"), advice, queue.dead, "dead");
-  if (queue.put_off > 0) add("put-off", `${plural(queue.put_off, "job")} put off`, "waiting for a worker with other code", queue.put_off, "delayed");
+  // A job whose task no worker has stays ready, and one that a worker has snoozed is delayed.
+  const putOffTab = queue.put_off > queue.delayed ? "ready" : "delayed";
+  if (queue.put_off > 0) add("put-off", `${plural(queue.put_off, "job")} put off`, "waiting for a worker with other code", queue.put_off, putOffTab);
 
   const wait_ms = now_ms - (queue.oldest_ready_ms ?? now_ms);
   const waiting = `${plural(queue.ready, "job")} waiting${wait_ms > 0 ? ` for up to ${duration(wait_ms)}` : ""}`;

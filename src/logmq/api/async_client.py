@@ -344,7 +344,7 @@ class AsyncLog:
         return await task_admin(self, self._session().admin, group, queue).tasks()
 
     async def list_workers(self, *, queue: str | None = None, group: str | None = None) -> list[WorkerInfo]:
-        """Return the workers that hold jobs or wait for one. The arguments are those of `list_tasks`."""
+        """Return the workers with their queues, slots, tasks and releases. The arguments are those of `list_tasks`."""
         return await task_admin(self, self._session().admin, group, queue).workers()
 
     async def search_jobs(

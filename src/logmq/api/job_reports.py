@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeAlias, TypedDict, TypeVar
 
@@ -20,13 +20,22 @@ GivenState: TypeAlias = Literal[JobStateName, "failed"]
 """The methods of a queue accept `"failed"` as another word for `"dead"`."""
 
 
+@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class WorkerInfo:
-    """A worker that holds jobs or waits for one. `since` is when it took the oldest of its `running` jobs."""
+    """A worker. `since` is when it took the oldest of its `running` jobs, which include prefetched ones.
+
+    Only `list_workers` fills in the other fields. `slots` is how many jobs it runs at once. `slots`, `tasks` and
+    `release` are `None` unless the worker has named them.
+    """
 
     name: str
     running: int
     since: datetime | None
+    queues: tuple[str, ...] = field(default=(), compare=False)
+    slots: int | None = field(default=None, compare=False)
+    tasks: tuple[str, ...] | None = field(default=None, compare=False)
+    release: str | None = field(default=None, compare=False)
 
 
 @loads_older_pickles
@@ -90,7 +99,8 @@ class JobInfo(Generic[T_co]):
     reported. Both `result` and `progress` are decoded JSON.
 
     `snooze_reason` says why a worker has put the job off, for example because it lacks the job's task. It is `None`
-    once the job starts again. `waits_for` says for which other jobs a delayed job waits.
+    once the job starts again. `waits_for` says for which other jobs a delayed job waits. `wait_reason` is a sentence
+    that says why a ready or delayed job has not started; lists of jobs leave it out.
 
     The job of a task has its `task` and its `uuid`. `ended` is the record of a job that is finished or dead, if its
     queue keeps records.
@@ -111,6 +121,7 @@ class JobInfo(Generic[T_co]):
     task: str | None = None
     ended: JobRecord | None = None
     waits_for: str | None = None
+    wait_reason: str | None = field(default=None, compare=False)
 
     def _typed(self, codec: ValueCodec) -> JobInfo[Any]:
         if self.message is None:

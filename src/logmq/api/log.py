@@ -344,7 +344,7 @@ class Log(ABC):
         return self._administer(lambda admin: task_admin(self, admin, group, queue).tasks())
 
     def list_workers(self, *, queue: str | None = None, group: str | None = None) -> list[WorkerInfo]:
-        """Return the workers that hold jobs or wait for one. The arguments are those of `list_tasks`."""
+        """Return the workers with their queues, slots, tasks and releases. The arguments are those of `list_tasks`."""
         return self._administer(lambda admin: task_admin(self, admin, group, queue).workers())
 
     def search_jobs(

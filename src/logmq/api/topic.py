@@ -263,6 +263,7 @@ class Topic(TopicHandle[T]):
         keep_context: bool | None = None,
         stuck_timeout: Duration | None = STUCK_TIMEOUT_S,
         abandon_pools: bool = False,
+        release: str | None = None,
     ) -> None:
         """Call `handler` for each job that `group` takes from this topic, until the worker is stopped.
 
@@ -284,6 +285,7 @@ class Topic(TopicHandle[T]):
         - `timeout` stops it after this many seconds without a running job, even if a pause or a rate limit holds jobs
           back. By default it never stops.
         - `lock_time` and `name` are the same as for `jobs`.
+        - `release` names the version of your code, for the records of jobs. The default is `LOGMQ_RELEASE`.
         - `raise_errors` makes the first failed job stop the worker, and raises its exception.
         - `lifespan` returns a context manager within which the jobs run: once for the worker, or once in each child.
         - `keep_context` chooses whether a job leaves its context variables to the next one on its thread. By default,
@@ -321,6 +323,7 @@ class Topic(TopicHandle[T]):
             keep_context=keep_context,
             stuck_timeout=stuck_timeout,
             abandon_pools=abandon_pools,
+            release=release,
         )
         if processes is None:
             ThreadExecutor(handler, options, self._runner).run()

@@ -84,7 +84,8 @@ class RunReporter:
         """Returns whether it has succeeded. Runs that may have arrived are not kept, as they would count twice."""
         worker = self._handle.worker
         try:
-            self._handle.runner.call(worker.report(RunReport(worker.plan.name, _now_ms(), runs)))
+            report = RunReport(worker.plan.name, _now_ms(), runs, worker.plan.profile.release)
+            self._handle.runner.call(worker.report(report))
         except logmq.LogMQError as error:
             if is_transient(error) and not is_in_doubt(error):
                 self._acknowledged.extendleft(reversed(runs))

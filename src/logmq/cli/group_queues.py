@@ -225,10 +225,8 @@ def print_job(found: JobAnswer, shown_state: str | None) -> None:
         click.echo(visible_text(f"\nprogress: {_json_text(found.progress)}"))
     if found.outcome == "done":
         click.echo(visible_text(f"\nresult: {_json_text(found.result)}"))
-    if found.waits_for:
-        click.echo(visible_text(f"\nwaits for {found.waits_for}"))
-    if found.snooze_reason:
-        click.echo(visible_text(f"\nsnoozed: {found.snooze_reason}"))
+    for line in _why_it_waits(found, is_for_a_person=is_for_a_person):
+        click.echo(visible_text(f"\n{line}"))
     if found.error:
         click.echo(visible_text(f"\n{found.error}"))
     elif is_for_a_person and found.ended is not None and found.ended.outcome in {"failed", "retried"}:
@@ -243,6 +241,16 @@ def print_job(found: JobAnswer, shown_state: str | None) -> None:
     if found.outcome == "cancelled":
         rest = ", and its worker has yet to stop it" if found.state == "running" else ""
         click.echo(f"job {found.id} was cancelled{rest}", err=True)
+
+
+def _why_it_waits(job: JobAnswer, *, is_for_a_person: bool) -> list[str]:
+    """Scripts may rely on the lines for `waits_for` and `snooze_reason`, and an older broker sends only those."""
+    lines = [f"waits for {job.waits_for}"] if job.waits_for else []
+    if is_for_a_person and job.wait_reason and not job.waits_for:
+        return [job.wait_reason]
+    if job.snooze_reason:
+        lines.append(f"snoozed: {job.snooze_reason}")
+    return lines
 
 
 def _attempt_row(record: JobRecord) -> list[Cell]:
@@ -309,7 +317,8 @@ def print_end(
         _print_result(found.result)
     if found.outcome != "done":
         code, news = _ending_of(found, timeout_s)
-        if code == _UNFINISHED_CODE and found.state == "ready" and not _has_workers(server, group, topic):
+        is_unexplained = found.state == "ready" and found.wait_reason is None  # by an older broker
+        if is_unexplained and not _has_workers(server, group, topic):
             news += ", but no worker serves its queue"
         click.echo(visible_text(f"job {found.id} {news}"), err=True)
         raise SystemExit(code)
@@ -332,7 +341,7 @@ def _ending_of(job: JobAnswer, timeout_s: float) -> tuple[int, str]:
         return _DEAD_CODE, f"has failed: {job.ended.error}"
     if job.state != "finished":
         news = f"it is {job.state}" if job.waits_for is None else f"it waits for {job.waits_for}"
-        return _UNFINISHED_CODE, f"has not ended within {timeout_s:g} s: {news}"
+        return _UNFINISHED_CODE, f"has not ended within {timeout_s:g} s: {job.wait_reason or news}"
     if job.ended is not None and job.ended.outcome == "expired":
         return _CANCELLED_CODE, f"has expired: {job.ended.error}"
     if job.outcome == "cancelled":

@@ -15,7 +15,9 @@ T = TypeVar("T")
 _CONFIG_VARIABLE = "LOGMQ_CONFIG"
 _JOB_PREFIX = "LOGMQ_JOB_"
 """Of the variables that `logmq work` sets for its command, which may start a broker itself."""
-_OTHER_VARIABLES = frozenset({_CONFIG_VARIABLE, "LOGMQ_SERVER", "LOGMQ_USER", "LOGMQ_PASSWORD", "LOGMQ_PASSWORD_FILE"})
+_OTHER_VARIABLES = frozenset(
+    {_CONFIG_VARIABLE, "LOGMQ_SERVER", "LOGMQ_USER", "LOGMQ_PASSWORD", "LOGMQ_PASSWORD_FILE", "LOGMQ_RELEASE"}
+)
 """LogMQ's variables that are not settings of the broker, and must not prevent its start."""
 
 _SERVICE_LINK = (

@@ -10,10 +10,9 @@ from datetime import timedelta
 from typing import Any
 
 from logmq.api.arguments.settings import check_compression, check_timeout
-from logmq.api.task_queue.deployments import DEPLOYMENT_WAIT_S
 from logmq.arguments import check_count, check_seconds, checked
 from logmq.django.messages import Call
-from logmq.limits import JOB_ATTEMPTS_MAX
+from logmq.limits import JOB_ATTEMPTS_MAX, JOB_DEPLOYMENT_WAIT_S
 from logmq.results.namespace import TIMEOUT_S, Url
 
 _DEFAULTS = {
@@ -22,7 +21,7 @@ _DEFAULTS = {
     "COMPRESSION": None,
     "MAX_ATTEMPTS": 1,
     "RESULT_EXPIRES": timedelta(days=7),
-    "DEPLOYMENT_WAIT": DEPLOYMENT_WAIT_S,
+    "DEPLOYMENT_WAIT": JOB_DEPLOYMENT_WAIT_S,
     "PERIODIC": {},
     "LIMITS": {},
     "LIFESPAN": None,

@@ -25,6 +25,8 @@ The `limit` counts all jobs since the start, so it stays right while deliveries 
 a lower one, no job beyond it follows. Requests may overlap. The first response and each delivery take the next id from
 `take.id` on, so a worker that loses its connection knows which ids it has missed.
 
+For as long as its stream lasts, a worker counts as serving its queues, whether or not it has credit.
+
 In a cluster, job C is locked in the commit that stores the outcome of A, and follows the response at once.
 
 A delivery without jobs ends the stream, as does any error. That happens if no request comes for `take.wait_ms`.

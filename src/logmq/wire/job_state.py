@@ -74,6 +74,16 @@ def task_state(job: DescribedJob) -> TaskState:
     return "finished"
 
 
+def missing_task(task: str) -> str:
+    """Why a worker cannot run a job."""
+    return f"this worker has no task {task!r}"
+
+
+def waiting_for_code(problem: str) -> str:
+    """The `snooze_reason` of a job that a worker cannot run."""
+    return f"the job waits for a worker with other code: {problem}"
+
+
 def as_task_word(state: str) -> str:
     """Tasks say `failed`, and also accept the queues' word for it."""
     return "failed" if state == "dead" else state

@@ -25,6 +25,7 @@ from logmq.limits import (
     RUNS_REPORTED_MAX,
     UNANSWERED_TAKES_MAX,
     WORKER_NAME_SIZE_MAX,
+    WORKER_TASKS_MAX,
 )
 from logmq.records import batches
 from logmq.records.records import BatchRecord, decode, values
@@ -75,6 +76,20 @@ class JobReceipt(NamedTuple):
 # -- workers -----------------------------------------------------------------------------------------------------------
 
 
+class WorkerProfile(Struct, frozen=True, array_like=True):
+    """What a worker says about itself. Workers of earlier releases and of other protocols say nothing."""
+
+    release: str = ""
+    slots: int | None = None
+    """How many jobs it runs at once."""
+    tasks: Annotated[frozenset[str], Meta(max_length=WORKER_TASKS_MAX)] | None = None
+    """None if it does not list them, and so is sent every job."""
+
+    def can_run(self, task: str | None) -> bool:
+        """Whether it may be sent a job. One that calls no task goes to any worker, which rejects it."""
+        return self.tasks is None or task is None or task in self.tasks
+
+
 class TakeRequest(Struct, frozen=True, array_like=True):
     """A worker's request for jobs."""
 
@@ -83,6 +98,7 @@ class TakeRequest(Struct, frozen=True, array_like=True):
     worker: str
     """Shown beside its running jobs. For a Kafka client, its member id."""
     count_max: int = 1
+    """A worker that names its slots can ask for 0, to start a stream while it is busy. Older brokers refuse that."""
     wait_ms: int = 0
     """How long to wait if no job is ready."""
     lock_ms: int | None = None
@@ -103,6 +119,7 @@ class TakeRequest(Struct, frozen=True, array_like=True):
     """The principal whose produce quota pays for the dead letters of these jobs; empty if it has no quota."""
     unanswered_ranges: list[tuple[int, int]] = []
     """More such ids, in `[start, end)`: those of the deliveries that a lost stream may still have made."""
+    profile: WorkerProfile = WorkerProfile()
 
     @property
     def names_unanswered(self) -> bool:
@@ -121,6 +138,12 @@ def check_worker(name: str) -> None:
         raise InvalidJobRequest(_WORKER_NAME_RULE)
 
 
+def check_release(release: str) -> None:
+    """Check the name of a worker's release. Raises: InvalidJobRequest."""
+    if len(release) > WORKER_NAME_SIZE_MAX or not release.isprintable():
+        raise InvalidJobRequest(f"the name of a release can have up to {WORKER_NAME_SIZE_MAX} printable characters")
+
+
 def check_range(what: str, value: int, minimum: int, maximum: int) -> None:
     """Check a number in a request. Raises: InvalidJobRequest."""
     if not minimum <= value <= maximum:
@@ -134,8 +157,12 @@ def _out_of_range(what: str, value: int, minimum: int, maximum: int) -> InvalidJ
 def check_take(request: TakeRequest) -> TakeRequest:
     """Return a request that is within the limits. Raises: InvalidJobRequest."""
     # Without calls of `check_range`, since this runs for every job.
-    if not 1 <= request.count_max <= JOBS_TAKEN_MAX:
-        raise _out_of_range("the number of jobs", request.count_max, 1, JOBS_TAKEN_MAX)
+    profile = request.profile
+    count_min = 1 if profile.slots is None else 0
+    if not count_min <= request.count_max <= JOBS_TAKEN_MAX:
+        raise _out_of_range("the number of jobs", request.count_max, count_min, JOBS_TAKEN_MAX)
+    if profile.slots is not None and not 1 <= profile.slots <= JOBS_TAKEN_MAX:
+        raise _out_of_range("the number of slots", profile.slots, 1, JOBS_TAKEN_MAX)
     if not 0 <= request.wait_ms <= JOB_LOCK_MAX_MS:
         raise _out_of_range("the wait in milliseconds", request.wait_ms, 0, JOB_LOCK_MAX_MS)
     if not 1 <= request.size_max <= JOBS_TAKEN_SIZE:
@@ -148,6 +175,8 @@ def check_take(request: TakeRequest) -> TakeRequest:
     if len(request.topics) > QUEUE_COUNT_MAX:
         raise _out_of_range("the number of topics", len(request.topics), 0, QUEUE_COUNT_MAX)
     check_worker(request.worker)
+    if profile.release:
+        check_release(profile.release)
     if request.workers and not _are_workers(request.workers):
         raise InvalidJobRequest(_WORKER_NAME_RULE)
     if not request.topics:
@@ -247,6 +276,8 @@ class Ack(Struct, frozen=True, array_like=True):
     """For EXTEND, what `JobsRequest.keep_ms` is for new locks."""
     json: bytes | None = None
     """For DONE the result, and for PROGRESS the progress, of a single job."""
+    ran_ms: Sequence[int] = ()
+    """For jobs that have waited for a slot at their worker, how long each has run. The broker cannot know that."""
 
 
 RunOutcome: TypeAlias = Literal["done", "retried", "failed"]
@@ -274,6 +305,7 @@ class RunReport(Struct, frozen=True, array_like=True):
     now_ms: _Natural
     """On the same clock as the runs, so that the clocks of the worker and the broker need not agree."""
     runs: Annotated[list[Run], Meta(max_length=RUNS_REPORTED_MAX)]
+    release: str = ""
 
 
 class CancelledJob(NamedTuple):
@@ -330,6 +362,8 @@ class JobReport(Struct, frozen=True, array_like=True):
     """The records of all its attempts, if they were asked for."""
     waits_for: str = ""
     """For a delayed job that waits for other jobs, which ones, in words."""
+    wait_reason: str = ""
+    """Why a ready or delayed job has not started. Lists leave it out."""
 
     @property
     def has_ended(self) -> bool:
@@ -474,12 +508,13 @@ class PartitionProgress(Struct, frozen=True, array_like=True):
 
 
 class WorkerReport(Struct, frozen=True, array_like=True):
-    """A worker that holds jobs or waits for one."""
+    """A worker that serves a queue, or still holds some of its jobs."""
 
     name: str
     running: int
     since_ms: int | None
     """When it took the oldest of its running jobs."""
+    profile: WorkerProfile = WorkerProfile()
 
 
 class QueueReport(QueueCounts, frozen=True, array_like=True):
@@ -497,7 +532,7 @@ class QueueReport(QueueCounts, frozen=True, array_like=True):
     priorities: dict[int, int] = {}  # noqa: RUF012 - msgspec copies it
     """For each priority other than 0, how many jobs could start now."""
     put_off: int = 0
-    """How many jobs have a `snooze_reason`."""
+    """How many jobs a worker has snoozed with a reason, or have a task that no worker has."""
     tasks: dict[str, TaskCounters] = {}  # noqa: RUF012 - msgspec copies it
     waiting: int = 0
     """How many of the delayed jobs have yet to pass the gate."""

@@ -16,6 +16,7 @@ FIELDS = {
     "logmq.api.job_reports.FoundJob": "id uuid task queue state time arguments error ended",
     "logmq.api.job_reports.JobInfo": (
         "id state attempts time error worker message + outcome result progress snooze_reason uuid task ended waits_for"
+        " wait_reason"
     ),
     "logmq.api.job_reports.JobRecord": "outcome enqueued started finished attempts worker error duplicate_of + release",
     "logmq.api.job_reports.QueueInfo": (
@@ -29,7 +30,7 @@ FIELDS = {
     "logmq.api.job_reports.TaskInfo": (
         "name queues done retried failed cancelled expired duplicates acknowledged per_minute mean_duration mean_wait"
     ),
-    "logmq.api.job_reports.WorkerInfo": "name running since",
+    "logmq.api.job_reports.WorkerInfo": "name running since + queues slots tasks release",
     "logmq.api.record.GroupInfo": "name state members partitions",
     "logmq.api.record.GroupPartitionInfo": "topic partition offset lag member",
     "logmq.api.record.PartitionInfo": "partition start_offset end_offset size_bytes",

@@ -83,15 +83,16 @@ function JobDetails({ queue, job, stateOf }: { queue: QueueName; job: JobWithTex
     ["Lock expires", when(job.lock_expires_ms)],
   ];
   const error = job.error ?? (ended?.outcome === "failed" ? ended.error : null);
+  const whyWaiting = !job.waits_for && (job.wait_reason ?? job.snooze_reason); // the facts have `waits_for`, with links
   const history = job.history ?? [];
   return (
     <div class="message job">
       <Facts facts={facts.filter(([, value]) => value)} />
       {job.state === "finished" && !job.outcome && !ended && <Notice>This job has ended, and no result is kept for it.</Notice>}
       {isBeingCancelled(job) && <Notice tone="warn">This job was cancelled, and its worker has yet to stop it. It will not be retried.</Notice>}
-      {job.snooze_reason && (
-        <Notice tone="warn">
-          <p class="sentence">{job.snooze_reason}</p>
+      {whyWaiting && (
+        <Notice tone={job.snooze_reason ? "warn" : "plain"}>
+          <p class="sentence">{whyWaiting}</p>
         </Notice>
       )}
       {job.progressText !== undefined && <JsonPart title="Progress" text={job.progressText} />}

@@ -229,7 +229,7 @@ class QueueAdmin:
                     state = await self._last_look(watch)
 
         if not watch.outcome.done():
-            if state == "it is ready" and await self._lacks_workers():
+            if state == "it is ready" and await self._lacks_workers():  # an older broker gives no reason
                 state += ", but no worker serves its queue"
             raise TimedOut(f"job {id} of topic {self._topic} has not ended within {wait_s:g} s: {state}")
         outcome = watch.outcome.result()
@@ -288,6 +288,8 @@ class QueueAdmin:
             self._admin.last_looks.release()
         if found.state in _ENDED:
             watch.end(found)
+        if found.wait_reason is not None:
+            return found.wait_reason
         return f"it is {found.state}" if found.waits_for is None else f"it waits for {found.waits_for}"
 
     async def _if_ended(self, id: JobId) -> JobAnswer | None:
@@ -431,6 +433,7 @@ class QueueAdmin:
             task=job.task,
             ended=None if job.ended is None else job_record_of(job.ended),
             waits_for=job.waits_for,
+            wait_reason=job.wait_reason,
         )
 
     def _ended_job_info(self, job: JobReport) -> JobInfo[Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -26,7 +27,7 @@ from logmq.limits import JOB_DELAY_MAX_MS, JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOB
 from logmq.log_relay import logger
 from logmq.records import frames
 from logmq.wire.job_records import identity_in
-from logmq.wire.jobs import Outcome, check_worker
+from logmq.wire.jobs import Outcome, WorkerProfile, check_release, check_worker
 
 T_co = TypeVar("T_co", covariant=True)
 J = TypeVar("J", bound="HeldJob[Any]")
@@ -37,7 +38,7 @@ _PAST = {Outcome.DONE: "done", Outcome.RETRY: "retried", Outcome.REJECT: "reject
 _DROPPED = "the program dropped the job without acknowledging it; use `with job:`, or call done(), retry() or reject()"
 
 
-def work_plan(group: str, name: str | None, lock_time: Duration | None) -> WorkPlan:
+def work_plan(group: str, name: str | None, lock_time: Duration | None, release: str | None = None) -> WorkPlan:
     """Check the arguments that all workers have. Raises: TypeError, ValueError, RequestError."""
     if name is None:
         name = process_name()
@@ -45,7 +46,10 @@ def work_plan(group: str, name: str | None, lock_time: Duration | None) -> WorkP
     lock_ms = None
     if lock_time is not None:
         lock_ms = duration_ms(lock_time, "lock_time", JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
-    return WorkPlan(group_name(group), name, lock_ms)
+    if release is None:
+        release = os.environ.get("LOGMQ_RELEASE", "")
+    check_release(checked(release, str, "release"))
+    return WorkPlan(group_name(group), name, lock_ms, profile=WorkerProfile(release))
 
 
 def loop_plan(options: JobOptions, topic: str) -> tuple[WorkPlan, float | None]:

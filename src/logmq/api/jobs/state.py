@@ -18,6 +18,7 @@ from math import ceil, inf
 from typing import Any, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from logmq.api.kafka.batches import RecordOrigin, records_of
 from logmq.api.kafka.retry import is_in_doubt, is_transient
@@ -31,7 +32,7 @@ from logmq.sources import RANDOM
 from logmq.wire.failures import EncodedError
 from logmq.wire.job_messages import END_OF_STREAM, JobsRequest, JobsResponse, TimeLimit
 from logmq.wire.job_records import identity_in
-from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest
+from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest, WorkerProfile
 from logmq.wire.retries import RetryPolicy, retry_after
 
 _log = logger("logmq.jobs")
@@ -60,6 +61,7 @@ class WorkPlan(NamedTuple):
     """Set if some jobs have a shorter limit. It returns that of a job, or None for `time_limit_s`. For any thread."""
     lets_jobs_wait: bool = False
     """Whether jobs may wait for a slot. They are `is_waiting` until `JobWorker.note_started` is called."""
+    profile: WorkerProfile = WorkerProfile()
 
     def time_limit_of(self, hold: Hold) -> float:
         """The time limit of one job, in seconds. One that waits has the longest, since any job may hold it up."""
@@ -116,6 +118,8 @@ class Hold(Struct, eq=False):
     group: str = ""
     handler: str = ""
     """The name of the declared handler that runs it, if it is an event."""
+    stopwatch: Callable[[], int] | None = None
+    """For a job that has waited for a slot, returns the milliseconds since its start."""
 
     def __str__(self) -> str:
         if self.handler:
@@ -172,6 +176,12 @@ class Hold(Struct, eq=False):
             if not self.claim_outcome(ack):
                 self.given_up_because = ""
         return self
+
+    def note_duration(self) -> None:
+        """Stop the `stopwatch`, and add its time to the outcome."""
+        stopwatch, self.stopwatch = self.stopwatch, None
+        if stopwatch is not None and self.ack is not None:
+            self.ack = replace(self.ack, ran_ms=[stopwatch()])
 
     def claim_failure(self) -> bool:
         """True only for the first caller. Both the attempt and its worker may be about to tell the middleware.
@@ -264,6 +274,7 @@ class WorkerState:
             id=next(self._take_ids),
             unanswered=[ids.start for ids in lost if len(ids) == 1],
             unanswered_ranges=[(ids.start, ids.stop) for ids in lost if len(ids) > 1],
+            profile=self.plan.profile,
         )
 
     def begin(
@@ -273,6 +284,8 @@ class WorkerState:
         acks = []
         is_urgent = limit == END_OF_STREAM
         for hold in holds:
+            if hold.stopwatch is not None:  # the program's own thread sends it
+                hold.note_duration()
             assert hold.ack is not None
             acks.append(hold.ack)
             hold.send_count += 1
@@ -419,6 +432,8 @@ class WorkerState:
         """Make a job's outcome pending, unless that has been done."""
         if not hold.is_submitted:
             hold.is_submitted = True
+            if hold.stopwatch is not None:
+                hold.note_duration()
             self.pending.append(hold)
 
     def end_round(self, count: int) -> None:

@@ -23,7 +23,8 @@ from logmq.api.kafka.retry import Retry, is_transient
 from logmq.api.waiting import Changes
 from logmq.background import Tasks
 from logmq.client.errors import ClientError, TimedOut
-from logmq.errors import LogMQError, NotAuthorized, Unavailable, UnknownTopic
+from logmq.clock import monotonic
+from logmq.errors import InvalidJobRequest, LogMQError, NotAuthorized, Unavailable, UnknownTopic
 from logmq.log_relay import logger
 from logmq.wire.job_messages import JobsRequest, JobsResponse
 from logmq.wire.jobs import Outcome, RunReport, TakeRequest
@@ -94,6 +95,8 @@ class JobWorker:
         self._stream: JobStream | None = None
         self._streamless_at: int | None = None
         """The links' `loss_count` when the broker was found to be too old for streams."""
+        self._streams_when_busy = False
+        """Whether a lost stream is started again while no slot is free, so that the broker knows the worker."""
         self._supply_poll: asyncio.Future[None] | None = None
         """Ends the long poll that takes the place of a stream."""
         self._capacity: Callable[[], int] = int
@@ -257,8 +260,10 @@ class JobWorker:
 
     def note_started(self, holds: list[Hold]) -> None:
         """Call this just before jobs start that have waited for a slot. Their time limits count from now."""
+        stopwatch = partial(_ms_since, monotonic())
         for hold in holds:
             hold.is_waiting = False
+            hold.stopwatch = stopwatch
             hold.deadline_s = None
         if self._stream is not None:  # otherwise the broker learns their limits from the next renewal
             self._stream.send_time_limits(holds)
@@ -266,12 +271,16 @@ class JobWorker:
     def _wants_jobs(self) -> bool:
         return self.state.is_idle and self._capacity() > 0
 
+    def _wants_stream(self) -> bool:
+        return self._wants_jobs() or (self._streams_when_busy and self.state.is_idle)
+
     async def _supply(self, is_endless: bool, stop: asyncio.Future[None]) -> list[Hold]:
         retry = self._cluster.retry(f"take jobs from {', '.join(self.plan.topics)}")
         stop.add_done_callback(lambda _: self._changes.notify())
         has_asked = False
         while not stop.done():
-            if not self._wants_jobs():
+            has_streams = self._streamless_at != self.links.loss_count
+            if not (self._wants_stream() if has_streams and is_endless else self._wants_jobs()):
                 await self._changes.wait(None if is_endless else _OUTAGE_CHECK_S)
                 if not (is_endless or stop.done()):
                     await self.flush()
@@ -279,7 +288,7 @@ class JobWorker:
 
             began_s = self._loop.time()
             attempt_s = retry.attempt_s if is_endless and self._has_connected else retry.attempt_in_time_s
-            ask = self._poll_once if self._streamless_at == self.links.loss_count else self._stream_once
+            ask = self._stream_once if has_streams else self._poll_once
             try:
                 has_jobs = await self._with_topics(self.plan.topics, attempt_s, partial(ask, retry, attempt_s, stop))
             except LogMQError as error:
@@ -293,14 +302,18 @@ class JobWorker:
 
     async def _stream_once(self, retry: Retry, timeout_s: float, stop: asyncio.Future[None]) -> bool:
         """Run a stream until it ends. Returns whether to ask again at once. Raises: LogMQError."""
+        is_busy = False
 
         def on_start() -> None:
             retry.restart()
             self._loss_count = self.links.loss_count
+            self._streams_when_busy = True
 
         async def run(link: KafkaLink) -> JobsResponse:
-            if stop.done() or not self._wants_jobs():  # that has changed while the connection was opened
+            nonlocal is_busy
+            if stop.done() or not self._wants_stream():  # that has changed while the connection was opened
                 return JobsResponse()
+            is_busy = not self._wants_jobs()
             self._stream = JobStream(self, link, self._capacity, on_start, max(timeout_s, retry.attempt_s))
             try:
                 return await self._stream.run(stop)
@@ -314,6 +327,10 @@ class JobWorker:
         except UnknownRequest:
             self._streamless_at = self.links.loss_count
             return True
+        except InvalidJobRequest:
+            if not is_busy:
+                raise
+            self._streams_when_busy = False  # the broker is too old for that
         return False
 
     async def _poll_once(self, retry: Retry, timeout_s: float, stop: asyncio.Future[None]) -> bool:
@@ -557,6 +574,10 @@ class JobWorker:
             self._on_end(self)
             if self.state.lock_ms != _NEVER:
                 self._keep_locks(self, 0)
+
+
+def _ms_since(start_s: float) -> int:
+    return round((monotonic() - start_s) * 1000)
 
 
 def _resolve(stop: asyncio.Future[None]) -> None:

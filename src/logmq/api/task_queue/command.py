@@ -26,7 +26,7 @@ class Flag(NamedTuple):
     """An argument of `work` on the command line."""
 
     argument: str
-    kind: Literal["count", "count or zero", "size", "time", "switch", "on or off", "level", "format"]
+    kind: Literal["count", "count or zero", "size", "time", "switch", "on or off", "name", "level", "format"]
     """A size is in bytes, and a time in seconds."""
     help: str
     default: float | None = None
@@ -49,6 +49,7 @@ FLAGS = (
     Flag("keep_context", "on or off", "Let a thread keep its context variables."),
     Flag("stuck_timeout", "time", "Exit if too many threads are stuck for this long; 20m by default.", STUCK_TIMEOUT_S),
     Flag("abandon_pools", "switch", "Do not wait for thread pools after giving up a task.", False),
+    Flag("release", "name", "The version of your code, for the records of tasks; LOGMQ_RELEASE by default."),
 )
 LOG_FLAGS = (
     Flag(

@@ -12,7 +12,6 @@ if TYPE_CHECKING:
 
 _log = logger("logmq.jobs")
 
-DEPLOYMENT_WAIT_S = 3600.0
 _DELAY_MIN_S = 1
 DELAY_MAX_S = 60
 _REMEMBERED_MAX = 100_000

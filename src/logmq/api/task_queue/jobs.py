@@ -52,7 +52,8 @@ _SUBTASK_WAIT_S = 1.0
 class _RecordSlot:
     """A dataclass has slots only for its fields."""
 
-    __slots__ = ("_ended",)
+    __slots__ = ("_ended", "_wait_reason")
+    _wait_reason: str | None
 
 
 @dataclass(frozen=True, slots=True, init=False)
@@ -94,12 +95,15 @@ class TaskStatus(_RecordSlot, Generic[R_co]):
         uuid: str | None = None,
         ended: JobRecord | None = None,
         waits_for: str | None = None,
+        *,
+        wait_reason: str | None = None,
     ) -> None:
         # An `InitVar` would save this method, but then msgspec could not decode a status that a task has returned.
         values = state, attempts, progress, result, error, problem, uuid, waits_for
         for field, value in zip(fields(TaskStatus), values, strict=True):
             object.__setattr__(self, field.name, value)
         object.__setattr__(self, "_ended", ended)
+        object.__setattr__(self, "_wait_reason", wait_reason)
 
     @property
     def ended(self) -> JobRecord | None:
@@ -110,24 +114,33 @@ class TaskStatus(_RecordSlot, Generic[R_co]):
         """
         return getattr(self, "_ended", None)  # decoders set only the fields
 
+    @property
+    def wait_reason(self) -> str | None:
+        """Why the job has not started, such as `it is ready, but its queue is paused`; `None` once it has.
+
+        It is a sentence for people, and its wording may change. Like `ended`, it is not a field of the dataclass.
+        """
+        return getattr(self, "_wait_reason", None)
+
     def __replace__(self, /, **changes: Any) -> Self:
         """Lets `copy.replace` keep `ended`."""
         changes.setdefault("ended", self.ended)
         return replace(self, **changes)
 
 
-def _subclass_fields(status: TaskStatus[Any]) -> list[str]:
-    return [field.name for field in fields(status) if field.name not in TaskStatus.__match_args__]
+def _later_names(status: TaskStatus[Any]) -> list[str]:
+    """What a pickle has after the positional arguments. Earlier releases end with the fields of a subclass."""
+    return [*[field.name for field in fields(status) if field.name not in TaskStatus.__match_args__], "_wait_reason"]
 
 
 def _arguments_of(status: TaskStatus[Any]) -> list[Any]:
-    return [getattr(status, name) for name in (*TaskStatus.__match_args__, *_subclass_fields(status))]
+    return [getattr(status, name, None) for name in (*TaskStatus.__match_args__, *_later_names(status))]
 
 
 def _restore(status: TaskStatus[Any], arguments: list[Any]) -> None:
     count = len(TaskStatus.__match_args__)
     TaskStatus.__init__(status, *arguments[:count])
-    for name, value in zip(_subclass_fields(status), arguments[count:], strict=False):
+    for name, value in zip(_later_names(status), arguments[count:], strict=False):
         object.__setattr__(status, name, value)
 
 
@@ -265,7 +278,7 @@ class _JobOfTask(Generic[R_co]):
             self.uuid, "delayed" if is_delayed else "ready", 0, None, None, None, None, uuid=uuid, task=task
         )
         self._check(job)
-        return job
+        return replace(job, wait_reason="it is still in the outbox")
 
     async def _find_in_queue(self, admin: Admin, wait_s: float) -> JobInfo[bytes]:
         """As `_find`, but wait while the job is in an outbox. Raises: UnknownJob, TimedOut."""
@@ -378,7 +391,18 @@ class _JobOfTask(Generic[R_co]):
                 result = self._task._signature.decode_result(job.result)
             except TypeError as misfit:
                 problem = str(misfit)
-        return TaskStatus(state, attempts, job.progress, result, error, problem, job.uuid, job.ended, job.waits_for)
+        return TaskStatus(
+            state,
+            attempts,
+            job.progress,
+            result,
+            error,
+            problem,
+            job.uuid,
+            job.ended,
+            job.waits_for,
+            wait_reason=job.wait_reason,
+        )
 
     def _result_of(self, job: JobInfo[bytes]) -> R_co:
         status = self._status_of(job)

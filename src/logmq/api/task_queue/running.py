@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, cast
 from logmq.api.arguments.values import Duration, duration_ms
 from logmq.api.task_queue import failures
 from logmq.api.task_queue.current import AnyJob, Attempt, running_attempt
-from logmq.api.task_queue.deployments import DEPLOYMENT_WAIT_S, Waits, can_snooze, next_delay_s
+from logmq.api.task_queue.deployments import Waits, can_snooze, next_delay_s
 from logmq.api.task_queue.messages import decode, task_name_in
 from logmq.api.task_queue.middleware import TaskCall, call_in
 from logmq.api.task_queue.returned_jobs import encode_returned
@@ -24,8 +24,9 @@ from logmq.api.work.rules import JobRules
 from logmq.arguments import check_seconds
 from logmq.client.errors import DecodeError, too_old
 from logmq.errors import MessageTooLarge
-from logmq.limits import JOB_DELAY_MAX_MS
+from logmq.limits import JOB_DELAY_MAX_MS, JOB_DEPLOYMENT_WAIT_S
 from logmq.log_relay import logger
+from logmq.wire.job_state import missing_task, waiting_for_code
 from logmq.wire.jobs import Outcome
 from logmq.wire.retries import RetryPolicy
 
@@ -103,7 +104,7 @@ class TaskRunner:
 
         task = self._tasks.get(call.task)
         if task is None:
-            self._leave_to_other_workers(job, f"this worker has no task {call.task!r}")
+            self._leave_to_other_workers(job, missing_task(call.task))
             return None
         if self._unchecked_set_up:
             self._check_set_up(task._log)
@@ -186,8 +187,8 @@ class TaskRunner:
 
     def _leave_to_other_workers(self, job: AnyJob, reason: str) -> None:
         waited_s = self._waits.waited_s(job.topic, job.id)
-        if (delay_s := next_delay_s(job, reason, waited_s, DEPLOYMENT_WAIT_S)) is not None:
-            _snooze(job, delay_s, f"the job waits for a worker with other code: {reason}")
+        if (delay_s := next_delay_s(job, reason, waited_s, JOB_DEPLOYMENT_WAIT_S)) is not None:
+            _snooze(job, delay_s, waiting_for_code(reason))
         else:
             self._waits.forget(job.topic, job.id)
             _reject(job, reason)

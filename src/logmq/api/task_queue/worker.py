@@ -9,6 +9,8 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
+from msgspec.structs import replace
+
 from logmq.api.jobs.handles import codecs_of
 from logmq.api.outbox_testing import test_brokers
 from logmq.api.session.handles import TopicHandle
@@ -29,7 +31,9 @@ from logmq.api.work.processes import ProcessExecutor
 from logmq.api.work.rules import JobRules
 from logmq.api.work.threads import ThreadExecutor
 from logmq.arguments import check_several, checked
+from logmq.limits import WORKER_TASKS_MAX, WORKER_TASKS_SIZE_MAX
 from logmq.log_relay import logger
+from logmq.wire.job_records import TASK_NAME_LENGTH_MAX
 
 if TYPE_CHECKING:
     from logmq.api.jobs.handles import HeldJob
@@ -136,6 +140,8 @@ def _work_on_tasks(
 
     runner = TaskRunner(tasks, handlers)
     options = _options_for_groups(topics, arguments, label)
+    if tasks and all(handler.group != registry.group for handler in handlers):
+        options = _listing_tasks(options, tasks)
     work = _work(runner.run, options, runner.rules_of, [one._options.rules for one in functions])
     lost_attempts = LostAttempts(runner.call_of, runner.awaited)
     return work._replace(
@@ -148,6 +154,15 @@ def _options_for_groups(topics: dict[str, list[str]], arguments: WorkArguments, 
     (first, first_topics), *others = topics.items()
     codecs = codecs_of(chain.from_iterable(topics.values()))
     return task_work_options(first_topics, first, arguments, label)._replace(codecs=codecs, other_groups=others)
+
+
+def _listing_tasks(options: WorkOptions, names: Iterable[str]) -> WorkOptions:
+    """The options of a worker that is sent only the jobs of these tasks, unless they are too many to list."""
+    tasks = frozenset([name[:TASK_NAME_LENGTH_MAX] for name in names])
+    if len(tasks) > WORKER_TASKS_MAX or len("".join(tasks).encode()) > WORKER_TASKS_SIZE_MAX:
+        return options
+    profile = replace(options.plan.profile, tasks=tasks)
+    return options._replace(plan=options.plan._replace(profile=profile))
 
 
 def _chosen_handlers(handlers: list[EventHandler], groups: Iterable[str]) -> list[EventHandler]:

@@ -10,6 +10,8 @@ from functools import partial
 from math import inf
 from typing import Any, NamedTuple, TypedDict
 
+from msgspec.structs import replace
+
 from logmq.api.arguments.values import Duration, ValueCodec
 from logmq.api.jobs.handles import codecs_of, job_count, work_plan
 from logmq.api.jobs.state import Hold, WorkPlan
@@ -41,6 +43,7 @@ class WorkArguments(TypedDict, total=False):
     timeout: Duration | None
     lock_time: Duration | None
     name: str | None
+    release: str | None
     raise_errors: bool
     processes: int | None
     max_jobs_per_process: int | None
@@ -107,7 +110,8 @@ class WorkOptions(NamedTuple):
         if not self.other_groups:
             return [self.plan]
         first = self.plan._replace(lets_jobs_wait=True)
-        return [first, *[first._replace(group=group, topics=topics) for group, topics in self.other_groups]]
+        other = first._replace(profile=replace(first.profile, tasks=None))  # only the first group can have tasks
+        return [first, *[other._replace(group=group, topics=topics) for group, topics in self.other_groups]]
 
 
 def work_options(
@@ -124,6 +128,7 @@ def work_options(
     timeout: Duration | None = None,
     lock_time: Duration | None = None,
     name: str | None = None,
+    release: str | None = None,
     raise_errors: bool = False,
     processes: int | None = None,
     max_jobs_per_process: int | None = None,
@@ -140,11 +145,12 @@ def work_options(
     if not time_limit_s:
         raise ValueError(f"{label('time_limit')} must be more than 0 seconds, or left out for no limit")
     codecs = codecs_of(topics)
-    plan = work_plan(group, name, lock_time)
+    plan = work_plan(group, name, lock_time, release)
     slot_count = _slot_count(concurrency, processes, label)
     prefetch = _prefetch_count(prefetch, slot_count, label)
+    profile = replace(plan.profile, slots=slot_count)
     return WorkOptions(
-        plan._replace(topics=list(codecs), time_limit_s=time_limit_s, lets_jobs_wait=prefetch > 0),
+        plan._replace(topics=list(codecs), time_limit_s=time_limit_s, lets_jobs_wait=prefetch > 0, profile=profile),
         codecs,
         slot_count,
         prefetch,

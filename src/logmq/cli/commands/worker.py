@@ -37,6 +37,7 @@ _KINDS: dict[str, dict[str, Any]] = {
     "time": {"type": Quantity("time", parse_seconds, "30 or 10m")},
     "switch": {"is_flag": True},
     "on or off": {},
+    "name": {"metavar": "NAME"},
     "level": {"type": click.Choice(LEVELS, case_sensitive=False)},
     "format": {"type": click.Choice(FORMATS)},
 }

@@ -92,7 +92,8 @@ class JobStream(Demand):
     async def start(self) -> list[Taken]:
         """Take the jobs that are ready, for the first response, and go on in the background. Raises: as `take`."""
         try:
-            taken = await self._take_ready()
+            # A busy worker gets no jobs, but its rights are checked, and its queues are opened.
+            taken = await (self._take_ready() if self.credit else self._take(replace(self.request, wait_ms=0)))
         except BaseException:
             self.end()
             raise
@@ -106,6 +107,7 @@ class JobStream(Demand):
         """Deliver no more jobs. Acknowledgements are still accepted."""
         self._has_ended = True
         self.set_credit(0)
+        self.withdraw()
         for pending in (self._task, self._timer):
             if pending is not None:
                 pending.cancel()

@@ -59,7 +59,7 @@ class QueuePartition(Struct, frozen=True):
 
 
 class WorkerAnswer(Struct, frozen=True):
-    """A worker that holds jobs or waits for one. `since_ms` is when it took the oldest of its running jobs."""
+    """A worker of a queue. `since_ms` is when it took the oldest of its running jobs."""
 
     name: str
     running: int
@@ -154,7 +154,8 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
     message can no longer be read. `outcome` is `done` if the job has a `result`, and `cancelled` if it was
     cancelled, even while it still runs; both expire. `progress` is what a running job has last reported.
     `snooze_reason` says why a worker has put the job off, until it starts again. `waits_for` says for which other jobs
-    a delayed job waits.
+    a delayed job waits. `wait_reason` is a sentence that says why a ready or delayed job has not started; lists leave
+    it out.
 
     The job of a task has its `task` and its `uuid`. `ended` is the record of a job that is finished or dead, and
     `history` has those of all its attempts. `topic` is given if the job was found in any queue of its group.
@@ -179,6 +180,7 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
     history: list[JobRecord] | None = None
     topic: str | None = None
     waits_for: str | None = None
+    wait_reason: str | None = None
     masked: bool = False
 
 

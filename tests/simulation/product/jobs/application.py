@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from tests.simulation.parties import Party, current_party
 from tests.simulation.product.jobs.history import History, Job, Period, Run
-from tests.simulation.product.jobs.program import DAY_S, TASKS, Call, Program
+from tests.simulation.product.jobs.program import DAY_S, NEW_TASK, TASKS, Call, Program
 from tests.simulation.product.simulation import Simulation
 
 import logmq
@@ -53,10 +53,11 @@ class Application:
         self._settings = program.settings
         self._history = history
         self._worker_numbers = count(1)
+        self._is_deploying = "deployment" in program.features
         self._parties: list[Party] = []
         self.web = self.process("web")
 
-    def process(self, name: str) -> Process:
+    def process(self, name: str, *, is_outdated: bool = False) -> Process:
         settings, random = self._settings, self._simulation.random
         wrong_by_s = random.choice([0, -40, 40, -1800, 1800]) if "wrong clocks" in self._features else 0
         mq = self._simulation.client(timeout=_PATIENCE_S)
@@ -66,7 +67,9 @@ class Application:
             return await self._run(self._history.jobs[number], tasks)
 
         for task in TASKS:
-            tasks[task] = mq.task(
+            # An outdated worker does not run the new task, but can still ask about its jobs.
+            client = self._simulation.client(timeout=_PATIENCE_S) if is_outdated and task == NEW_TASK else mq
+            tasks[task] = client.task(
                 name=task,
                 queue=settings.queues[0],
                 other_queues=settings.queues[1:],
@@ -204,7 +207,10 @@ class Application:
 
     def start_worker(self, queues: Sequence[str]) -> None:
         history, settings = self._history, self._settings
-        party, mq, _ = self.process(f"worker-{next(self._worker_numbers)}")
+        is_outdated = self._is_deploying and self._simulation.random.random() < 0.6
+        party, mq, _ = self.process(f"worker-{next(self._worker_numbers)}", is_outdated=is_outdated)
+        if is_outdated:
+            history.outdated_workers.add(party.name)
         stop = asyncio.Event()
 
         async def work() -> None:
@@ -216,8 +222,12 @@ class Application:
                         assert stop.is_set()
 
         history.workers += [Period(queue, party.name, history.now_s()) for queue in queues]
-        history.note(f"{party.name} starts on {', '.join(queues)}")
+        history.note(f"{party.name} starts on {', '.join(queues)}" + (f", without {NEW_TASK}" if is_outdated else ""))
         self.workers.append(Worker(party, party.start(work()), stop, queues))
+
+    def finish_deployment(self) -> None:
+        """The workers that start from now on have all tasks."""
+        self._is_deploying = False
 
     async def stop_worker(self, worker: Worker) -> None:
         self._forget(worker)

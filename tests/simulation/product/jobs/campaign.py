@@ -40,6 +40,7 @@ from logmq.config import Config
 
 _CLUSTER_EVERY = 10
 """A cluster takes about six times the processor time of a single broker."""
+_DEPLOYMENT_EVERY = 4
 _CONFIG = Config(
     retention_check_interval_ms=1000,
     checkpoint_interval_ms=5000,
@@ -69,7 +70,8 @@ class Outcome(NamedTuple):
 
 def run_seed(seed: int) -> Outcome:
     random = Random(seed)
-    program = generate(random, broker_count=3 if seed % _CLUSTER_EVERY == _CLUSTER_EVERY - 1 else 1)
+    broker_count = 3 if seed % _CLUSTER_EVERY == _CLUSTER_EVERY - 1 else 1
+    program = generate(random, broker_count, is_deployment=seed % _DEPLOYMENT_EVERY == _DEPLOYMENT_EVERY - 1)
     settings = program.settings
     limits = TinyLimits(random)
     history = History(settings, lambda: asyncio.get_running_loop().time(), not limits.has_short_read_ahead)
@@ -177,7 +179,9 @@ class _Run:
         """The faults have stopped. Let all jobs end, and ask about each in every way."""
         history, application = self._history, self._application
         await asyncio.gather(*self._alerts)
-        if not any(worker.queues == history.settings.queues for worker in application.workers):
+        application.finish_deployment()
+        current = [worker for worker in application.workers if worker.party.name not in history.outdated_workers]
+        if not any(worker.queues == history.settings.queues for worker in current):
             application.start_worker(history.settings.queues)
         last_due_s = max(job.confirmed_s + job.call.delay_s for job in history.jobs)
         if last_due_s > history.now_s() + _STANDSTILL_S:
@@ -224,11 +228,13 @@ class _Tracebacks(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         if record.exc_info and not self._history.is_closed and current_party().name.startswith("broker"):
             self._history.errors.append(self.format(record))
+        if "for a worker with other code" in record.getMessage():
+            self._history.misrouted.append(f"{current_party().name}: {record.getMessage()}")
 
 
 @contextmanager
 def _noting_tracebacks(history: History) -> Iterator[None]:
-    """A traceback in a broker's log is an error. All other lines are dropped."""
+    """A traceback in a broker's log is an error, as is a job that a worker cannot run. Other lines are dropped."""
     logger, handler = logging.getLogger("logmq"), _Tracebacks(history)
     logger.addHandler(handler)
     logger.propagate = False

@@ -125,6 +125,10 @@ class History:
     """The part of each pause from its confirmation until the operator asked to resume."""
     workers: list[Period] = field(default_factory=list)
     """One for each queue of each worker, with the queue as its `kind`."""
+    outdated_workers: set[str] = field(default_factory=set)
+    """The names of those that lack `NEW_TASK`."""
+    misrouted: list[str] = field(default_factory=list)
+    """What workers have logged about jobs that they could not run."""
     events: list[Event] = field(default_factory=list)
     deliveries: list[Delivery] = field(default_factory=list)
     dead_counts: dict[str, int] = field(default_factory=dict)

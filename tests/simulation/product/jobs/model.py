@@ -15,6 +15,7 @@ from typing import NamedTuple
 from tests.simulation.product.jobs.events import READERS
 from tests.simulation.product.jobs.facts import ENDS, Facts
 from tests.simulation.product.jobs.history import Answer, History, Job, Run
+from tests.simulation.product.jobs.program import NEW_TASK
 
 _MOMENT_S = 1.5
 """Within this time a broker has acted on a change, and a job that it has handed out has reached its worker."""
@@ -260,6 +261,8 @@ def urgent_jobs_start_first(facts: Facts) -> Findings:
     for urgent, other in permutations(facts.jobs, 2) if not facts.settings.prefetch else ():
         if urgent.call.queue != other.call.queue or urgent.call.priority <= other.call.priority or not other.runs:
             continue
+        if not _has_task(facts, other.runs[0].worker, urgent):
+            continue
         taken_s = other.runs[0].started_s
         was_ready = _ready_s(facts, urgent) + _MOMENT_S < taken_s and _leaves_ready_s(facts, urgent) > taken_s + 0.5
         if was_ready and facts.is_calm(taken_s - _MOMENT_S, taken_s + _MOMENT_S):
@@ -386,8 +389,19 @@ def an_idle_worker_gets_a_ready_job(facts: Facts) -> Findings:
         busy = {run.worker for run in facts.runs if run.started_s <= end_s and start_s <= run.ended_s}
         for worker in history.workers:
             is_serving = worker.kind == job.call.queue and worker.began_s < start_s and end_s < worker.ended_s
-            if is_serving and worker.subject not in busy:
+            if is_serving and worker.subject not in busy and _has_task(facts, worker.subject, job):
                 yield f"{job} was ready for {_PROMPT_S} s while {worker.subject} was idle", [job]
+
+
+def _has_task(facts: Facts, worker: str, job: Job) -> bool:
+    return job.call.task != NEW_TASK or worker not in facts.history.outdated_workers
+
+
+@rule
+def a_job_goes_only_to_workers_with_its_task(facts: Facts) -> Findings:
+    """It waits in the broker, and is not sent to the others. (reference/tasks.md#deployments)"""
+    for line in facts.history.misrouted:
+        yield line, []
 
 
 @rule

@@ -12,6 +12,8 @@ from typing import NamedTuple
 
 DAY_S = 86_400
 TASKS = ("load", "store")
+NEW_TASK = "load"
+"""In a deployment, some workers lack it."""
 
 _OPTIONS = ("delay", "priority", "key order", "expiry", "deduplication", *2 * ("parents", "unique", "exclusive"))
 _BEHAVIOURS = ("raise", "reject", "snooze", "hang")
@@ -126,13 +128,15 @@ class Program:
     phases: list[Phase]
 
 
-def generate(random: Random, broker_count: int) -> Program:
+def generate(random: Random, broker_count: int, *, is_deployment: bool) -> Program:
     features = []
     for kind, counts in _FEATURE_COUNTS.items():
         features += random.choices(kind, k=random.choice(counts))
     features = list(dict.fromkeys(features))
     if broker_count > 1:  # such seeds are dear, so each has a fault that only a cluster can have
         features.append(random.choice(_CLUSTER_FAULTS))
+    if is_deployment and "weeks" not in features:  # after an hour, a job whose task is unknown would fail
+        features.append("deployment")
 
     faults = _BROKER_FAULTS + _WORKER_FAULTS + 2 * _CLUSTER_FAULTS
     generator = _Generator(random, features, broker_count)

@@ -409,6 +409,7 @@ class QueueCoordinator:
                 served.history.sample(served.queue.counters, self._context.clock.now_ms())
                 served.intake.tidy()
                 served.uuids.tidy()
+                served.unknown_tasks.tidy()
                 if await served.damage.recheck():
                     served.intake.restart()
                 await self.gate_of(key[0]).reclaim_keys(served.queue)
@@ -604,6 +605,7 @@ class QueueCoordinator:
         queues = [self.find(group, topic) for topic in demand.request.topics]
         for served in queues:
             served.queue.take_count += 1
+            demand.enroll(served.queue.state.topic, served.queue.roster)
             if not demand.credit:
                 served.queue.wake()  # it may have been woken for a job, and lost its credit before it took it
         try:
@@ -688,7 +690,9 @@ class QueueCoordinator:
         """Whether any of these queues may have jobs for a worker."""
         for topic in topics:
             served = self._queues.get((group, topic))
-            if served is None or not served.intake.is_at_end or served.queue.ready_count(None):
+            if served is None or not served.intake.is_at_end:
+                return True
+            if served.queue.ready_count(None) or served.queue.parking.is_in_use:
                 return True
         return False
 
@@ -711,6 +715,7 @@ def _merged(alike: list[Ack]) -> Ack | None:
     if len(alike) == 1 or alike[0].outcome is not Outcome.DONE or [ack for ack in alike if ack.json is not None]:
         return None
     offsets = [offset for ack in alike for offset in ack.offsets]
-    if len(set(offsets)) < len(offsets):
+    ran_ms = [one for ack in alike for one in ack.ran_ms]
+    if len(set(offsets)) < len(offsets) or len(ran_ms) not in {0, len(offsets)}:
         return None
-    return replace(alike[0], offsets=offsets)
+    return replace(alike[0], offsets=offsets, ran_ms=ran_ms)

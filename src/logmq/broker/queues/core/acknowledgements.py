@@ -37,6 +37,8 @@ def acknowledge(queue: Queue, worker: str, ack: Ack) -> None:
         raise InvalidJobRequest("this group does not let workers extend locks (share.renew.acknowledge.enable)")
     outcomes = queue.outcomes
     for lock, offsets in held.items():
+        if ack.ran_ms:
+            _note_starts(lock, ack, queue.context.clock.now_ms())
         if ack.outcome is Outcome.DONE:
             outcomes.done(lock, offsets, None if ack.json is None else queue.result_of(lock, offsets[0], ack.json))
         elif ack.outcome is Outcome.RETRY:
@@ -52,6 +54,12 @@ def acknowledge(queue: Queue, worker: str, ack: Ack) -> None:
             outcomes.give_back(lock, offsets, ack.duration_ms, ack.reason)
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)
     queue.wake()
+
+
+def _note_starts(lock: Lock, ack: Ack, now_ms: int) -> None:
+    """No job has started before it was locked, whatever its worker says."""
+    durations_ms = zip(ack.offsets, ack.ran_ms, strict=False)
+    lock.late_starts_ms = {offset: max(lock.started_ms, now_ms - max(0, ran_ms)) for offset, ran_ms in durations_ms}
 
 
 def release_worker(
@@ -83,6 +91,7 @@ def note_runs(queue: Queue, report: RunReport) -> None:
                 worker=report.worker,
                 error=shortened(run.error, 1),
                 reported_finish_ms=max(0, finished_ms + shift_ms),
+                release=report.release,
             )
             ends.append(end)
     queue.records.note_runs(ends)

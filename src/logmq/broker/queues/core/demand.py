@@ -11,7 +11,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from itertools import count
-from typing import Protocol
+from typing import Protocol, TypeAlias
 
 from msgspec.structs import replace
 
@@ -20,6 +20,9 @@ from logmq.storage.waiters import set_outcome
 from logmq.wire.jobs import Taken, TakeRequest
 
 _turns = count()
+
+Roster: TypeAlias = dict["Demand", None]
+"""The demands that stay at a queue, including those of busy workers."""
 
 
 class DemandQueue(Protocol):
@@ -43,7 +46,18 @@ class Demand(ABC):
         self.turn = next(_turns)
         """The demand with the lowest is served first. It stays the same while a worker only sends heartbeats."""
         self._queues: Sequence[DemandQueue] = ()
+        self._rosters: dict[str, Roster] = {}
         self._woken: asyncio.Future[None] | None = None
+
+    def enroll(self, topic: str, roster: Roster) -> None:
+        """Count as a worker of a queue until `withdraw` is called, even without credit."""
+        self._rosters[topic] = roster
+        roster[self] = None
+
+    def withdraw(self) -> None:
+        """Undo all calls of `enroll`."""
+        while self._rosters:
+            del self._rosters.popitem()[1][self]
 
     def take_last_turn(self) -> None:
         """Let all others be served before it, since it has got jobs, or has only now become free."""

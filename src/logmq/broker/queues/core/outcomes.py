@@ -59,14 +59,14 @@ class Outcomes:
 
     def done(self, lock: Lock, offsets: list[int], result: JobResult | None) -> None:
         """Finish running jobs that have succeeded. Only a single job can have a result."""
-        self._count_attempts(lock, len(offsets), self._clock.now_ms())
+        self._count_attempts(lock, offsets, self._clock.now_ms())
         done = self._drop_cancelled(lock, offsets)
         ends = [result] if result is not None and done else self.records.of_attempts(lock, done, "done")
         self._apply(Finished.of(self._state.number, lock.partition, done, ends, "done"))
 
     def reject(self, lock: Lock, offsets: list[int], reason: str) -> None:
         """Let running jobs fail without another attempt."""
-        self._count_attempts(lock, len(offsets), self._clock.now_ms())
+        self._count_attempts(lock, offsets, self._clock.now_ms())
         if rejected := self._drop_cancelled(lock, offsets):
             self._fail(lock, rejected, reason)
 
@@ -91,7 +91,7 @@ class Outcomes:
         self, lock: Lock, offsets: list[int], reason: str, delay_ms: int | None, failed_ms: int, is_crash: bool = False
     ) -> None:
         """Schedule the next attempts, after `delay_ms` or the group's back-off. Jobs with none left fail."""
-        self._count_attempts(lock, len(offsets), failed_ms)
+        self._count_attempts(lock, offsets, failed_ms)
         settings = self._settings()
         policy = RetryPolicy(settings.attempts_max, settings.backoff_ms, settings.backoff_max_ms)
         jobs = Columns()
@@ -121,9 +121,16 @@ class Outcomes:
             self.payers.update({JobId(lock.partition, offset): lock.user for offset in offsets})
         self._make_dead(lock.partition, {offset: lock.attempts[offset] for offset in offsets}, reason, records)
 
-    def _count_attempts(self, lock: Lock, count: int, ended_ms: int) -> None:
+    def _count_attempts(self, lock: Lock, offsets: list[int], ended_ms: int) -> None:
         """Add attempts of a lock that have ended to the statistics of running times."""
-        duration_s = max(0, ended_ms - lock.started_ms) / 1000
+        if lock.late_starts_ms:
+            for offset in offsets:
+                self._count_duration(ended_ms - lock.start_ms_of(offset), 1)
+        else:
+            self._count_duration(ended_ms - lock.started_ms, len(offsets))
+
+    def _count_duration(self, duration_ms: int, count: int) -> None:
+        duration_s = max(0, duration_ms) / 1000
         self.counters.running_counts[bisect_left(JOB_BUCKETS_S, duration_s)] += count
         self.counters.running_s += count * duration_s
 
@@ -151,10 +158,10 @@ class Outcomes:
         self._apply(Finished.of(self._state.number, index, offsets, ends or [], outcome))
 
     def end_unstarted(self, end: JobEnd) -> None:
-        """End a single job that waits for its first attempt, with this record."""
+        """End a single job that waits for an attempt, with this record."""
         records = self.records.of_unstarted(end)
         if end.outcome == "failed":
-            self._make_dead(end.partition, dict.fromkeys(end.offsets, 0), end.error, records)
+            self._make_dead(end.partition, dict.fromkeys(end.offsets, end.attempts), end.error, records)
             return
         if end.outcome == "cancelled":
             self.counters.cancelled += 1

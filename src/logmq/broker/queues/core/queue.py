@@ -10,6 +10,7 @@ import asyncio
 from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import AbstractContextManager
+from itertools import chain
 from typing import Any, Protocol
 
 from msgspec.structs import replace
@@ -17,9 +18,10 @@ from msgspec.structs import replace
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.context import QueueContext
-from logmq.broker.queues.core.demand import Demand
+from logmq.broker.queues.core.demand import Demand, Roster
 from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.owner import StateOwner
+from logmq.broker.queues.core.parking import JobsByTask, Parking, parked_tasks_for
 from logmq.broker.queues.core.progress import QueueProgress
 from logmq.broker.queues.core.rate import StartRate
 from logmq.broker.queues.core.recorder import UNMOVED_SIZE_MAX
@@ -55,7 +57,7 @@ from logmq.log_relay import logger
 from logmq.model import TopicMetadata
 from logmq.problems import ProblemKind
 from logmq.sources import RANDOM
-from logmq.wire.jobs import JobId, JobState, Taken, TakeRequest
+from logmq.wire.jobs import JobId, JobState, Taken, TakeRequest, WorkerProfile
 
 _log = logger(__name__)
 
@@ -156,8 +158,10 @@ class Queue:
         self.problems: dict[str, str] = {}
         """The latest problem of each kind."""
         self.chains = Chains(state)
+        self.parking = Parking(state, self.chains)
         self.waiters: dict[Demand, None] = {}
         """The workers that wait and have credit, in the order in which they are served."""
+        self.roster: Roster = {}
         self.take_count = 0
         """The requests for jobs that are in progress, whether or not they wait."""
         self.served_turn = 0
@@ -408,6 +412,17 @@ class Queue:
 
     # -- handing out jobs ----------------------------------------------------------------------------------------------
 
+    def workers(self) -> dict[str, WorkerProfile]:
+        """The workers that serve the queue, by name. Those without a stream count while they wait or hold jobs."""
+        found = {}
+        for lock in self.state.locks():
+            found.update(
+                dict.fromkeys(lock.by_worker() if lock.workers else [lock.worker], WorkerProfile(lock.release))
+            )
+        for demand in (*self.waiters, *self.roster):
+            found[demand.request.worker] = demand.request.profile
+        return found
+
     def ready_count(self, partitions: Collection[int] | None) -> int:
         """How many jobs are ready in these partitions, or in all."""
         count = 0
@@ -425,6 +440,19 @@ class Queue:
             return count
         running_count = sum([len(jobs.running) for jobs in self.state.partitions.values()])
         return min(count, self.settings.running_max - running_count)
+
+    def limit_reached(self, index: int) -> str:
+        """In words, which limit keeps a job of a partition from starting now, if any. The queue must not be paused."""
+        settings = self.settings
+        if self._rate is not None and self._rate.allowed(self._clock.monotonic()) <= 0:
+            return f"its queue is at its rate limit ({settings.rate_max:g} per second)"
+        if problems := self.backpressure_problems():
+            return problems[0]
+        if self.capacity() <= 0:
+            return f"its queue is at its limit of running jobs ({settings.running_max})"
+        if not self._capacity_of(self.state.partitions[index]):
+            return "its partition has too many running jobs, or failed ones that have yet to be stored"
+        return ""
 
     def backpressure_problems(self) -> list[str]:
         """For reports: that the queue waits for its results to be moved, if it does."""
@@ -457,12 +485,16 @@ class Queue:
         if not self.waiters:
             return
         lacks_keys = self.lacks_keys and any(jobs.blocked.count for jobs in self.state.partitions.values())
-        wanted = self._available(None) + lacks_keys  # a take reads the keys
+        taker = self._taker_of_parked() if self.parking.is_in_use else None
+        wanted = self._available(None) + lacks_keys + (taker is not None)  # a take reads the keys
         if not wanted:
             return
         if (available := min(wanted, self.capacity())) <= 0:
             if self._rate is not None and (wait_s := self._rate.wait_s()):
                 self._set_timer(max(_TIMER_MIN_S, wait_s))
+            return
+        if taker is not None:
+            taker.wake()
             return
         woken = []
         for demand in self.waiters:
@@ -491,6 +523,8 @@ class Queue:
             return False
         if not demand.may_receive():
             demand.wake()
+            return False
+        if self.parking.unfit_for(request.profile, index, messages):
             return False
 
         is_anchor_kept = jobs.anchors and jobs.anchors[0].offset >= arrival.log_start_offset
@@ -585,6 +619,7 @@ class Queue:
         lock = Lock(index, self._token, request.worker, request.is_kafka, self._clock.now_ms(), duration_ms, attempts)
         lock.request_id = request.id
         lock.user = request.user
+        lock.release = request.profile.release
         if request.workers:
             lock.workers = dict(zip(attempts, request.workers[taken_count:], strict=False))
         self._start_lock(lock)
@@ -615,6 +650,40 @@ class Queue:
         if back := self.state.partitions[index].take_back(offsets):
             self.chains.rejoin(index, back)
             self.wake()
+
+    # -- jobs whose tasks some workers lack ----------------------------------------------------------------------------
+
+    def has_worker_for(self, task: str) -> bool:
+        """Whether a worker that still takes jobs can run a task."""
+        return any(demand.request.profile.can_run(task) for demand in chain(self.roster, self.waiters))
+
+    def park_locked(self, lock: Lock, unfit: JobsByTask) -> None:
+        """Undo a lock from `lock_jobs`, and park those of its jobs that its worker cannot run."""
+        if self._rate is not None:
+            self._rate.refund(len(lock.attempts))
+        self.outcomes.give_back(lock, list(lock.attempts))
+        self.parking.park(lock.partition, unfit)
+
+    def unpark_for(self, request: TakeRequest, count: int) -> None:
+        """Make those parked jobs ready that may be among the next `count` of a worker."""
+        partitions = request.topics[self.state.topic]
+        count = min(count, self.capacity())
+        for index, jobs in self.state.partitions.items():
+            if count > 0 and (partitions is None or index in partitions):
+                for task in parked_tasks_for(request.profile, jobs):
+                    jobs.unpark(task, min(count, self._capacity_of(jobs)))
+
+    def _taker_of_parked(self) -> Demand | None:
+        """The first waiting worker that can start a parked job."""
+        sources = {
+            index: jobs for index, jobs in self.state.partitions.items() if jobs.parked and self._capacity_of(jobs)
+        }
+        for demand in self.waiters:
+            partitions = demand.request.topics[self.state.topic]
+            for index, jobs in sources.items():
+                if (partitions is None or index in partitions) and parked_tasks_for(demand.request.profile, jobs):
+                    return demand
+        return None
 
     # -- keys in order -------------------------------------------------------------------------------------------------
 

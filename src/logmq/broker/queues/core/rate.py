@@ -26,6 +26,10 @@ class StartRate:
         """Note that so many of the allowed jobs have started."""
         self._bucket.tokens -= count
 
+    def refund(self, count: int) -> None:
+        """Undo `spend`, for jobs that have not started after all."""
+        self._bucket.tokens = min(self._bucket.capacity, self._bucket.tokens + count)
+
     def wait_s(self) -> float:
         """The time from the last call of `allowed` until a job may start."""
         return self._bucket.wait_s(1)

@@ -108,7 +108,16 @@ class Recorder:
         letters = _letters(revived, [id.offset]) if revived else []
         is_restart = self._snoozed.pop(id, False) or bool(letters)
         return JobEnd(
-            id.partition, [id.offset], outcome, attempts, lock.started_ms, worker, error, None, letters, is_restart
+            partition=id.partition,
+            offsets=[id.offset],
+            outcome=outcome,
+            attempts=attempts,
+            started_ms=lock.start_ms_of(id.offset),
+            worker=worker,
+            error=error,
+            letters=letters,
+            is_restart=is_restart,
+            release=lock.release,
         )
 
     def _record(self, id: JobId, suffix: bytes, end: JobEnd) -> JobResult:

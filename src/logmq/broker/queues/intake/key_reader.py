@@ -14,6 +14,7 @@ from logmq.broker.queues.core.key_order import KeyOrder, Keys
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.intake.intake import Intake
 from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.partition_state import Jobs, PartitionState
 from logmq.broker.queues.state.values import Range
 
 ReadKeys = Callable[[int, list[int]], Awaitable[Keys]]
@@ -65,7 +66,7 @@ class KeyReader:
             return
         order.knows_running = True
 
-        lists = jobs.ready, jobs.blocked, jobs.delayed, jobs.gated
+        lists = _chained_lists(jobs)
         offsets = sorted([offset for waiting in lists for offset in waiting.offsets_in(*unread, _KEYS_AT_ONCE)])
         del offsets[_KEYS_AT_ONCE:]
         end = await self._add_keys(index, order, offsets) if offsets else unread.end
@@ -84,7 +85,7 @@ class KeyReader:
         first, end = offsets[0], offsets[-1] + 1
         read = list(keys)
         finished = keys.keys() - (jobs.running.keys() & keys.keys())
-        for waiting in (jobs.ready, jobs.blocked, jobs.delayed, jobs.gated):
+        for waiting in _chained_lists(jobs):
             finished.difference_update(waiting.offsets_in(first, end) if finished else ())
         for offset in finished:
             del keys[offset]
@@ -95,3 +96,8 @@ class KeyReader:
             jobs.unblock(filterfalse(set(followers).__contains__, read))
         jobs.block(followers)
         return lacking[len(read)] if len(read) < len(lacking) else end
+
+
+def _chained_lists(jobs: PartitionState) -> list[Jobs]:
+    """The lists of the waiting jobs that hold up their keys."""
+    return [one for one in jobs.waiting if one is not jobs.unreadable]

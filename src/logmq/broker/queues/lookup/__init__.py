@@ -7,6 +7,7 @@
     by_id.py      looks up one job of a queue, with its message
     by_uuid.py    looks up many jobs in all queues of a group, without their messages
     parents.py    follows parents that were duplicates to the jobs that do their work
+    reasons.py    says why a job has not started, without I/O
 
 A job can end, or be retried, while a lookup reads. So a lookup makes its reports only after its last read, and reads
 again for a job that has ended meanwhile.

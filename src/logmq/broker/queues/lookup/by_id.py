@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import REASON_HEADER, original_of
 from logmq.broker.queues.lookup.ends import last_end, message_of
+from logmq.broker.queues.lookup.reasons import wait_reason
 from logmq.broker.queues.lookup.states import report_of, state_of
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.storing.stored_ends import StoredEnd
@@ -31,7 +32,7 @@ async def find_job(served: ServedQueue, id: JobId, *, with_history: bool = False
         job = report_of(served, id, message, end)
         if job.state is state or job.state not in ENDED_STATES:
             job = await _with_holder(served, _with_letter(job, letter))
-            return replace(job, history=history) if with_history else job
+            return replace(job, history=history, wait_reason=wait_reason(queue, job))
 
 
 async def read_job(served: ServedQueue, id: JobId) -> tuple[BatchRecord | None, BatchRecord | None]:

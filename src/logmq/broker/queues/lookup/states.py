@@ -13,7 +13,7 @@ from logmq.errors import InvalidJobHeader
 from logmq.model import TopicPartition
 from logmq.records.job_headers import read_conditions, read_job_headers
 from logmq.records.records import BatchRecord
-from logmq.wire.job_state import ENDED_STATES
+from logmq.wire.job_state import ENDED_STATES, missing_task, waiting_for_code
 from logmq.wire.jobs import JobId, JobReport, JobState
 
 
@@ -80,9 +80,17 @@ def waiting_report(
         time_ms,
         message,
         error=queue.state.errors.get(id, "") if attempts else "",
-        snooze_reason=queue.state.snooze_reasons.get(id, ""),
+        snooze_reason=_snooze_reason(queue, id),
         waits_for=queue.gate.waits_for(queue, id) if is_gated else "",
     )
+
+
+def _snooze_reason(queue: Queue, id: JobId) -> str:
+    """That of a parked job is what the worker would have said."""
+    for task, parked in queue.state.partitions[id.partition].parked.items():
+        if parked.get(id.offset):
+            return waiting_for_code(missing_task(task))
+    return queue.state.snooze_reasons.get(id, "")
 
 
 def _running_report(queue: Queue, id: JobId, message: BatchRecord | None) -> JobReport:

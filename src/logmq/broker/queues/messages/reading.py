@@ -30,7 +30,7 @@ from logmq.records import batches, frames
 from logmq.records.batches import CONTROL, HEADER_SIZE, LOG_APPEND_TIME, TRANSACTIONAL, BatchHeader
 from logmq.records.compression import CannotDecompress, ExpandsTooMuch, is_small
 from logmq.records.job_headers import may_have_job_headers
-from logmq.records.records import BatchRecord, MalformedRecord, batch_of, encode_values
+from logmq.records.records import BatchRecord, MalformedRecord, batch_of, encode_values, values
 from logmq.storage.conversion import NO_TIME
 from logmq.storage.engine import Chunk
 from logmq.wire.jobs import records_of
@@ -133,6 +133,13 @@ class Selection(Struct):
             found.update({record.offset: record for record in records_of(piece)})
         return found
 
+    def values(self) -> list[bytes | None]:
+        """The values of the messages that were found, in order."""
+        found: list[bytes | None] = []
+        for piece in self.pieces:
+            found += values(piece, DECOMPRESSED_SIZE_MAX) if isinstance(piece, bytes) else piece.values
+        return found
+
     def add_keys(self, split: Split, offsets: list[int]) -> bool:
         """Add only the keys of some records. Returns False if the whole records are needed."""
         if self.keys is None or (keys := split.keys(offsets)) is None:
@@ -145,12 +152,12 @@ class Selection(Struct):
 
     def payloads(self) -> list[bytes] | None:
         """The values of the messages, if they all come from frames."""
-        values: list[bytes] = []
+        found: list[bytes] = []
         for piece in self.pieces:
             if not isinstance(piece, _Payloads):
                 return None
-            values += piece.values
-        return values
+            found += piece.values
+        return found
 
 
 class Positions:

@@ -26,7 +26,18 @@ from logmq.model import TopicPartition
 from logmq.sources import RANDOM
 from logmq.storage.engine import LogStore
 from logmq.wire.failures import EncodedError, error_of, failure_of
-from logmq.wire.jobs import Ack, Cancellations, JobId, Outcome, RunReport, Taken, TakeRequest, check_take, check_worker
+from logmq.wire.jobs import (
+    Ack,
+    Cancellations,
+    JobId,
+    Outcome,
+    RunReport,
+    Taken,
+    TakeRequest,
+    check_release,
+    check_take,
+    check_worker,
+)
 
 WAIT_SLICE_MS = 10_000
 """A long poll is sent to the coordinator in parts, each well within the time that a broker has to answer another."""
@@ -84,6 +95,7 @@ class WorkerOperations:
     async def wait_for_jobs(self, group: str, demand: Demand) -> None:
         """Let a worker's demand receive new jobs until it is woken. There may be jobs for it to `take` then.
 
+        The worker counts as serving its queues until `Demand.withdraw` is called.
         Raises: UnknownQueue, UnknownTopic; NotCoordinator, unless this broker has the group's queues.
         """
         await self.coordinators.of(group).wait_for_jobs(group, demand)
@@ -218,6 +230,7 @@ class WorkerOperations:
         Durability: none yet. Raises: InvalidJobRequest, UnknownGroup.
         """
         check_worker(report.worker)
+        check_release(report.release)
         await self._preconditions.check_exists(group)
         if self._logs.cluster.membership.keeps_records:  # otherwise the coordinator may not know this call
             await self._report_runs(group, report)

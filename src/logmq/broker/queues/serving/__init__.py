@@ -1,5 +1,6 @@
 """A queue with all its parts.
 
-served.py    puts the parts together; from ready jobs to a worker's response
-history.py   done and failed attempts over time
+served.py          puts the parts together; from ready jobs to a worker's response
+unknown_tasks.py   the jobs whose tasks the workers lack
+history.py         done and failed attempts over time
 """

@@ -22,6 +22,7 @@ from logmq.broker.queues.messages.split import reason_for
 from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.records.uuids import Uuids
 from logmq.broker.queues.serving.history import History
+from logmq.broker.queues.serving.unknown_tasks import UnknownTasks
 from logmq.broker.queues.state.values import Lock, Range
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicMetadata, TopicPartition
@@ -36,7 +37,7 @@ _LOCKS_PER_TURN = 4
 class Handout:
     """The jobs that one request has collected so far, from any number of queues."""
 
-    __slots__ = ("count_left", "failure", "locks", "request", "size_left", "taken")
+    __slots__ = ("count_left", "failure", "has_parked", "locks", "request", "size_left", "taken")
 
     def __init__(self, request: TakeRequest) -> None:
         self.request = request
@@ -46,6 +47,8 @@ class Handout:
         self.locks: list[tuple[Queue, Lock]] = []
         self.failure: LogMQError | None = None
         """Why a partition could not be read. The worker gets this error only if there is no job for it elsewhere."""
+        self.has_parked = False
+        """Whether jobs have just been parked, so that the most urgent one has to be looked for again."""
 
     @property
     def is_full(self) -> bool:
@@ -82,6 +85,7 @@ class ServedQueue:
         self._keys = KeyReader(queue, self.intake, self.dead_letters.keys)
         self.results = Results(queue, self.dead_letters)
         self.uuids = Uuids(queue, self.results, self.dead_letters)
+        self.unknown_tasks = UnknownTasks(queue)
         self.stored_starts = StoredStarts(queue)
         self.history = History(queue.context.clock.now_ms())
         self.requests_lock = asyncio.Lock()
@@ -124,8 +128,16 @@ class ServedQueue:
                 topic = queue.topic()
         self.intake.note_take()
         queue.advance()
+        await self._take_next(topic, partitions, handout)
+
+    async def _take_next(self, topic: TopicMetadata, partitions: list[int] | None, handout: Handout) -> None:
+        """Go on until the handout has got jobs, or no job of these partitions can start."""
+        queue = self.queue
         count = len(handout.taken)
         while True:
+            handout.has_parked = False
+            if queue.parking.is_in_use:
+                queue.unpark_for(handout.request, handout.count_left)
             if queue.settings.is_ordered:
                 await self._keys.read(partitions)
             if any(jobs.conditional.count > jobs.gated.count for jobs in queue.state.partitions.values()):
@@ -146,8 +158,10 @@ class ServedQueue:
             indexes = range(topic.partition_count) if partitions is None else partitions
             take_ready = self._take_by_priority if queue.state.has_priorities else self._take_in_turn
             await take_ready(topic, indexes, handout)
-            # Otherwise none of the ready jobs could run after all, but unread messages may have some that can.
-            if len(handout.taken) > count or (queue.ready_count(partitions) and not queue.needs_keys(partitions)):
+            if len(handout.taken) > count:
+                return
+            # None of the ready jobs could run after all, but others or unread messages may have some that can.
+            if not handout.has_parked and queue.ready_count(partitions) and not queue.needs_keys(partitions):
                 return
 
     async def _take_in_turn(self, topic: TopicMetadata, indexes: Sequence[int], handout: Handout) -> None:
@@ -176,6 +190,8 @@ class ServedQueue:
                 return
             count = len(handout.taken)
             await self._take_from(topic, index, handout)
+            if handout.has_parked:
+                return
             if len(handout.taken) == count:
                 if count and self._is_suspect_next(index):
                     return  # the next request gets it alone
@@ -218,6 +234,13 @@ class ServedQueue:
                 handout.size_left = 0
                 return
             await asyncio.sleep(0)
+        profile = handout.request.profile
+        if unfit := queue.parking.unfit_for(profile, index, selection):
+            queue.park_locked(lock, unfit)
+            handout.has_parked = True
+            with handout.noting_failure():
+                await self.unknown_tasks.park_ahead(topic, index, profile, handout.count_left)
+            return
         taken = queue.taken(lock, selection, handout.request, is_plain=topic.format is Format.PLAIN)
         is_alone = taken.attempts[0] > 1 and queue.is_suspect(taken.attempts[0] - 1)
         if is_alone and queue.has_lost_worker(JobId(index, selection.found[0])):

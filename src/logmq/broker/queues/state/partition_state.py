@@ -38,6 +38,7 @@ class PartitionState:
         "failed",
         "gaps",
         "gated",
+        "parked",
         "priorities",
         "ready",
         "revived",
@@ -61,6 +62,8 @@ class PartitionState:
         """Ready, but behind another job with the same key."""
         self.unreadable = JobList()
         """Ready, but their messages are damaged, or behind an open transaction."""
+        self.parked: dict[str, RankedList] = {}
+        """Ready, but some worker lacks their task. By task."""
         self.cancelled = JobList()
         """From the cursor on: messages that will not become jobs when they are read."""
         self.cancellations = DueList()
@@ -92,7 +95,7 @@ class PartitionState:
     @property
     def due(self) -> tuple[Jobs, ...]:
         """The lists of jobs that are shown as ready."""
-        return self.ready, self.blocked, self.unreadable
+        return self.ready, self.blocked, self.unreadable, *self.parked.values()
 
     @property
     def waiting(self) -> tuple[Jobs, ...]:
@@ -188,7 +191,7 @@ class PartitionState:
             offsets = others
         if offsets and (offsets := self.ready.remove(offsets)):
             offsets = [offset for offset in offsets if self.failed.pop(offset, None) is None]
-            for jobs in (self.delayed, self.gated, self.blocked, self.unreadable, *self.dead.values()):
+            for jobs in (*self.waiting[1:], *self.dead.values()):  # the first is `ready`
                 offsets = jobs.remove(offsets)
 
     def forget(self, offsets: list[int]) -> None:
@@ -242,6 +245,20 @@ class PartitionState:
         """The same for a single job, in less time."""
         if (entry := self.blocked.pop_one(offset)) is not None:
             self.ready.put(*entry)
+
+    def park(self, task: str, offsets: list[int]) -> None:
+        """Park those of these jobs of a task that are ready."""
+        if task not in self.parked:
+            self.parked[task] = RankedList(JobList(), self.priorities)
+        self.parked[task].add(self.ready.pop(offsets))
+
+    def unpark(self, task: str, count: int) -> None:
+        """Make the most urgent parked jobs of a task ready."""
+        parked = self.parked[task]
+        while count and parked.count:
+            offsets, _ = parked.top()[1].front(count)
+            self.ready.add(parked.pop(offsets))
+            count -= len(offsets)
 
     def set_aside(self, offsets: list[int]) -> None:
         """Note that the messages of these ready or blocked jobs cannot be read."""

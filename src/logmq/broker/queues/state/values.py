@@ -95,6 +95,7 @@ class JobEnd(Struct, frozen=True, array_like=True, gc=False):
     """Takes the place of `original` for the duplicate of a unique job, which may be in another queue."""
     reported_finish_ms: int | None = None
     """Only for a run that a worker has reported after its acknowledgement: when the task ended."""
+    release: str = ""
 
 
 class JobResult(Struct, frozen=True, array_like=True, gc=False):
@@ -152,7 +153,14 @@ class Lock(Struct, array_like=True, eq=False, gc=False):
     """The worker of each job, if several share the lock."""
     request_id: int = 0
     user: str = ""
-    """These two are from the `TakeRequest`."""
+    release: str = ""
+    """These three are from the `TakeRequest`."""
+    late_starts_ms: dict[int, int] = {}
+    """When jobs started that had waited for a slot. The worker says so only in the acknowledgement that ends them."""
+
+    def start_ms_of(self, offset: int) -> int:
+        """When a job has started, as far as that is known."""
+        return self.late_starts_ms.get(offset, self.started_ms)
 
     def by_worker(self) -> dict[str, list[int]]:
         """The offsets of the jobs that each worker holds."""

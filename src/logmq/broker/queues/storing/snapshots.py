@@ -102,7 +102,7 @@ def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterato
     position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors, stretches=list(jobs.stretches))
     buried = [(one, letters.packed(), False) for one, letters in jobs.dead.items()]
     buried += [(one, letters.packed(), True) for one, letters in jobs.revived.items()]
-    ready = chain(jobs.unreadable.packed(), jobs.blocked.packed(), jobs.ready.packed())
+    ready = chain(*[one.packed() for one in reversed(jobs.due)])
     read = partial(MessagesRead, number, index, cursor)
     lists = _rows(
         cursor,

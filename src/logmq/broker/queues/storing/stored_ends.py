@@ -218,6 +218,7 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
             end.worker or None,
             end.error or None,
             duplicate_of,
+            end.release or None,
         )
         waited_ms = None if end.is_restart else _waited_ms(record, message)
         if end.reported_finish_ms is not None:

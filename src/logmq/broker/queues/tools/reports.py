@@ -16,8 +16,8 @@ from logmq.broker.queues.tools.admin import held_jobs, lists_of
 from logmq.wire.jobs import JobState, PartitionProgress, QueueReport, WorkerReport
 
 
-def queue_report(served: ServedQueue) -> QueueReport:
-    """The queue as it is known now. Raises: UnknownTopic."""
+def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueReport:
+    """The queue as it is known now. With `lists_tasks`, it has the tasks of each worker. Raises: UnknownTopic."""
     queue = served.queue
     topic = None if served.queue.awaits_topic else served.queue.topic()
     indexes = range(max(queue.state.partitions, default=0) + 1 if topic is None else topic.partition_count)
@@ -26,7 +26,9 @@ def queue_report(served: ServedQueue) -> QueueReport:
     held = [held_jobs(served, index) for index in indexes]
     ready = [one for index in indexes for one in lists_of(served, index, {JobState.READY})]
     delayed = [one for index in indexes for one in lists_of(served, index, {JobState.DELAYED})]
-    timed = [one for jobs in partitions for one in (jobs.ready, jobs.blocked)] + [one.ready for one in held]
+    timed = [one for jobs in partitions for one in (jobs.ready, jobs.blocked, *jobs.parked.values())] + [
+        one.ready for one in held
+    ]
     oldest_ms = min([one.lowest_value() for one in timed if one.count], default=NEVER)
     early = queue.gate.early_jobs(queue)
     timers = [jobs.delayed for jobs in partitions] + [one.delayed for one in held] + early
@@ -47,14 +49,14 @@ def queue_report(served: ServedQueue) -> QueueReport:
             PartitionProgress(index, jobs.start_offset(), jobs.waiting_count + len(jobs.running) + not_read[index])
             for index, jobs in enumerate(partitions)
         ],
-        workers=_workers(queue),
+        workers=_workers(queue, lists_tasks),
         counters=replace(queue.counters, running_counts=list(queue.counters.running_counts)),
         problems=[*queue.problems.values(), *queue.backpressure_problems(), *hold_problems],
         version=queue.state.version,
         paused=queue.state.is_paused,
         rate_limit=queue.settings.rate_max,
         priorities=_ready_by_priority(served, partitions),
-        put_off=len(queue.state.snooze_reasons),
+        put_off=len(queue.state.snooze_reasons) + served.unknown_tasks.count(),
         tasks=served.results.counts.report(),
         waiting=sum([jobs.gated.count for jobs in partitions]) - sum([one.count for one in early]),
     )
@@ -66,15 +68,20 @@ def _ready_by_priority(served: ServedQueue, partitions: list[PartitionState]) ->
         counts.update(served.intake.backlog.count_by_priority(index))
         if isinstance(jobs.ready, RankedList):
             counts.update(jobs.ready.counts())
+        for parked in jobs.parked.values():
+            counts.update(parked.counts())
     return {priority: count for priority, count in sorted(counts.items(), reverse=True) if priority}
 
 
-def _workers(queue: Queue) -> list[WorkerReport]:
-    counts = dict.fromkeys([demand.request.worker for demand in queue.waiters], 0)
+def _workers(queue: Queue, lists_tasks: bool) -> list[WorkerReport]:
+    counts = Counter[str]()
     since_ms: dict[str, int] = {}
     for lock in queue.state.locks():
         for name, offsets in lock.by_worker().items() if lock.workers else ((lock.worker, lock.attempts),):
-            counts[name] = counts.get(name, 0) + len(offsets)
+            counts[name] += len(offsets)
             if lock.started_ms < since_ms.get(name, NEVER):
                 since_ms[name] = lock.started_ms
-    return [WorkerReport(name, counts[name], since_ms.get(name)) for name in sorted(counts)]
+    return [
+        WorkerReport(name, counts[name], since_ms.get(name), profile if lists_tasks else replace(profile, tasks=None))
+        for name, profile in sorted(queue.workers().items())
+    ]

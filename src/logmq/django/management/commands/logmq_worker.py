@@ -50,6 +50,7 @@ _KINDS: dict[str, dict[str, Any]] = {
     "time": {"type": seconds, "metavar": "TIME"},
     "switch": {"action": "store_true"},
     "on or off": {"action": BooleanOptionalAction},
+    "name": {"metavar": "NAME"},
     "level": {"choices": LEVELS, "type": str.lower},
     "format": {"choices": FORMATS},
 }

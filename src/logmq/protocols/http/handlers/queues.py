@@ -303,6 +303,7 @@ def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
         task=task,
         ended=job.ended,
         waits_for=job.waits_for or None,
+        wait_reason=job.wait_reason or None,
     )
 
 

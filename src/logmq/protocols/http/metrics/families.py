@@ -175,7 +175,7 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_queue_oldest_ready_age_seconds": Family(
         "gauge", "How long the oldest ready job has waited; 0 without one", _QUEUE
     ),
-    "logmq_queue_workers": Family("gauge", "Workers that hold jobs or wait for one", _QUEUE),
+    "logmq_queue_workers": Family("gauge", "Workers that serve the queue, whether busy or idle", _QUEUE),
     "logmq_queue_problems": Family(
         "gauge", "Problems that the queue reports, such as dead letters that cannot be stored", _QUEUE
     ),
@@ -196,7 +196,7 @@ FAMILIES: Mapping[str, Family] = {
     ),
     "logmq_queue_attempt_seconds": Family("histogram", "Time from taking a job to the end of that attempt", _QUEUE),
     "logmq_queue_waiting_jobs": Family("gauge", "Delayed jobs that wait for their parents or their key", _QUEUE),
-    "logmq_queue_put_off_jobs": Family("gauge", "Jobs that wait for a worker with other code, up to 10,000", _QUEUE),
+    "logmq_queue_put_off_jobs": Family("gauge", "Jobs that wait for a worker with other code", _QUEUE),
     # Schedules
     "logmq_schedules": Family("gauge", "Schedules of a topic", ("topic",)),
     "logmq_schedule_problems": Family("gauge", "Schedules that report a problem, and send no ticks", ("topic",)),

@@ -1,0 +1,59 @@
+"""Says why a job has not started. Every client, command and page shows this text. This module does no I/O."""
+
+from __future__ import annotations
+
+import time
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.wire.jobs import JobId, JobReport, JobState
+
+
+def wait_reason(queue: Queue, job: JobReport) -> str:
+    """A sentence such as `it is ready, but its queue is paused`; empty unless the job is ready or delayed."""
+    if job.state is JobState.DELAYED:
+        return _why_delayed(job)
+    if job.state is not JobState.READY:
+        return ""
+
+    task = job.identity().task
+    if lasting := _lasting_obstacles(queue, task):
+        return f"it is ready, but {', and '.join(lasting)}"
+    if passing := _own_obstacle(queue, job.id) or queue.limit_reached(job.id.partition) or _busy_workers(queue, task):
+        return f"it is ready, but {passing}"
+    return "it is ready, and a worker is free for it"
+
+
+def _why_delayed(job: JobReport) -> str:
+    if job.waits_for:
+        return f"it waits for {job.waits_for}"
+    assert job.time_ms is not None
+    delayed = f"it is delayed until {time.strftime('%Y-%m-%d %H:%M:%S', time.gmtime(job.time_ms // 1000))} UTC"
+    if job.snooze_reason:
+        return f"{delayed}; {job.snooze_reason}"
+    return f"{delayed}, since attempt {job.attempts} has failed" if job.attempts else delayed
+
+
+def _lasting_obstacles(queue: Queue, task: str | None) -> list[str]:
+    """Those that somebody has to remove."""
+    obstacles = ["its queue is paused"] if queue.state.is_paused else []
+    workers = queue.workers().values()
+    if not workers:
+        obstacles.append("no worker serves its queue")
+    elif not any(worker.can_run(task) for worker in workers):
+        obstacles.append(f"no worker of its queue has the task {task!r}")
+    return obstacles
+
+
+def _own_obstacle(queue: Queue, id: JobId) -> str:
+    jobs = queue.state.partitions[id.partition]
+    if jobs.unreadable.get(id.offset):
+        return "its message cannot be read"
+    if jobs.blocked.get(id.offset) or queue.chains.is_follower(*id):
+        return "an earlier job with the same key has not ended"
+    return ""
+
+
+def _busy_workers(queue: Queue, task: str | None) -> str:
+    if any(demand.request.profile.can_run(task) for demand in queue.waiters):
+        return ""
+    return "all workers that can run it are busy"

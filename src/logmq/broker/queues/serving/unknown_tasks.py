@@ -1,0 +1,99 @@
+"""Parks a backlog of jobs that a worker cannot run, and fails those for which no worker comes (core/parking.py)."""
+
+from __future__ import annotations
+
+import asyncio
+
+from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.ranked_list import RankedList
+from logmq.broker.queues.state.values import JobEnd
+from logmq.limits import JOB_DEPLOYMENT_WAIT_S, JOBS_FAILED_MAX, READ_SIZE
+from logmq.log_relay import logger
+from logmq.model import TopicMetadata
+from logmq.turns import in_turns
+from logmq.wire.jobs import WorkerProfile
+
+_log = logger(__name__)
+
+_FAILED_PER_TURN = 100
+
+
+class UnknownTasks:
+    """Looks after the parked jobs of one queue. Not thread-safe."""
+
+    def __init__(self, queue: Queue) -> None:
+        self._queue = queue
+        self._clock = queue.context.clock
+        self._since_s: dict[str, float] = {}
+        """For the tasks of parked jobs, since when the queue has had workers, and all of them have lacked the task."""
+        self._failing = queue.chore("failing the jobs of unknown tasks", self._fail_overdue)
+
+    async def park_ahead(self, topic: TopicMetadata, index: int, profile: WorkerProfile, count: int) -> None:
+        """Park a partition's most urgent jobs until `count` are left for a worker. Raises: as `JobReader.select`."""
+        queue = self._queue
+        jobs = queue.state.partitions[index]
+        step_count = count
+        while jobs.ready.count:
+            offsets, _ = jobs.most_urgent()[1].front(min(step_count, JOBS_PER_STEP))
+            messages = await queue.context.reader.select(topic, index, offsets, READ_SIZE)
+            queue.topic()  # it may have been replaced while it was read
+            unfit = queue.parking.unfit_for(profile, index, messages)
+            queue.parking.park(index, unfit)
+            await asyncio.sleep(0)
+
+            if not unfit or len(messages.found) - sum(map(len, unfit.values())) >= count:
+                return
+            step_count *= 2
+
+    def count(self) -> int:
+        """How many parked jobs no worker of the queue can run."""
+        queue = self._queue
+        return sum([parked.count for _, task, parked in queue.parking.lists() if not queue.has_worker_for(task)])
+
+    def tidy(self) -> None:
+        """Note which tasks are unknown, and fail the jobs that have waited too long. Call it every second or so."""
+        queue = self._queue
+        queue.parking.tidy()
+        tasks = list(filter(self._is_unknown, dict.fromkeys([task for _, task, _ in queue.parking.lists()])))
+        for task in tasks:
+            if task not in self._since_s:
+                place = {"group": queue.state.group, "topic": queue.state.topic}
+                _log.warning(
+                    "jobs wait up to %g s for a worker with the task %r", JOB_DEPLOYMENT_WAIT_S, task, extra=place
+                )
+
+        now_s = self._clock.monotonic()
+        self._since_s = {task: self._since_s.get(task, now_s) for task in tasks}
+        if any(map(self._is_overdue, self._since_s)):
+            self._failing.start()
+
+    def _is_unknown(self, task: str) -> bool:
+        """A queue that is paused or has no workers keeps its jobs for any length of time."""
+        queue = self._queue
+        return bool(queue.roster) and not queue.state.is_paused and not queue.has_worker_for(task)
+
+    def _is_overdue(self, task: str) -> bool:
+        now_s = self._clock.monotonic()
+        return now_s - self._since_s.get(task, now_s) >= JOB_DEPLOYMENT_WAIT_S and self._is_unknown(task)
+
+    async def _fail_overdue(self) -> None:
+        async for index, task, parked in in_turns(list(self._queue.parking.lists())):
+            await self._fail_some(index, task, parked)
+
+    async def _fail_some(self, index: int, task: str, parked: RankedList) -> None:
+        """Fail those jobs of a list that have themselves been ready for the whole time."""
+        queue = self._queue
+        ready_by_ms = self._clock.now_ms() - round(1000 * JOB_DEPLOYMENT_WAIT_S)
+        error = f"no worker has the task {task!r}"
+        start = 0
+        while self._is_overdue(task) and parked.lowest_value() <= ready_by_ms:
+            offsets = parked.offsets_in(start, NEVER, _FAILED_PER_TURN)
+            if not offsets or len(queue.state.partitions[index].failed) >= JOBS_FAILED_MAX:
+                return
+            for offset, ready_ms, attempts in filter(None, map(parked.get, offsets)):
+                if ready_ms <= ready_by_ms:
+                    queue.outcomes.end_unstarted(JobEnd(index, [offset], "failed", attempts, error=error))
+            queue.wake()  # for the next jobs of their keys
+            start = offsets[-1] + 1
+            await asyncio.sleep(0)

@@ -66,6 +66,7 @@ nav:
       - Operations: docs/operations.md
       - Backup and restore: docs/backup.md
       - Security: docs/security.md
+      - Behind a proxy: docs/proxy.md
       - Clusters: docs/cluster.md
       - Changelog: CHANGELOG.md
   - Reference:

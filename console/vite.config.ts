@@ -5,7 +5,9 @@ const broker = process.env["BROKER"] ?? "http://127.0.0.1:8080";
 const paths = ["/broker", "/cluster", "/topics", "/groups", "/queues", "/tasks", "/workers", "/jobs", "/schedules", "/subjects", "/schemas", "/config", "/mode", "/users", "/acls", "/quotas", "/healthz", "/readyz", "/login", "/logout", "/whoami", "/docs", "/openapi.json", "/metrics"];
 
 export default defineConfig({
-  base: "/console/",
+  // All URLs are relative, so that a proxy can serve the broker under any path. The page itself is at the broker's root.
+  base: "./",
+  experimental: { renderBuiltUrl: (file, { hostType }) => (hostType === "html" ? `./console/${file}` : { relative: true }) },
   server: { proxy: Object.fromEntries(paths.map((path) => [path, broker])) },
   build: {
     outDir: "../src/logmq/protocols/http/console",

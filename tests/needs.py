@@ -71,8 +71,8 @@ def _chromium() -> str:
 
 
 _PROGRAMS = (
-    "bash", "cc", "curl", "etcd", "go", "helm", "java", "jq", "kcat", "mvn", "nc", "openssl", "prlimit", "pyright",
-    "setpriv", "systemd-analyze", "xxd",
+    "bash", "cc", "curl", "etcd", "go", "helm", "java", "jq", "kcat", "mvn", "nc", "openssl", "prlimit", "promtool",
+    "pyright", "setpriv", "systemd-analyze", "xxd",
 )  # fmt: skip
 _JAVA_PROGRAMS = ("flink", "java-3.9", "spring", "streams")
 
@@ -91,6 +91,7 @@ CHECKS: dict[str, Callable[[], str]] = {
     "chromium": _chromium,
     "faketime": lambda: "" if LIBFAKETIME else "libfaketime is not installed",
     "mariadb": lambda: "" if mariadb.program() else "MariaDB is not installed",
+    "nginx": lambda: "" if shutil.which("nginx") or Path("/usr/sbin/nginx").exists() else "nginx is not installed",
     "pgbouncer": lambda: "" if pgbouncer.program() else "PgBouncer is not installed",
     "postgresql": lambda: "" if postgresql.programs() else "PostgreSQL is not installed",
     "seaweed": partial(_programs, "weed"),

@@ -1,5 +1,6 @@
 /** Command lines for this very broker, by the address that the page came from. */
 
+import { brokerUrl } from "./api/client";
 import type { Client } from "./ui/copy";
 
 const host = location.hostname.replace(/^\[|\]$/g, "");
@@ -13,7 +14,7 @@ function quoted(word: string): string {
 export function produceCommands(topic: string): Record<Client, string> {
   return {
     nc: `printf 'PRODUCE ${topic} hello\\nQUIT\\n' | nc ${host} ${port}`,
-    curl: `curl ${location.origin}/topics/${topic}/records -H 'Content-Type: text/plain' -d hello`,
+    curl: `curl ${brokerUrl()}/topics/${topic}/records -H 'Content-Type: text/plain' -d hello`,
     kcat: `echo hello | kcat -b ${address()} -P -t ${topic}`,
   };
 }
@@ -21,7 +22,7 @@ export function produceCommands(topic: string): Record<Client, string> {
 export function consumeCommands(topic: string): Record<Client, string> {
   return {
     nc: `printf 'CONSUME ${topic} earliest 10\\nQUIT\\n' | nc ${host} ${port}`,
-    curl: `curl '${location.origin}/topics/${topic}/records?offset=earliest&count=10'`,
+    curl: `curl '${brokerUrl()}/topics/${topic}/records?offset=earliest&count=10'`,
     kcat: `kcat -b ${address()} -C -t ${topic} -o beginning`,
   };
 }
@@ -36,13 +37,13 @@ export function groupCommands(topic: string, group: string): Partial<Record<Clie
 export function queueCommands(topic: string, group: string): Partial<Record<Client, string[]>> {
   const produce = produceCommands(topic);
   return {
-    curl: [produce.curl, `curl -X POST ${location.origin}/groups/${group}/queues/${topic}/take`],
+    curl: [produce.curl, `curl -X POST ${brokerUrl()}/groups/${group}/queues/${topic}/take`],
     nc: [produce.nc, `printf 'TAKE ${group} ${topic}\\nQUIT\\n' | nc ${host} ${port}`],
   };
 }
 
 export function curlCommand(path: string): string {
-  return `curl ${quoted(location.origin + path)}`;
+  return `curl ${quoted(brokerUrl() + path)}`;
 }
 
 /** `host:port` as bootstrap.servers wants it. */

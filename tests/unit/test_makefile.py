@@ -276,6 +276,8 @@ PROGRAM_OF_PACKAGE = {
     "tmux": "tmux",
     "redis-server": "redis-server",
     "mariadb-server": "mariadb-install-db",
+    "nginx": "nginx",
+    "prometheus": "promtool",
     "kcat": "kcat",
     "nodejs": "node",
     "npm": "npm",

@@ -6,6 +6,11 @@ import type { Schemas } from "./types";
 
 const TIMEOUT_MS = 30_000;
 
+/** The broker's URL, without a slash at its end. Behind a proxy it may have a path. */
+export function brokerUrl(): string {
+  return new URL(".", location.href).href.slice(0, -1);
+}
+
 /** Whether the broker has refused to answer anybody whom it does not know: nothing goes on until somebody logs in. */
 export const loginNeeded = signal(false);
 
@@ -83,7 +88,7 @@ export async function open(path: string, request: Request): Promise<Response> {
   const sent_ms = Date.now();
   let response: Response;
   try {
-    response = await fetch(path, init);
+    response = await fetch(brokerUrl() + path, init);
   } catch (error) {
     if (error instanceof DOMException && error.name === "AbortError") throw error;
     throw new Unreachable();

@@ -18,6 +18,7 @@ ROOT = Path(__file__).parents[3]
 SOURCES = ROOT / "console"
 BUILT = ROOT / "src" / "logmq" / "protocols" / "http" / "console"
 PROGRAMS = SOURCES / "node_modules" / ".bin"
+PROXY = "proxy.test.ts"
 QUICK = ("screens.test.ts", "login.test.ts", "hostile.test.ts", "queues.test.ts", "registry.test.ts", "tasks.test.ts")
 """The files of console/tests/browser that `make test-extra` runs."""
 SIZE_MAX = 80_000
@@ -72,12 +73,19 @@ def test_screens() -> None:
     run("vitest", "run", "--project", "browser", *QUICK, timeout_s=580)
 
 
+@pytest.mark.needs("console-packages", "chromium", "nginx")
+@pytest.mark.alone
+def test_behind_a_proxy() -> None:
+    """The recipes of docs/proxy.md."""
+    run("vitest", "run", "--project", "browser", PROXY)
+
+
 @pytest.mark.needs("console-packages", "chromium")
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_user_actions_in_the_browser() -> None:
     """The other browser tests."""
-    others = sorted({path.name for path in (SOURCES / "tests" / "browser").glob("*.test.ts")} - {*QUICK})
+    others = sorted({path.name for path in (SOURCES / "tests" / "browser").glob("*.test.ts")} - {*QUICK, PROXY})
     run("vitest", "run", "--project", "browser", *others, timeout_s=580)
 
 

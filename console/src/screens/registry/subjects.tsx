@@ -1,7 +1,7 @@
 /** All subjects of the schema registry. Their latest versions are fetched only for the rows in sight. */
 
 import { useComputed, useSignal } from "@preact/signals";
-import { words } from "../../api/client";
+import { words, brokerUrl } from "../../api/client";
 import { getDefaultLevel, getSubjects, getVersion } from "../../api/registry";
 import { count, plural } from "../../logic/format";
 import { useResource } from "../../resource";
@@ -88,7 +88,7 @@ export function NoSchemas({ title }: { title: string }) {
   return (
     <Empty icon="schemas" title={title}>
       <p>This broker is also a schema registry for Avro, Protobuf and JSON Schema. Serializers register their schemas here with this setting:</p>
-      <CommandLine command={`schema.registry.url=${location.origin}`} />
+      <CommandLine command={`schema.registry.url=${brokerUrl()}`} />
     </Empty>
   );
 }

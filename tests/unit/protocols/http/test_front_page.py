@@ -33,7 +33,7 @@ async def test_curl_gets_a_list_of_the_calls(http: HttpStage) -> None:
 async def test_assets_are_cached_forever(http: HttpStage) -> None:
     """Their names change with their content. They are compressed if the client accepts that."""
     page = (await http.client.get("/", headers=BROWSER)).text
-    paths = re.findall(r'"(/console/assets/[\w.-]+)"', page)
+    paths = re.findall(r'(/console/assets/[\w.-]+)"', page)
     assert {path.rpartition(".")[2] for path in paths} == {"js", "css", "svg"}
     for path in paths:
         plain = await http.client.get(path, headers={"Accept-Encoding": "identity"})

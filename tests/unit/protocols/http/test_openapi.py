@@ -122,7 +122,7 @@ def test_page_shows_every_call_and_loads_nothing_external() -> None:
     assert len(page.ids) == len(set(page.ids))
     (icon,) = {link for link in page.links if link.startswith("data:image/svg+xml,")}
     abroad = {link for link in page.links if not link.startswith("#")} - {icon}
-    assert abroad == {"/docs/style.css", "/openapi.json", "/"}
+    assert abroad == {"docs/style.css", "openapi.json", "./"}
     assert {link[1:] for link in page.links if link.startswith("#")} <= set(page.ids)
     assert {call["operationId"] for methods in DOCUMENT["paths"].values() for call in methods.values()} <= set(page.ids)
 

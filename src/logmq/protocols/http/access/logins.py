@@ -5,8 +5,8 @@ survives the process.
 
 The cookie is sent only by this broker's pages, and inaccessible to their scripts. The port is part of its name, since
 all ports of a host share cookies. With TLS, browsers send it only over TLS and accept it only from this host
-(`__Host-`, RFC 6265bis). SameSite=Strict keeps it out of requests made by other sites' pages; guard.py checks those as
-well.
+(`__Host-`, RFC 6265bis). Behind a proxy it is limited to the broker's path instead, which that prefix forbids.
+SameSite=Strict keeps it out of requests made by other sites' pages; guard.py checks those as well.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from starlette.requests import HTTPConnection
 
 from logmq.clock import Clock
 from logmq.limits import HTTP_LOGINS_A_USER_MAX, HTTP_LOGINS_MAX
+from logmq.protocols.http.requests.public_url import prefix_of
 from logmq.security.users import User
 
 _NAME_SIZE = 32
 """Random bytes: 256 bits cannot be guessed."""
-_PREFIX = "__Host-"
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,13 +99,13 @@ def set_cookie(connection: HTTPConnection, value: str, lifetime_s: int) -> str:
     plain, prefixed = _names(connection)
     name = prefixed if secure else plain
     more = "; Secure" if secure else ""
-    return f"{name}={value}; Path=/; Max-Age={lifetime_s}; HttpOnly; SameSite=Strict{more}"
+    return f"{name}={value}; Path={prefix_of(connection)}/; Max-Age={lifetime_s}; HttpOnly; SameSite=Strict{more}"
 
 
 def _names(connection: HTTPConnection) -> tuple[str, str]:
     server = connection.scope.get("server")
     name = f"logmq-{server[1]}" if server else "logmq"
-    return name, _PREFIX + name
+    return name, ("__Secure-" if prefix_of(connection) else "__Host-") + name
 
 
 def _is_secure(connection: HTTPConnection) -> bool:

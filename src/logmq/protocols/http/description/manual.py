@@ -33,10 +33,10 @@ def manual_of(document: Node) -> str:
         '<meta name="viewport" content="width=device-width, initial-scale=1">\n'
         f"<title>{escape(title)}</title>\n"
         f'<link rel="icon" href="data:image/svg+xml,{quote(_ICON)}">\n'
-        '<link rel="stylesheet" href="/docs/style.css">\n</head>\n<body>\n'
+        '<link rel="stylesheet" href="docs/style.css">\n</head>\n<body>\n'
         f"<header>\n<h1>{escape(title)}</h1>\n<p>{_text(document['info']['description'])}</p>\n"
-        '<p>For tools: <a href="/openapi.json">/openapi.json</a> (OpenAPI 3.1).'
-        ' <a href="/">The console</a> shows what the broker holds.</p>\n</header>\n'
+        '<p>For tools: <a href="openapi.json">/openapi.json</a> (OpenAPI 3.1).'
+        ' <a href="./">The console</a> shows what the broker holds.</p>\n</header>\n'
         f"{_navigation(document)}<main>\n"
         f"{''.join(_subject(document, tag) for tag in document['tags'])}{_types(document)}</main>\n</body>\n</html>\n"
     )

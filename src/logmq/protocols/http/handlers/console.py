@@ -20,6 +20,7 @@ from starlette.routing import BaseRoute, Route
 
 from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.requests.negotiation import weights_of
+from logmq.protocols.http.requests.public_url import public_url
 
 _DIRECTORY = Path(__file__).parents[1] / "console"
 _CONTENT_TYPES = {
@@ -106,7 +107,7 @@ def _answer(request: Request, file: _File, headers: Mapping[str, str]) -> Respon
 
 def _list_of(request: Request, routes: Iterable[ApiRoute]) -> str:
     lines = [f"{each.call.method:<6} {each.call.path:<36} {each.summary}" for each in routes]
-    base = str(request.base_url).rstrip("/")
+    base = public_url(request)
     return "\n".join(
         [
             "LogMQ over HTTP. This page in a browser is the console; /docs has these calls with their parameters.",

@@ -17,8 +17,10 @@ from starlette.routing import BaseRoute, Route
 from logmq.protocols.http.calls.api_route import ApiRoute
 from logmq.protocols.http.requests.bodies import JSON
 from logmq.protocols.http.requests.negotiation import etag_matches
+from logmq.protocols.http.requests.public_url import prefix_of, public_url
 
 _STYLE = Path(__file__).parents[1] / "description" / "manual.css"
+_SERVER = b'"servers":[{"url":"%b/"'
 _POLICY = (
     "default-src 'none'; style-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'none';"
     " frame-ancestors 'none'"
@@ -53,12 +55,13 @@ class Documents:
 
     async def show_openapi(self, request: Request) -> Response:
         """The OpenAPI document."""
-        return _answer(request, (await self._made()).openapi, JSON)
+        document = (await self._made()).openapi.replace(_SERVER % b"", _SERVER % prefix_of(request).encode(), 1)
+        return _answer(request, document, JSON)
 
     async def show_manual(self, request: Request) -> Response:
         """The same as an HTML page."""
         texts = await self._made()
-        page = texts.manual.replace(texts.base, escape(str(request.base_url).rstrip("/")))
+        page = texts.manual.replace(texts.base, escape(public_url(request)))
         return _answer(request, page.encode(), "text/html; charset=utf-8")
 
     async def show_style(self, request: Request) -> Response:

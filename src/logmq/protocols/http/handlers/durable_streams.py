@@ -29,6 +29,7 @@ from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.requests.bodies import body_of, query_of
 from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import etag_matches
+from logmq.protocols.http.requests.public_url import public_url
 from logmq.security.access import Operation, ResourceType
 from logmq.sources import RANDOM
 from logmq.storage.calls import wait_for_capacity
@@ -53,7 +54,7 @@ async def create_stream(request: Request) -> Response:
         audit_creation(request)
     headers = {"Content-Type": stream.row.content_type} | _next_offset(streams, stream, streams.end(stream))
     if is_new:
-        headers["Location"] = str(request.url.replace(query="", fragment=""))
+        headers["Location"] = public_url(request, request.url.path)
     if stream.row.closed:
         headers["Stream-Closed"] = "true"
     return Response(status_code=201 if is_new else 200, headers=headers)

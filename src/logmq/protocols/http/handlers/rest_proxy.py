@@ -24,6 +24,7 @@ from logmq.protocols.http.requests.bodies import (
     media_type_of,
     utf8_of,
 )
+from logmq.protocols.http.requests.public_url import public_url
 from logmq.protocols.http.rest_proxy import v2, v3
 from logmq.protocols.http.rest_proxy.errors import RestProxyError
 from logmq.protocols.http.rest_proxy.reports import Reports
@@ -103,7 +104,7 @@ async def produce_v3(request: Request) -> Response:
 @_with_proxy_errors(v3.MEDIA_TYPE)
 async def list_clusters(request: Request) -> Response:
     """List the only cluster, this broker's."""
-    link = str(request.url.replace(query=""))
+    link = public_url(request, request.url.path)
     return _answer(v3.ClusterList("KafkaClusterList", v3.ListMetadata(link), [_cluster(request)]))
 
 
@@ -118,7 +119,7 @@ async def describe_cluster(request: Request) -> Response:
 
 def _cluster(request: Request) -> v3.Cluster:
     cluster_id = context_of(request).broker.cluster_id
-    link = f"{request.url.scheme}://{request.url.netloc}/v3/clusters/{cluster_id}"
+    link = public_url(request, f"/v3/clusters/{cluster_id}")
     metadata = v3.ClusterMetadata(link, f"crn:///kafka={cluster_id}")
     return v3.Cluster("KafkaCluster", metadata, cluster_id, v3.Related(f"{link}/topics"))
 

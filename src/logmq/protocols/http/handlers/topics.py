@@ -21,6 +21,7 @@ from logmq.protocols.http.context import context_of
 from logmq.protocols.http.records.offsets import offset_unit
 from logmq.protocols.http.records.open_transactions import transactions_for
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
+from logmq.protocols.http.requests.public_url import prefix_of
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns
 from logmq.wire.http.topics import (
@@ -68,7 +69,7 @@ async def create_topic(request: Request) -> Response:
         partition_count=body.partitions,
         overrides={name: setting_text(value) for name, value in body.settings.items()},
     )
-    return answer_json(await _describe(request, topic), 201, {"Location": f"/topics/{topic.name}"})
+    return answer_json(await _describe(request, topic), 201, {"Location": f"{prefix_of(request)}/topics/{topic.name}"})
 
 
 async def describe_topic(request: Request) -> Response:

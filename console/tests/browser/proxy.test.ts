@@ -1,0 +1,107 @@
+/** The recipes of docs/proxy.md, with the real nginx. */
+
+import { execFileSync, spawn, type ChildProcess } from "node:child_process";
+import { once } from "node:events";
+import { readFileSync, writeFileSync } from "node:fs";
+import { type AddressInfo, createServer } from "node:net";
+import { dirname, join } from "node:path";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { Broker, PYTHON, REPOSITORY } from "./support/broker";
+import { type Console, openConsole } from "./support/console";
+
+const PASSWORD = "correct horse battery";
+const ROOT = { Authorization: `Basic ${Buffer.from(`root:${PASSWORD}`).toString("base64")}` };
+const QUEUE = "/groups/tasks/queues/tasks.queue.default";
+const PAGE = readFileSync(join(REPOSITORY, "docs/proxy.md"), "utf8");
+
+const recipe = (language: string) => PAGE.split("```" + language)[1]!.split("```")[0]!;
+
+let broker: Broker;
+let nginx: ChildProcess;
+let url: string;
+
+beforeAll(async () => {
+  broker = await Broker.start(0, ["--authentication", "required"], { root: PASSWORD });
+  const env = { PATH: `${dirname(PYTHON)}:${process.env["PATH"]}:/usr/sbin`, LOGMQ_SERVER: String(broker.port), LOGMQ_USER: "root", LOGMQ_PASSWORD: PASSWORD };
+  execFileSync("sh", ["-ec", recipe("sh").replace("add oncall", "add oncall --password-file -")], { env, input: PASSWORD, stdio: "pipe" });
+
+  await broker.call("POST", "/topics/tasks.queue.default/records", { value: { task: "shop.charge", args: [7] } }, ROOT);
+  const { jobs } = await broker.call<{ jobs: { receipt: string }[] }>("POST", `${QUEUE}/take`, {}, ROOT);
+  await broker.call("POST", `${QUEUE}/reject`, { receipts: [jobs[0]!.receipt], reason: "the card has expired" }, ROOT);
+  await broker.call("PUT", "/groups/a%2Fb/queues/tasks.queue.default", undefined, ROOT);
+
+  const port = await freePort();
+  const location = recipe("nginx").replace("8080", String(broker.port));
+  const directories = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path ${name};`).join(" ");
+  const http = `access_log off; ${directories} server { listen 127.0.0.1:${port}; ${location} location / { return 404; } }`;
+  writeFileSync(join(broker.directory, "nginx.conf"), `daemon off; master_process off; pid nginx.pid; events {} http { ${http} }`);
+  nginx = spawn("nginx", ["-p", broker.directory, "-c", "nginx.conf", "-e", "stderr"], { env, stdio: "inherit" });
+  url = `http://127.0.0.1:${port}/logmq`;
+  await vi.waitFor(() => fetch(`${url}/healthz`), 20_000);
+});
+
+afterAll(async () => {
+  nginx?.kill("SIGTERM");
+  await broker.remove();
+});
+
+async function freePort(): Promise<number> {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address() as AddressInfo;
+  await once(server.close(), "close");
+  return port;
+}
+
+/** Any request that leaves the path fails the test. */
+async function loggedIn(user: string): Promise<Console> {
+  const view = await openConsole({ url, anew: true });
+  await view.page.goto(url); // without the last slash
+  await view.page.getByLabel("User", { exact: true }).fill(user);
+  await view.page.getByLabel("Password").fill(PASSWORD);
+  await view.page.getByRole("button", { name: "Log in" }).click();
+  await view.page.getByRole("button", { name: `Log out ${user}` }).waitFor();
+  return view;
+}
+
+test("under a path, the console logs in, loads its screens, follows a topic and logs out", async () => {
+  const view = await loggedIn("root");
+  expect((await view.page.context().cookies()).map(({ path }) => path)).toEqual(["/logmq/"]);
+
+  await view.goto("#/queues/a%2Fb/tasks.queue.default");
+  await view.page.getByText("shop.charge").waitFor();
+  await view.goto("#/access");
+  await view.page.getByText("oncall").first().waitFor();
+
+  await broker.call("POST", "/topics", { name: "orders" }, ROOT);
+  await view.follow("#/topics/orders?from=live");
+  await broker.call("POST", "/topics/orders/records", { value: "just now" }, ROOT);
+  await view.page.getByText("just now").first().waitFor();
+
+  await view.page.getByRole("button", { name: "Log out root" }).click();
+  await view.page.getByRole("heading", { name: "Log in to LogMQ" }).waitFor();
+  expect(await view.page.context().cookies()).toEqual([]);
+});
+
+test("under a path, the page of the API has its style, its links and its examples", async () => {
+  const view = await loggedIn("root");
+  await view.page.goto(`${url}/docs`);
+  expect(await view.page.evaluate(() => document.styleSheets[0]!.cssRules.length)).toBeGreaterThan(0);
+  expect(await view.page.content()).toContain(`${url}/topics/`);
+  await view.page.getByRole("link", { name: "The console", exact: true }).click();
+  await view.page.getByRole("button", { name: "Log out root" }).waitFor();
+});
+
+test("the read-only user sees a failed job, and can change nothing", async () => {
+  const view = await loggedIn("oncall");
+  await view.goto("#/queues/tasks/tasks.queue.default/dead");
+  await view.page.getByText("shop.charge").click();
+  await view.page.getByRole("dialog").getByText("the card has expired").first().waitFor();
+  expect(await view.page.getByRole("button", { name: /Retry|Cancel|Pause|Delete/ }).allTextContents()).toEqual([]);
+
+  const changes = [`${QUEUE}/jobs/retry`, `${QUEUE}/jobs/cancel`, `${QUEUE}/pause`, `${QUEUE}/take`, "/topics/tasks.queue.default/records"];
+  for (const path of changes) {
+    const response = await view.page.request.post(url + path, { data: { states: ["dead"] } });
+    expect([path, response.status()]).toEqual([path, 403]);
+  }
+});

@@ -18,9 +18,9 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import BaseRoute, Route
 
+from logmq.protocols.http.access.public_url import public_url
 from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.requests.negotiation import weights_of
-from logmq.protocols.http.requests.public_url import public_url
 
 _DIRECTORY = Path(__file__).parents[1] / "console"
 _CONTENT_TYPES = {

@@ -14,10 +14,10 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
+from logmq.protocols.http.access.public_url import prefix_of, public_url
 from logmq.protocols.http.calls.api_route import ApiRoute
 from logmq.protocols.http.requests.bodies import JSON
 from logmq.protocols.http.requests.negotiation import etag_matches
-from logmq.protocols.http.requests.public_url import prefix_of, public_url
 
 _STYLE = Path(__file__).parents[1] / "description" / "manual.css"
 _SERVER = b'"servers":[{"url":"%b/"'

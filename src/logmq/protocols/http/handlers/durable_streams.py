@@ -18,6 +18,7 @@ from logmq.broker.streams.forking import ForkSpec
 from logmq.broker.streams.reading import StreamChunk
 from logmq.broker.streams.state import DurableStream
 from logmq.broker.streams.streams import Streams
+from logmq.protocols.http.access.public_url import public_url
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.calls.auditing import audit_creation
 from logmq.protocols.http.context import context_of
@@ -29,7 +30,6 @@ from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.requests.bodies import body_of, query_of
 from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import etag_matches
-from logmq.protocols.http.requests.public_url import public_url
 from logmq.security.access import Operation, ResourceType
 from logmq.sources import RANDOM
 from logmq.storage.calls import wait_for_capacity

@@ -10,6 +10,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.errors import LogMQError
+from logmq.protocols.http.access.public_url import public_url
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.calls.api_route import Endpoint
 from logmq.protocols.http.context import context_of
@@ -24,7 +25,6 @@ from logmq.protocols.http.requests.bodies import (
     media_type_of,
     utf8_of,
 )
-from logmq.protocols.http.requests.public_url import public_url
 from logmq.protocols.http.rest_proxy import v2, v3
 from logmq.protocols.http.rest_proxy.errors import RestProxyError
 from logmq.protocols.http.rest_proxy.reports import Reports

@@ -15,13 +15,13 @@ from logmq.broker.topics import DEFAULT
 from logmq.config import TOPIC_SETTINGS
 from logmq.config.ignored_settings import IGNORED_SETTINGS
 from logmq.model import Format, TopicMetadata, plain_compression_warning
+from logmq.protocols.http.access.public_url import prefix_of
 from logmq.protocols.http.access.sessions import access_of, operations_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.records.offsets import offset_unit
 from logmq.protocols.http.records.open_transactions import transactions_for
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
-from logmq.protocols.http.requests.public_url import prefix_of
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import Turns
 from logmq.wire.http.topics import (

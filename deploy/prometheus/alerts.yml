@@ -132,7 +132,11 @@ groups:
           description: Its lag has stayed high and kept growing for 30 minutes. Add consumers, or find out what slows them down.
 
       - alert: LogMQJobsWait
-        expr: logmq_queue_oldest_ready_age_seconds > 1800 unless logmq_queue_paused == 1
+        # A backlog that shrinks at the queue's rate limit is as intended.
+        expr: >-
+          logmq_queue_oldest_ready_age_seconds > 1800
+          unless logmq_queue_paused == 1
+          unless (logmq_queue_rate_limit and ignoring (state) delta(logmq_queue_jobs{state="ready"}[15m]) < 0)
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -151,7 +155,7 @@ groups:
         expr: increase(logmq_queue_dead_letters_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Jobs of {{ $labels.consumergroup }} in {{ $labels.topic }} have failed permanently"
+          summary: "Jobs of {{ $labels.consumergroup }} in {{ $labels.topic }} have failed"
           description: The console shows their errors. Fix the cause, then retry or cancel them.
 
       - alert: LogMQTaskFails

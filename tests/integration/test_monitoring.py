@@ -56,6 +56,7 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Exposition]:
             log.topic("b").schedule("hourly", b"tick", every=3600)
             log.task(name="shop.mail")(lambda: None).enqueue()
             log.work(timeout=0)
+            log.queue("workers", "jobs").configure(rate_limit=100)
         producer = Producer({"bootstrap.servers": f"127.0.0.1:{broker.port}", "transactional.id": "open"})
         producer.init_transactions(60)
         producer.begin_transaction()

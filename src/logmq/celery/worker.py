@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 
 _LOCAL_POOLS = ("celery.concurrency.solo", "celery.concurrency.thread")
 _PROCESS_LOSSES = (WorkerLostError, SystemExit, KeyboardInterrupt)
+_CHAINED = "During handling of the above exception"
+"""Only the text of a traceback from another process tells that `retry` was called in an `except` block."""
 _ENTRY_START = re.compile(r"(?<=\n)(?=  File |\S)")
 
 
@@ -75,6 +77,12 @@ def _on_failure(get_request: Callable[[], Any], exc_info: Any, *args: Any, **kwa
 def _error_of(exc_info: Any) -> Any:
     error = exc_info.exception
     return error.exc if isinstance(error, ExceptionWithTraceback) else error
+
+
+def _is_snooze(exc_info: Any) -> bool:
+    """Whether a task has asked to run again although nothing has failed, as `chord_unlock` does while it waits."""
+    error = _error_of(exc_info)
+    return isinstance(error, Retry) and error.exc is None and not error.excs and _CHAINED not in exc_info.traceback
 
 
 def _reason_of(exc_info: Any) -> str:
@@ -227,7 +235,9 @@ class _Run:
     def on_error(self, exc_info: Any, **_: Any) -> None:
         """The task has raised an exception, or its process was lost."""
         error = _error_of(exc_info)
-        if not isinstance(error, Ignore | Terminated):  # those say nothing about success or failure
+        if _is_snooze(exc_info):
+            self._end("retried", "")
+        elif not isinstance(error, Ignore | Terminated):  # those say nothing about success or failure
             self._end("retried" if isinstance(error, self._retried_errors) else "failed", _reason_of(exc_info))
 
     def on_timeout(self, soft: bool, timeout: float) -> None:

@@ -229,8 +229,8 @@ def print_job(found: JobAnswer, shown_state: str | None) -> None:
         click.echo(visible_text(f"\n{line}"))
     if found.error:
         click.echo(visible_text(f"\n{found.error}"))
-    elif is_for_a_person and found.ended is not None and found.ended.outcome in {"failed", "retried"}:
-        click.echo(visible_text(f"\n{found.ended.error}"))  # the job has left its queue, without a dead letter
+    elif is_for_a_person and (ended := found.ended) and ended.error and ended.outcome in {"failed", "retried"}:
+        click.echo(visible_text(f"\n{ended.error}"))  # the job has left its queue, without a dead letter
     if found.history:
         click.echo()
         print_table(
@@ -351,7 +351,8 @@ def _ending_of(job: JobAnswer, timeout_s: float) -> tuple[int, str]:
     if job.ended is not None and job.ended.outcome == "acknowledged":
         return ExitCode.OK, "was acknowledged, and may still run or have failed; ask Celery's result backend"
     if job.ended is not None and job.ended.outcome == "retried":
-        return ExitCode.OK, f"was acknowledged, and is retried by Celery in a new job: {job.ended.error}"
+        reason = job.ended.error or "its task has asked for that"
+        return ExitCode.OK, f"was acknowledged, and is retried by Celery in a new job: {reason}"
     return ExitCode.OK, "is finished, and has no result"
 
 

@@ -95,6 +95,7 @@ class QueueSettings(Struct, frozen=True):
     rate_max: float | None
     dedup_window_ms: int
     holds_retention: bool
+    holds_failed: bool
     result_retention_ms: int
     records: str
     dead_letter_topic_named_by: Sequence[str] | None = None
@@ -168,6 +169,8 @@ _ROWS = (
         "Keep a record of how each job has ended. With `auto`, only LogMQ's, Django's and Celery's tasks get one."),
     QueueSetting("queue.retention.hold", "holds_retention", kinds.BOOLEAN, True, True,
         "Keep retention and compaction from deleting unfinished jobs."),
+    QueueSetting("queue.retention.hold.failed", "holds_failed", kinds.BOOLEAN, False, False,
+        "Also keep them from deleting the dead letter of a job until that is retried or cancelled."),
     QueueSetting(DEAD_LETTER_TOPIC, "dead_letter_topic", _TOPIC, AUTOMATIC, "",
         "The topic for dead letters. With `*` the broker creates one for each queue; `none` discards them."),
     QueueSetting("errors.deadletterqueue.copy.record.enable", "copies_dead_letters", kinds.BOOLEAN, True, True,

@@ -114,6 +114,14 @@ def flaky(self):
     return self.request.retries
 
 
+@shared_task(name="keep_failing", bind=True, max_retries=None)
+def keep_failing(self):
+    try:
+        return {}["on purpose"]
+    except KeyError:
+        raise self.retry(countdown=0.1)  # noqa: B904 - Celery is not told of the error
+
+
 @shared_task(name="refuse", bind=True, acks_late=True)
 def refuse(self, path, times):
     """Has itself put back so many times, and then rejects itself."""

@@ -17,6 +17,7 @@ from pydantic import BaseModel, Field, RootModel, SecretBytes, SecretStr, field_
 from tests.integration.broker import environment
 from tests.unit.cli.logmq_command import logmq as command
 
+import logmq
 from logmq.records.records import BatchRecord
 from logmq.results.namespace import _NAMESPACES
 from logmq.wire.masking import MASK, masked
@@ -144,7 +145,7 @@ def test_secrets_of_every_shape_arrive_and_are_masked(broker):
 def test_no_view_shows_the_secret_of_a_failed_job_and_no_search_finds_it(broker, capsys, caplog):
     @broker.task(name="log_in", max_attempts=1)
     def log_in(login: Login):
-        raise ValueError(f"{login!r} was refused")
+        raise ValueError(f"{login!r} of {logmq.current_job()!r} was refused")
 
     log_in.enqueue(LOGIN)
     broker.work(timeout=0)
@@ -260,6 +261,7 @@ mq = logmq.Client()
 
 @mq.task(name="log_in", max_attempts=1)
 def log_in(word: pydantic.SecretStr):
+    job = logmq.current_job()
     raise KeyError
 
 log_in.enqueue(pydantic.SecretStr(os.environ["WORD"]))

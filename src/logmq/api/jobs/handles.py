@@ -28,6 +28,7 @@ from logmq.log_relay import logger
 from logmq.records import frames
 from logmq.wire.job_records import identity_in
 from logmq.wire.jobs import Outcome, WorkerProfile, check_release, check_worker
+from logmq.wire.masking import masked_repr
 
 T_co = TypeVar("T_co", covariant=True)
 J = TypeVar("J", bound="HeldJob[Any]")
@@ -250,7 +251,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
 
     def __repr__(self) -> str:
         facts = f"topic={self.topic!r}, id={self.id!r}, attempt={self.attempt}, key={self.key!r}"
-        return f"{type(self).__name__}({facts}, value={self.value!r})"
+        return f"{type(self).__name__}({facts}, value={masked_repr(self.value)})"
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("a job cannot be pickled, since it belongs to its worker; pass job.value instead")

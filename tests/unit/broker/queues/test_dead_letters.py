@@ -71,6 +71,39 @@ async def test_a_job_is_sent_back_after_its_message_was_deleted(rig: Rig) -> Non
     assert await rig.counts() == (0, 0, 0, 2)
 
 
+@on_both_engines_slowly
+async def test_retention_can_delete_only_the_letters_of_jobs_that_are_no_longer_failed(rig: Rig) -> None:
+    """A job that fails while no other one holds the topic back is safe too, even after a crash."""
+    await rig.create()
+    await rig.create(DEAD, retention_ms="1s", segment_ms="1s")
+    await rig.configure(queue_retention_hold_failed=True)
+
+    async def fail(value: bytes) -> JobId:
+        await rig.send(value)
+        (job,) = await rig.take()
+        await rig.ack(job, outcome=Outcome.REJECT)
+        return job.id
+
+    async def letters_after_retention() -> list[bytes | None]:
+        await rig.maintain(15)
+        return [letter.value for letter in await rig.read()]
+
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await asyncio.sleep(12)  # in a cluster, the first hold is stored only with the periodic work
+    cancelled = await fail(b"cancelled")
+    assert await letters_after_retention() == [b"cancelled"]
+    await rig.broker.queues.cancel(GROUP, TOPIC, [cancelled])
+    assert await letters_after_retention() == []
+
+    retried = await fail(b"retried")
+    await rig.restart(crash=True)
+    assert await letters_after_retention() == [b"retried"]
+    assert await rig.counts() == (0, 0, 0, 1)
+    await rig.broker.queues.retry(GROUP, TOPIC, [retried])
+    await rig.ack(*await rig.take())
+    assert await letters_after_retention() == []
+
+
 @on_one_broker
 async def test_the_last_attempt_ends_without_another_poll(rig: Rig) -> None:
     """The job becomes a dead letter when its lock expires, although no worker is left."""

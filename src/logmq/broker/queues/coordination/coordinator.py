@@ -25,6 +25,7 @@ from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.demand import Demand, Poll
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate.gate import Gate
+from logmq.broker.queues.letters.letter_holds import held_letters
 from logmq.broker.queues.serving.served import Handout, ServedQueue
 from logmq.broker.queues.state.changes import Created, Deleted, Paused, RequestsAnswered, SettingsCopied, Sought
 from logmq.broker.queues.state.job_list import NEVER
@@ -460,7 +461,7 @@ class QueueCoordinator:
             entry = self._registry.of_group(state.group).get(state.topic)
             if entry is not None and served.queue.closed is None:
                 served.queue.advance()
-                letters = served.dead_letters.needed(with_dead=bool(served.retry_count))
+                letters = await held_letters(served.queue, served.dead_letters, is_retrying=bool(served.retry_count))
                 if served.results.may_hold:
                     letters |= served.results.hold
                 if letters != entry.letters:

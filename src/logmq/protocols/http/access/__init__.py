@@ -3,5 +3,5 @@
 guard.py       rejects cross-site requests and unknown host names
 sessions.py    gives each request its session, by a password, a token or a cookie
 logins.py      the logins of the console
-public_url.py      the URL under which a client knows the broker, behind a proxy
+public_url.py  the URL under which a client knows the broker, behind a proxy
 """

@@ -59,6 +59,9 @@ nav:
   - Integrations and tools:
       - Celery: docs/celery.md
       - Django: docs/django.md
+      - Backend for django.tasks: docs/django-backend.md
+      - Flask: docs/jobs/flask.md
+      - FastAPI: docs/jobs/fastapi.md
       - In your program and its tests: docs/embedded.md
       - Web console: docs/console.md
   - Run:

@@ -7,6 +7,7 @@ import threading
 import time
 from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
+from functools import wraps
 from typing import Annotated
 
 import pytest
@@ -147,6 +148,42 @@ def test_a_provided_argument_comes_only_from_middleware_or_a_direct_call(log):
     assert log.enqueued(task) == [{}]
     log.work(timeout=0)
     assert "no middleware has provided" in job.status().error
+
+
+@pytest.mark.parametrize("provides", [True, False])
+def test_a_decorator_can_provide_an_argument(log, provides):
+    """If it does not, the task must not go on with the placeholder as its value."""
+
+    def decorator(function):
+        return wraps(function)(lambda: function(session="own session") if provides else function())
+
+    job = log.task(max_attempts=1)(decorator(whose)).enqueue()
+    log.work(timeout=0)
+    if provides:
+        assert job.result() == "nobody, own session"
+    else:
+        assert "no middleware or decorator has provided" in job.status().error
+
+
+@pytest.mark.parametrize(
+    ("method", "change", "attribute"),
+    [
+        ("enqueueing", lambda calls: setattr(calls[0], "queue", "urgent"), "queue"),
+        ("enqueueing", lambda calls: calls[0].arguments.update(rows=[]), "arguments"),
+        ("enqueueing", lambda calls: calls[0].arguments["rows"].append(2), "arguments"),
+        ("enqueueing", lambda calls: calls[0].headers.update(count=str(len(calls[0].arguments["rows"]))), None),
+        ("running", lambda call: call.arguments.update(rows=[]), "arguments"),
+    ],
+)
+def test_a_change_without_effect_is_logged_once(log, caplog, request, method, change, attribute):
+    log.middleware = [type("Changes", (logmq.Middleware,), {method: staticmethod(change)})()]
+    task = log.task(name=request.node.name)(lambda rows: rows)
+    jobs = [task.enqueue([1]) for _ in range(2)]
+    log.work(timeout=0, raise_errors=True)
+
+    assert [job.result() for job in jobs] == [[1], [1]]
+    warnings = [message.partition(" of task")[0] for message in caplog.messages if "has no effect" in message]
+    assert warnings == ([] if attribute is None else [f"middleware has changed call.{attribute}"])
 
 
 def test_middleware_can_await_around_async_tasks(log):

@@ -239,6 +239,9 @@ class Dispatcher:
     async def _poll(self) -> None:
         """Keep the free slots filled. Returns after `timeout`, once the broker has confirmed that no job is ready."""
         try:
+            if not self._options.plan.topics:
+                await self._wait_without_queues()
+                return
             while not self._state.is_stopped:
                 self._is_supplied = True
                 self._watch_idleness()
@@ -253,6 +256,13 @@ class Dispatcher:
             if self._idle_timer is not None:
                 self._idle_timer.cancel()
             self._may_end.notify()
+
+    async def _wait_without_queues(self) -> None:
+        """Such a worker is there for its `companion`, which relays an outbox."""
+        with suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.Event().wait(), self._options.idle_s)
+        if self._options.before_last_take is not None:
+            await self._options.before_last_take()
 
     async def _is_drained(self) -> bool:
         """Ask for jobs once, when all outcomes have arrived: a retry may have made one ready. Raises: TimedOut."""

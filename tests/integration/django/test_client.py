@@ -1,0 +1,181 @@
+"""`@mq.task` in a Django project, on the oldest and the newest version of Django."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import psycopg
+import pytest
+from tests.integration.broker import environment, run
+from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6, ROOT
+from tests.support.ports import refusing_address
+from tests.support.postgresql import postgresql_server
+
+import logmq.testing
+
+PROJECT = Path(__file__).with_name("client_project")
+WORKER = ["-m", "django", "logmq_worker"]
+
+needs_postgresql = pytest.mark.needs("postgresql")
+
+
+@pytest.fixture(params=["own", pytest.param("django-6", marks=pytest.mark.needs("django-6"))])
+def python(request: pytest.FixtureRequest) -> str:
+    """With Python 3.11, the tests' own environment has Django 5.2."""
+    if request.param == "own":
+        return sys.executable
+    if HAS_DJANGO_6:
+        pytest.skip("the tests' own environment has Django 6")
+    return str(DJANGO_ENVIRONMENT / "venv" / "bin" / "python")
+
+
+@pytest.fixture(scope="module")
+def postgresql() -> Iterator[str]:
+    with postgresql_server() as socket_directory:
+        yield socket_directory
+
+
+@pytest.fixture
+def database(postgresql: str) -> dict[str, Any]:
+    """The settings of a new database."""
+    name = f"test_{uuid4().hex}"
+    with psycopg.connect(host=postgresql, user="postgres", autocommit=True) as connection:
+        connection.execute(f"CREATE DATABASE {name}")
+    return {"ENGINE": "django.db.backends.postgresql", "HOST": postgresql, "USER": "postgres", "NAME": name}
+
+
+def variables_for(project: Path, **more: str) -> dict[str, str]:
+    path = f"{ROOT / 'src'}{os.pathsep}{project}"
+    return {"PYTHONPATH": path, "DJANGO_SETTINGS_MODULE": "settings", "LOGMQ_SERVER": refusing_address(), **more}
+
+
+def check(command: list[str], directory: Path, variables: dict[str, str]) -> str:
+    code, output = run(command, cwd=directory, variables=variables)
+    assert code == 0, output
+    return output
+
+
+@pytest.mark.parametrize("outbox", ["default", pytest.param("", marks=pytest.mark.slow)], ids=["outbox", "direct"])
+def test_the_tests_of_a_project(python: str, outbox: str, tmp_path: Path) -> None:
+    check([python, "-m", "django", "test", "cases"], tmp_path, variables_for(PROJECT, OUTBOX=outbox))
+
+
+@needs_postgresql
+def test_the_tests_of_a_project_on_postgresql(python: str, database: dict[str, Any], tmp_path: Path) -> None:
+    """Django could not drop the test's database if a thread had left a connection open."""
+    variables = variables_for(PROJECT, DATABASE=json.dumps(database | {"CONN_MAX_AGE": None}))
+    check([python, "-m", "django", "test", "--noinput", "cases"], tmp_path, variables)
+
+
+@pytest.mark.slow
+def test_the_project_in_the_guide(python: str, tmp_path: Path) -> None:
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop" / "__init__.py").touch()
+    (tmp_path / "settings.py").write_text(
+        'INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "shop"]\n'
+        'DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}}\n'
+    )
+    page = (ROOT / "docs" / "django.md").read_text().replace("127.0.0.1:8080", refusing_address())
+    for name, code in re.findall(r'```python title="(.+?)"\n(.*?)```', page, re.DOTALL):
+        with (tmp_path / name).open("a") as file:
+            file.write(code)
+    (tmp_path / "shop" / "test_views.py").write_text(_TEST_OF_THE_VIEWS)
+
+    variables = variables_for(tmp_path)
+    assert "Ran 1 test" in check([python, "-m", "django", "test", "shop.tests"], tmp_path, variables)
+    plugins = ["--disable-plugin-autoload", "-p", "logmq.pytest_plugin", "-p", "pytest_django.plugin"]
+    assert "2 passed" in check([python, "-m", "pytest", *plugins], tmp_path, variables)
+
+
+_TEST_OF_THE_VIEWS = """
+import json
+import pytest
+from django.http import Http404
+from logmq.django import mq
+from shop import events, views
+
+def test_the_views_and_the_event(db, rf, django_user_model):
+    uuid = json.loads(views.sign_up(rf.post("/", {"name": "ada", "email": "ada@example.com"})).content)["job"]
+    events.deactivate(django_user_model.objects.get())
+    mq.work(timeout=0, raise_errors=True)
+    assert json.loads(views.job_state(None, uuid).content) == {"state": "done"}
+    assert len(list(events.accounts.read())) == 1
+    with pytest.raises(Http404):
+        views.job_state(None, "0-0")
+"""
+
+
+# -- real workers ------------------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def working(command: list[str], directory: Path, database: dict[str, Any], **more: str) -> Iterator[logmq.Client]:
+    """Run a worker whose import makes a query, and yield a client of its application."""
+    with logmq.testing.Broker() as broker, logmq.Client(broker.address, application="library") as mq:
+        variables = variables_for(PROJECT, DATABASE=json.dumps(database), LOGMQ_SERVER=broker.address, **more)
+        check([command[0], "-m", "django", "migrate", "--run-syncdb"], directory, variables)
+        with connected_to(database) as connection:
+            connection.execute("INSERT INTO library_book SELECT n, 'book ' || n FROM generate_series(1, 60) n")
+
+        with subprocess.Popen(command, cwd=directory, env=environment(variables | {"QUERY_AT_IMPORT": ""})) as worker:
+            try:
+                yield mq
+            finally:
+                worker.terminate()
+
+
+def connected_to(database: dict[str, Any]) -> psycopg.Connection[Any]:
+    return psycopg.connect(host=database["HOST"], user="postgres", dbname=database["NAME"], autocommit=True)
+
+
+def results_of(mq: logmq.Client, task: str, calls: list[tuple[Any, ...]]) -> list[Any]:
+    remote = mq.remote_task(f"library.tasks.{task}")
+    return [job.result(timeout=120) for job in mq.enqueue_many(remote.bind(*call) for call in calls)]
+
+
+@needs_postgresql
+@pytest.mark.parametrize(
+    ("command", "start_method", "options"),
+    [
+        (["-m", "logmq", "worker", "program:mq"], "fork", {"CONN_MAX_AGE": None}),
+        (["-m", "logmq", "worker", "program:mq"], "fork", {"OPTIONS": {"pool": {"min_size": 1}}}),
+        (["-m", "logmq", "worker", "program:mq"], "forkserver", {"CONN_MAX_AGE": None}),
+        (WORKER, "spawn", {}),
+    ],
+    ids=["fork", "pool", "forkserver", "spawn"],
+)
+def test_children_share_no_connection(
+    python: str, database: dict[str, Any], tmp_path: Path, command: list[str], start_method: str, options: dict
+) -> None:
+    command = [python, *command, "--processes", "3", "--log-level", "warning"]
+    with working(command, tmp_path, database | options, START_METHOD=start_method) as mq:
+        assert results_of(mq, "title_of", [(n,) for n in range(1, 61)]) == [f"book {n}" for n in range(1, 61)]
+        sessions = set(map(tuple, results_of(mq, "session_of_process", [()] * 30)))
+        assert len(sessions) == len(dict(sessions))
+        assert results_of(mq, "async_title_of", [(1,)]) == ["book 1"]
+
+
+@needs_postgresql
+@pytest.mark.parametrize("flags", [[], ["--processes", "1"]], ids=["threads", "processes"])
+def test_jobs_outlast_a_lost_connection(database: dict[str, Any], tmp_path: Path, flags: list[str]) -> None:
+    """Without health checks, it takes a failed query to notice the loss, as in a request."""
+    command = [sys.executable, *WORKER, *flags]
+    with working(command, tmp_path, database | {"CONN_MAX_AGE": None}) as mq:
+        for task in ("session_of_process", "async_session_of_process"):
+            first, second = results_of(mq, task, [(), ()])
+            assert first == second
+            with connected_to(database) as connection:
+                connection.execute("SELECT pg_terminate_backend(%s, 60000)", first[:1])
+
+            with pytest.raises(logmq.TaskFailed, match="OperationalError"):
+                results_of(mq, task, [()])
+            assert results_of(mq, task, [()]) != [first]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -18,7 +19,7 @@ from logmq.api.task_queue.middleware import Middleware, checked_middleware
 from logmq.api.task_queue.registry import Registry
 from logmq.api.work import django
 from logmq.arguments import check_several, checked
-from logmq.django.options import check_names
+from logmq.django.options import Options, check_names
 from logmq.django.outbox.client import ClientOutbox
 from logmq.errors import RequestError
 
@@ -91,9 +92,19 @@ def _check(**_: object) -> list[checks.Error]:
         mq._tasks.middleware  # noqa: B018 - this imports it
         if mq._outbox is not None:
             mq._outbox.check()
+        _check_name_is_free(mq._tasks.group)
     except ImproperlyConfigured as error:
         return [checks.Error(str(error), id="logmq.E002")]
     return []
+
+
+def _check_name_is_free(application: str) -> None:
+    """With one name, the workers of `mq` and of a backend would take each other's jobs."""
+    for alias, backend in getattr(settings, "TASKS", {}).items():
+        if backend.get("BACKEND", "").startswith("logmq.django."):
+            with suppress(TypeError, ValueError):  # the backend's own check reports these
+                if Options.parse(backend.get("OPTIONS", {})).url.namespace == application:
+                    raise ImproperlyConfigured(f"LOGMQ: APPLICATION must differ from the namespace of TASKS[{alias!r}]")
 
 
 mq = _project_client()

@@ -5,6 +5,7 @@ from unittest import skipUnless
 
 from asgiref.sync import async_to_sync
 from django.conf import settings
+from django.core.checks import run_checks
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
 from django.db import transaction
@@ -142,6 +143,12 @@ class MistakeTests(SimpleTestCase):
             ProjectClient({"MIDDLEWARE": ["library.Missing"]}).middleware  # noqa: B018
         with self.assertRaisesRegex(ImproperlyConfigured, "OUTBOX must be a name in DATABASES"):
             ProjectClient({"OUTBOX": "other"})._outbox.check()
+
+    def test_a_backend_cannot_have_the_name_of_the_application(self):
+        backend = {"BACKEND": "logmq.django.TaskBackend", "OPTIONS": {"URL": "logmq:///library"}}
+        self.assertEqual(run_checks(), [])
+        with self.settings(TASKS={"default": backend}):
+            self.assertEqual([error.id for error in run_checks()], ["logmq.E002"])
 
     def test_wrong_flags_are_refused(self):
         with self.assertRaisesRegex(CommandError, "no handler has the group 'g'"):

@@ -356,7 +356,7 @@ class Topic(TopicHandle[T]):
         - `raise_errors` lets an exception in `with job:` propagate after the job was retried, instead of logging it.
 
         The topic and the queue are created if they do not exist. A message whose value does not have the topic's type
-        is logged and becomes a dead letter. A job that the program drops without acknowledging it is retried.
+        is logged, and its job fails. A job that the program drops without acknowledging it is retried.
 
         The iteration raises `GroupInUse` if the group reads logs, and `UnknownTopic` if the topic is deleted. It raises
         `TimedOut` if the broker is unreachable for longer than the client's `timeout`, except that a worker without a

@@ -288,7 +288,7 @@ class Channel(base.StdChannel):
             self._failures[delivery_tag] = reason
 
     def basic_reject(self, delivery_tag: int, requeue: bool = False) -> None:
-        """Put a message back into its queue, or else make it a dead letter."""
+        """Put a message back into its queue, or else fail it."""
         # Celery rejects an unknown or malformed task while it handles the exception.
         reason = self._failures.pop(delivery_tag, None) or sys.exception()
         if (job := self._jobs.pop(delivery_tag, None)) is not None:

@@ -155,7 +155,7 @@ class JobTaker:
                 return None
 
     def reject(self, job: logmq.Job[bytes], reason: str | BaseException | None, *, requeue: bool) -> None:
-        """Have a job delivered again, or make it a dead letter."""
+        """Have a job delivered again, or fail it."""
         if requeue:
             job.retry(reason=reason or "requeued by Celery", wait=False)
         else:

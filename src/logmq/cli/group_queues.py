@@ -56,7 +56,7 @@ from logmq.wire.http.records import RecordAnswer, bytes_of
 from logmq.wire.http.tasks import short_name_warning
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.job_records import JobRecord
-from logmq.wire.job_state import JobState, as_queue_word
+from logmq.wire.job_state import JobState, as_queue_word, as_task_word
 
 STATES = ("ready", "delayed", "running", "dead")
 _PREVIEW_SIZE = 40
@@ -75,16 +75,16 @@ _id_argument = argument("id", metavar="ID", help="The job's id, such as 0-17, it
 
 
 class StateChoice(click.Choice):
-    """One of some states. `usual_word` translates the other word for a state, which is accepted but not shown."""
+    """One of some states. `dead` is accepted for `failed`, and `usual_word` picks the one that the command gets."""
 
     def __init__(self, states: Sequence[str], usual_word: Callable[[str], str] = as_queue_word) -> None:
-        super().__init__(states)
+        super().__init__(list(map(as_task_word, states)))
         self._usual_word = usual_word
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """The state by its usual word."""
-        word = self._usual_word(value)
-        return super().convert(word if word in self.choices else value, param, ctx)
+        word = as_task_word(value)
+        return self._usual_word(super().convert(word if word in self.choices else value, param, ctx))
 
 
 def _topic_of(server: Address, group: str, name: str) -> str:
@@ -102,7 +102,8 @@ def _topic_of(server: Address, group: str, name: str) -> str:
 
 def print_queues(queues: Sequence[QueueAnswer]) -> None:
     """Print the counts of some queues, their workers and their problems."""
-    print_table(["TOPIC", *map(str.upper, STATES), "READY SINCE", "NEXT DUE"], list(map(_queue_row, queues)))
+    states = [_in_table(state).upper() for state in STATES]
+    print_table(["TOPIC", *states, "READY SINCE", "NEXT DUE"], list(map(_queue_row, queues)))
     workers = [
         (worker.name, queue.topic, worker.running, local_time(worker.since_ms))
         for queue in queues
@@ -117,6 +118,11 @@ def print_queues(queues: Sequence[QueueAnswer]) -> None:
     notes += [f"problem in {one.topic}: {problem}" for one in queues for problem in one.problems]
     if notes:
         click.echo(visible_text("\n".join(["", *notes])))
+
+
+def _in_table(state: str) -> str:
+    """A person reads `failed`, while scripts rely on `dead`."""
+    return as_task_word(state) if sys.stdout.isatty() else state
 
 
 def _queue_row(queue: QueueAnswer) -> Sequence[Cell]:
@@ -148,7 +154,7 @@ def jobs(
 ) -> None:
     """List the unfinished jobs in a queue.
 
-    TIME is when a job became ready, is due, started or died. The JSON format has the whole messages.
+    TIME is when a job became ready, is due, started or failed. The JSON format has the whole messages.
     """
     topic = _topic_of(server, name, topic)
     kind: type[list[Any]] = list[dict[str, Any]] if output is OutputFormat.JSON else list[JobAnswer]
@@ -166,9 +172,11 @@ def jobs(
         _print_jobs(found, with_tasks=tasks or sys.stdout.isatty())
     else:
         matching = " with this text" if search else ""
-        click.echo(f"there are no {' or '.join(states) or 'unfinished'} jobs{matching}", err=True)
+        click.echo(f"there are no {' or '.join(map(as_task_word, states)) or 'unfinished'} jobs{matching}", err=True)
     if cut := [state for state, (_, has_more) in pages.items() if has_more]:
-        click.echo(f"... there are more {' and '.join(cut)} jobs; raise --limit to see them", err=True)
+        click.echo(
+            f"... there are more {' and '.join(map(as_task_word, cut))} jobs; raise --limit to see them", err=True
+        )
 
 
 @click.command()
@@ -374,7 +382,7 @@ def _json_text(value: object) -> str:
 def _print_jobs(found: Sequence[JobAnswer], *, with_tasks: bool) -> None:
     columns: dict[str, list[Cell]] = {
         "ID": [job.id for job in found],
-        "STATE": [job.state for job in found],
+        "STATE": [_in_table(job.state) for job in found],
         "ATTEMPTS": [job.attempts for job in found],
         "PRIORITY": [_priority_of(job.record) for job in found],
         "TIME": [local_time(job.time_ms) for job in found],
@@ -430,9 +438,9 @@ def one_line(text: str, size_max: int) -> str:
 )
 @server_option
 def retry(name: str, topic: str, ids: tuple[str, ...], states: tuple[str, ...], server: Address) -> None:
-    """Make dead or delayed jobs ready now.
+    """Make failed or delayed jobs ready now.
 
-    A dead job starts again with its first attempt. Other groups are not affected.
+    A failed job starts again with its first attempt. Other groups are not affected.
     """
     chosen = JobsToRetry(*_selection(ids, states))
     count = call(server, RETRY_JOBS(chosen, group=name, topic=_topic_of(server, name, topic))).count
@@ -465,7 +473,7 @@ def cancel(
         raise click.UsageError("--running needs the ids of jobs, and cannot be used with --all")
     topic = _topic_of(server, name, topic)
     if states and not yes:
-        ask_to_delete(f"all {' and '.join(states)} jobs of group {name} in {topic}")
+        ask_to_delete(f"all {' and '.join(map(as_task_word, states))} jobs of group {name} in {topic}")
 
     request = CANCEL_JOBS(chosen, group=name, topic=topic)
     if running:
@@ -479,7 +487,7 @@ def cancel(
 def _selection(ids: Sequence[str], states: Sequence[str]) -> tuple[list[str] | None, list[Any] | None]:
     """The `ids` and `states` of a request, of which exactly one is given. Raises: UsageError."""
     if bool(ids) == bool(states):
-        raise click.UsageError("name either some jobs, such as 0-17, or all in a state, such as --all dead")
+        raise click.UsageError("name either some jobs, such as 0-17, or all in a state, such as --all failed")
     return list(ids) or None, list(states) or None
 
 

@@ -145,7 +145,7 @@ _ROWS = (
         30_000, 30_000,
         "How long a worker may hold a job without extending the lock."),
     QueueSetting("share.delivery.count.limit", "attempts_max", kinds.number(1, JOB_ATTEMPTS_MAX), 10, 5,
-        "How many attempts a job gets before it becomes a dead letter."),
+        "How many attempts a job gets before it has failed."),
     QueueSetting("queue.backoff.ms", "backoff_ms", kinds.duration_between(0, 30 * DAY), SECOND, 0,
         "The wait after the first failed attempt. It doubles with each further one; jitter takes off up to a quarter."),
     QueueSetting("queue.backoff.max.ms", "backoff_max_ms", kinds.duration_between(0, 30 * DAY), HOUR, HOUR,

@@ -131,7 +131,7 @@ class TaskBackend(BaseTaskBackend):
         return result if result is None or result.is_finished else self._with_state_of_job(result)
 
     def _with_state_of_job(self, result: Result) -> Result:
-        """Add what no worker was there to store. It is not stored now either, as a dead job may be retried."""
+        """Add what no worker was there to store. It is not stored now either, as a failed job may be retried."""
         job = self._store.job_of(result)
         if job is None or job.state == "running":  # even a cancelled job may still store its result
             return result
@@ -194,4 +194,4 @@ def _failure_of(job: JobInfo[bytes]) -> Failure:
         return Failure("concurrent.futures.CancelledError", "CancelledError: the job was cancelled or deleted\n")
     if job.state != "dead" and job.ended is not None:  # its group keeps no dead letters
         return Failure("builtins.RuntimeError", f"RuntimeError: the job has failed: {job.ended.error}\n")
-    return Failure("builtins.RuntimeError", f"RuntimeError: the job is a dead letter: {job.error}\n")
+    return Failure("builtins.RuntimeError", f"RuntimeError: the job has failed: {job.error}\n")

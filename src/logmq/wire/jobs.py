@@ -246,9 +246,9 @@ class Outcome(IntEnum):
 
     DONE = 1
     RETRY = 2
-    """It failed. It is tried again after a delay, or becomes a dead letter if this was the last attempt."""
+    """It failed. It is tried again after a delay, or fails for good if this was the last attempt."""
     REJECT = 3
-    """It can never succeed, and becomes a dead letter at once."""
+    """It can never succeed, and fails at once."""
     EXTEND = 4
     """It is still running, so its lock starts again."""
     RETURN = 5
@@ -357,7 +357,7 @@ class JobReport(Struct, frozen=True, array_like=True):
     snooze_reason: str = ""
     """Why a worker has put it off, until it starts again."""
     ended: JobRecord | None = None
-    """The record of a job that is finished or dead, if one is kept."""
+    """The record of a job that is finished or failed, if one is kept."""
     history: list[JobRecord] = []
     """The records of all its attempts, if they were asked for."""
     waits_for: str = ""
@@ -367,7 +367,7 @@ class JobReport(Struct, frozen=True, array_like=True):
 
     @property
     def has_ended(self) -> bool:
-        """Whether it is finished or dead."""
+        """Whether it is finished or failed."""
         return self.state in ENDED_STATES
 
     @property

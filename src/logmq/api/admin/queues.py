@@ -215,7 +215,7 @@ class QueueAdmin:
         return request if self._decodes_results else request.with_answer(_JobWithRawResult)
 
     async def wait(self, job: JobReference, wait_s: float | None) -> JobInfo[Any]:
-        """One job, once it is finished or dead. The client's own timeout limits how long an outage may last."""
+        """One job, once it is finished or failed. The client's own timeout limits how long an outage may last."""
         text = self._id_of(job)
         id = JobId.parse(text if job_records.as_uuid(text) is None else (await self.job(text)).id)
         watch = JobWatch(self._group, self._topic, id, partial(self._if_ended, id))

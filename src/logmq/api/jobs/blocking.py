@@ -72,7 +72,7 @@ class Job(HeldJob[T_co], eq=False):
             self._confirm()
 
     def retry(self, delay: Duration | None = None, reason: str | BaseException = "", *, wait: bool = True) -> None:
-        """Report that this attempt has failed. If it was the last one, the job becomes a dead letter.
+        """Report that this attempt has failed. If it was the last one, the job fails for good.
 
         The next attempt starts after `delay` (seconds or a `timedelta`), by default after the group's back-off.
         `reason` is shown with the job, and goes into its dead letter.
@@ -81,7 +81,7 @@ class Job(HeldJob[T_co], eq=False):
             self._confirm()
 
     def reject(self, reason: str | BaseException = "", *, wait: bool = True) -> None:
-        """Make the job a dead letter at once, because it can never succeed. `reason` goes into the dead letter."""
+        """Fail the job at once, because it can never succeed. `reason` goes into the dead letter."""
         if self._decide(Outcome.REJECT, wait, None, reason):
             self._confirm()
 
@@ -291,15 +291,15 @@ class Queue(Generic[T]):
         self._call(lambda admin: admin.resume())
 
     def retry(self, *jobs: JobReference) -> int:
-        """Make these dead or delayed jobs ready now, for this group only, and return their number.
+        """Make these failed or delayed jobs ready now, for this group only, and return their number.
 
-        Each is an id such as `"0-17"`, a uuid, a `JobInfo`, or the `Receipt` from `send`. A dead job starts again with
-        its first attempt. If one job raises `UnknownJob`, `JobFinished` or `WrongJobState`, none is changed.
+        Each is an id such as `"0-17"`, a uuid, a `JobInfo`, or the `Receipt` from `send`. A failed job starts again
+        with its first attempt. If one job raises `UnknownJob`, `JobFinished` or `WrongJobState`, none is changed.
         """
         return self._call(lambda admin: admin.change_jobs("retry", jobs))
 
     def retry_all(self, *states: GivenState) -> int:
-        """Make all dead jobs ready now, and return their number. `retry_all("delayed")` does so for delayed ones."""
+        """Make all failed jobs ready now, and return their number. `retry_all("delayed")` does so for delayed ones."""
         return self._call(lambda admin: admin.change_all("retry", states or ["dead"]))
 
     def cancel(self, *jobs: JobReference, running: bool = False) -> int:

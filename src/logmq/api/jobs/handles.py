@@ -192,7 +192,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
     attempt: int = 1
     """The number of this attempt; the first is 1."""
     max_attempts: int = 1
-    """The group's limit. If the attempt with this number fails, the job becomes a dead letter."""
+    """The group's limit. If the attempt with this number fails, the job fails for good."""
     _hold: Any = None
     _handle: Any = None
 

@@ -97,7 +97,7 @@ class CurrentJob(AsyncJob[bytes], eq=False):
         return _Confirmation(self, self._decide(Outcome.RETRY, wait, delay, reason))
 
     def reject(self, reason: str | BaseException = "", *, wait: bool = True) -> Any:
-        """Make the job a dead letter at once, because it can never succeed."""
+        """Fail the job at once, because it can never succeed."""
         return _Confirmation(self, self._decide(Outcome.REJECT, wait, None, reason))
 
     def snooze(self, delay: Duration, *, wait: bool = True) -> Any:

@@ -267,7 +267,7 @@ def _finish(attempt: Attempt, task: Definition[..., Any], value: object) -> None
 
 
 def _fail_for_good(job: AnyJob, error: Exception) -> None:
-    """Make the job a dead letter, unless it has an outcome. Raises: `error`, in a worker with `raise_errors`."""
+    """Fail the job, unless it has an outcome. Raises: `error`, in a worker with `raise_errors`."""
     reason = f"{type(error).__name__}: {error}"
     if job._hold.ack is None:
         _reject(job, reason)

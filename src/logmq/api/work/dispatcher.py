@@ -4,7 +4,7 @@ It has `concurrency` slots, and its worker keeps asking for as many jobs as ther
 for so many more, which wait for a slot. With several groups, it has a worker for each (turns.py).
 
 A job that kills the process costs all running jobs an attempt. The broker marks those as suspects, and each suspect
-then runs alone, so that only the culprit becomes a dead letter.
+then runs alone, so that only the culprit fails.
 """
 
 from __future__ import annotations

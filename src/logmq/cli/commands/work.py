@@ -110,7 +110,7 @@ def work(
         logmq work emails --group mailers --concurrency 4 -- ./send.sh
 
     The command gets the job's value on standard input, and LOGMQ_JOB_ID, LOGMQ_JOB_ATTEMPT, LOGMQ_JOB_KEY and more in
-    its environment. Exit code 0 finishes the job, 65 makes it a dead letter, and any other retries it.
+    its environment. Exit code 0 finishes the job, 65 fails it, and any other retries it.
 
     Cancelling a job stops its command. Ctrl-C or SIGTERM waits for the running commands; a second one stops them.
     """

@@ -288,7 +288,7 @@ _TABLE = (
     _job_command("RETRY", f"{_RECEIPT} [delay=<duration>] [-- <reason>]",
         "reports that a job failed; it runs again after the delay or the group's back-off",
         "OK", "RETRY mailers emails 0-1-5f3a9c01d3 delay=10m -- the server is busy", job_arguments.parse_retry),
-    _job_command("REJECT", f"{_RECEIPT} [-- <reason>]", "makes a job a dead letter",
+    _job_command("REJECT", f"{_RECEIPT} [-- <reason>]", "fails a job",
         "OK", "REJECT mailers emails 0-2-5f3a9c01d3 -- no such address", job_arguments.parse_reject),
     _job_command("EXTEND", f"{_RECEIPT} [lock=<duration>]", "starts the lock of a running job again",
         "OK", "EXTEND mailers emails 0-0-5f3a9c01d2 lock=5m", job_arguments.parse_extend),

@@ -139,7 +139,7 @@ class Retry(QueueRequest, frozen=True):
 
 
 class Reject(QueueRequest, frozen=True):
-    """Make a job a dead letter."""
+    """Fail a job."""
 
     command = "REJECT"
     receipt: str

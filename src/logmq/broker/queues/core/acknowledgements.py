@@ -150,7 +150,7 @@ def _refusal(queue: Queue, jobs: PartitionState, id: JobId, token: int) -> LogMQ
     if state is JobState.RUNNING:
         return LockLost(job, "the job has been handed out again since")
     if state is JobState.DEAD:
-        return LockLost(job, "the job is a dead letter now")
+        return LockLost(job, "the job has failed for good")
     entry = next(filter(None, [waiting.get(id.offset) for waiting in jobs.waiting]), None)
     if entry is not None and entry[2]:
         return LockLost(job, "the job is waiting for its next attempt")

@@ -117,7 +117,7 @@ _SCHEDULE = {
 }  # fmt: skip
 _GROUP_SETTING = {
     "name": "share.delivery.count.limit", "value": "3", "default": "10", "source": "group",
-    "meaning": "How many attempts a job gets before it becomes a dead letter.", "allowed": "a number from 1 to 10000",
+    "meaning": "How many attempts a job gets before it has failed.", "allowed": "a number from 1 to 10000",
 }  # fmt: skip
 _RULE = {
     "permission": "allow", "principal": "User:alice", "operation": "read", "resource_type": "topic",

@@ -308,7 +308,7 @@ def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
 
 
 async def retry_jobs(request: Request) -> Response:
-    """Make delayed or dead jobs ready now, for this group only. A dead job starts again with its first attempt."""
+    """Make delayed or failed jobs ready now, for this group only. A failed job starts again with its first attempt."""
     ids, states = await _chosen(request, body := await json_of(request, _JOBS_TO_RETRY))
     queues, queue = context_of(request).broker.queues, queue_of(request)
     return answer_json(

@@ -110,13 +110,13 @@ async def finish_jobs(request: Request) -> Response:
 
 
 async def retry_jobs(request: Request) -> Response:
-    """Report that jobs failed. They run again after a delay, or become dead letters after their last attempt."""
+    """Report that jobs failed. They run again after a delay, or fail for good after their last attempt."""
     body = await json_of(request, _RETRY)
     return await _acknowledge(request, body, Outcome.RETRY, body.delay_ms, body.reason)
 
 
 async def reject_jobs(request: Request) -> Response:
-    """Report that jobs can never succeed. They become dead letters at once."""
+    """Report that jobs can never succeed. They fail at once."""
     body = await json_of(request, _REJECTION)
     return await _acknowledge(request, body, Outcome.REJECT, None, body.reason)
 

@@ -171,6 +171,15 @@ def test_a_program_reads_the_message_as_it_was_sent(broker):
     assert broker.enqueued(task) == [{"value": SECRET}]
 
 
+def test_a_plain_string_is_masked_if_its_parameter_is_a_secret(broker):
+    task, received = task_of(broker, SecretStr)
+    job = task.enqueue(PASSWORD)
+    broker.work(timeout=0)
+
+    assert received == [SECRET]
+    assert PASSWORD not in get(broker, f"/groups/tasks/jobs/{job.uuid}").text
+
+
 def test_a_remote_task_can_be_given_a_secret(broker):
     _, received = task_of(broker, Login)
     job = broker.remote_task("log_in").enqueue({"user": "ada", "passWord": SECRET})

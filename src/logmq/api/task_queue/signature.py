@@ -10,7 +10,7 @@ from typing import Any, Protocol, TypeVar
 from msgspec import Raw
 
 from logmq.api.task_queue.conversion.annotations import resolved, signature_of
-from logmq.api.task_queue.conversion.secrets import has_secrets, secret_paths
+from logmq.api.task_queue.conversion.secrets import has_secrets
 from logmq.api.task_queue.conversion.values import ValueType
 from logmq.api.task_queue.keys import argument_input
 from logmq.api.task_queue.messages import Call
@@ -120,7 +120,7 @@ class TaskSignature:
 
     def _secret_paths(self, parameter: str, argument: tuple[object, Raw]) -> list[JsonPath]:
         sent, raw = argument
-        return secret_paths(sent, bytes(raw)) if self._types[parameter].may_have_secrets else []
+        return self._types[parameter].secret_paths(sent, bytes(raw))
 
     def arguments_of(self, call: Call) -> tuple[list[Any], dict[str, Any]]:
         """Check and decode the arguments of a call. Raises: TypeError."""
@@ -182,7 +182,7 @@ class TaskSignature:
             stored, change = kind.encode(value)
         except Exception as error:  # the user's serializers and validators may raise anything
             problem = f"cannot store {self._describe(parameter)}"
-            if kind.may_have_secrets and has_secrets(value) and _validation_error_in(error):
+            if _validation_error_in(error) and (kind.declares_secrets or has_secrets(value)):
                 raise TypeError(f"{problem}: {_discreet_reason(error)}") from None
             raise TypeError(f"{problem}: {_reason(error)}") from error
 

@@ -20,19 +20,25 @@ from logmq.api.task_queue.conversion.marked_json import decode_exactly
 from logmq.wire.masking import MASK, JsonPath
 
 
+def declares_secrets(kind: object) -> bool:
+    """Whether an annotation has the type of a secret, also in a field."""
+    return any(map(is_secret, _annotations_in(kind)))
+
+
 def may_have_secrets(kind: object) -> bool:
-    """Whether the values of an annotation can be secrets, or have any in their fields."""
+    """The same, or whether it leaves a part of its values open."""
+    return any(is_secret(one) or not is_declared_in_full(one) for one in _annotations_in(kind))
+
+
+def _annotations_in(kind: object) -> Iterator[object]:
     pending = [kind]
     seen: set[type] = set()
     while pending:
-        kind = pending.pop()
-        if is_secret(kind) or not is_declared_in_full(kind):
-            return True
+        yield (kind := pending.pop())
         pending += get_args(kind)
         if isinstance(kind, type) and kind not in seen:
             seen.add(kind)
             pending += field_types(kind).values()
-    return False
 
 
 def has_secrets(value: object) -> bool:
@@ -77,7 +83,7 @@ def revealed(value: object, tree: Any) -> Any:
 
 
 def _paths_in(value: object, tree: Any, path: JsonPath = ()) -> Iterator[JsonPath]:
-    """If the parts of a value cannot be matched with its JSON, as after its own serializer, it is secrall is secret."""
+    """A value is secret as a whole if its parts cannot be matched with its JSON, as after its own serializer."""
     parts = list(parts_of(value, tree))
     if not parts and has_secrets(value):
         yield path

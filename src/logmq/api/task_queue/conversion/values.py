@@ -22,8 +22,9 @@ from logmq.api.task_queue.conversion.changes import Change, find_change, find_dr
 from logmq.api.task_queue.conversion.fields import Place, has_set
 from logmq.api.task_queue.conversion.fields import by_name as _by_name
 from logmq.api.task_queue.conversion.marked_json import set_part
-from logmq.api.task_queue.conversion.secrets import may_have_secrets, revealed_json
+from logmq.api.task_queue.conversion.secrets import declares_secrets, may_have_secrets, revealed_json, secret_paths
 from logmq.api.task_queue.conversion.unset_fields import as_inexact, decode_marked, with_marks
+from logmq.wire.masking import JsonPath
 
 T = TypeVar("T")
 
@@ -82,6 +83,7 @@ class ValueType:
         self._is_declared = kinds.is_declared_in_full(kind)
         self._is_plain = kind is Any
         self.may_have_secrets = stores_secrets and may_have_secrets(kind)
+        self.declares_secrets = self.may_have_secrets and declares_secrets(kind)
         self._exact_types = {one for one in (bool, int, str) if kind in (one, Any)}
         """Values of these types are always read back as they were, so they need no check."""
         self._libraries = _libraries_for(kind, self.name)
@@ -152,6 +154,13 @@ class ValueType:
             if is_equal(sent, received) or (not has_set(sent) and is_equal(received, self.decode(stored))):
                 return received
         return sent
+
+    def secret_paths(self, sent: object, stored: bytes) -> list[JsonPath]:
+        """Where the JSON of a value has secrets. That includes a plain string from which the task gets a secret."""
+        paths = secret_paths(sent, stored) if self.may_have_secrets else []
+        if self.declares_secrets:
+            paths += secret_paths(self.decode(stored), stored)
+        return list(dict.fromkeys(paths))
 
     def dropped_field(self, stored: bytes, value: object) -> str | None:
         """The path of a field that the sender has set in `stored`, and that the decoded `value` lacks."""

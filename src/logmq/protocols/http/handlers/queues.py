@@ -56,6 +56,8 @@ from logmq.wire.masking import masked
 
 _AUDITED_IDS_MAX = 10
 _KEY_SIZE_MAX = 100
+_MASKED_PER_TURN = 20
+"""Comparing a long call of Celery with its description takes about a millisecond."""
 _ESCAPES = re.compile(r"(?:\\u[0-9a-fA-F]{4})+")
 
 
@@ -179,7 +181,7 @@ async def _search(request: Request, query: JobsQuery, after: JobId | None) -> tu
     queues, needle, found = context_of(request).broker.queues, query.search.casefold(), list[JobReport]()
     for _ in range(JOBS_SEARCHED_MAX // JOBS_LISTED_MAX):
         jobs = await queues.jobs(*queue_of(request), query.state, after, JOBS_LISTED_MAX)
-        async for job in in_turns(jobs):
+        async for job in in_turns(jobs, _MASKED_PER_TURN):
             if any(needle in text.casefold() for text in _texts_of(job)):
                 found.append(job)
                 if len(found) == query.limit:
@@ -273,7 +275,9 @@ async def _job_answers(
 ) -> list[JobAnswer]:
     """Jobs with their messages, if they still have them."""
     stored = {job.id: job.record for job in jobs if job.record is not None}
-    shown = stored if with_secrets else {id: masked(stored[id]) async for id in in_turns(list(stored))}
+    shown = (
+        stored if with_secrets else {id: masked(stored[id]) async for id in in_turns(list(stored), _MASKED_PER_TURN)}
+    )
 
     records: dict[JobId, RecordAnswer] = {}
     for partition, of_partition in groupby(shown, lambda id: id.partition):

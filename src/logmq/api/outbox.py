@@ -122,10 +122,17 @@ def decode_message(data: bytes) -> Message | Event:
     return msgspec.msgpack.decode(data, type=Message)
 
 
-def decode_job(data: bytes) -> Message | None:
-    """The same, unless it is an event."""
+class Unrelayed(NamedTuple):
+    """A job that a lookup has found in the table."""
+
+    message: Message
+    is_refused: bool
+
+
+def unrelayed_job(data: bytes, retry_ms: int = 0) -> Unrelayed | None:
+    """The job in a row with these columns; None for an event."""
     message = decode_message(data)
-    return message if isinstance(message, Message) else None
+    return Unrelayed(message, retry_ms > 0) if isinstance(message, Message) else None
 
 
 def message_range(id: str) -> tuple[bytes, bytes]:

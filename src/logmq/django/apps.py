@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Mapping
 from contextlib import suppress
 from importlib import import_module
 
 from django.apps import AppConfig
+from django.conf import settings
+from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
+
+_CLIENT = "logmq.django.client"
 
 
 class LogMQConfig(AppConfig):
@@ -16,6 +23,19 @@ class LogMQConfig(AppConfig):
     verbose_name = "LogMQ"
 
     def ready(self) -> None:
-        """Register Django's check of the backends, which otherwise runs only if something has imported a task."""
+        """Register the checks. Django's own of the backends would run only if something had imported a task."""
+        checks.register(_check_client)
         with suppress(ImportError):  # before Django 6
             import_module("django.tasks")
+
+
+def _check_client(**_: object) -> list[checks.CheckMessage]:
+    """Unless the project has imported `mq`, a mistake is only a warning: its setting LOGMQ may mean something else."""
+    is_used = _CLIENT in sys.modules
+    if not is_used and not isinstance(getattr(settings, "LOGMQ", None), Mapping):
+        return []
+    try:
+        import_module(_CLIENT).check_project()
+    except ImproperlyConfigured as error:
+        return [checks.Error(str(error), id="logmq.E002") if is_used else checks.Warning(str(error), id="logmq.W001")]
+    return []

@@ -9,7 +9,6 @@ from functools import cache, cached_property
 from typing import TYPE_CHECKING, Any
 
 from django.conf import settings
-from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
@@ -18,6 +17,7 @@ from logmq.api.session.runner import SessionThread
 from logmq.api.task_queue.middleware import Middleware, checked_middleware
 from logmq.api.task_queue.registry import Registry
 from logmq.api.work import django
+from logmq.api.work.contexts import Lifespan
 from logmq.arguments import check_several, checked
 from logmq.django.options import Options, check_names
 from logmq.django.outbox.client import ClientOutbox
@@ -60,6 +60,14 @@ class ProjectClient(Client):
             self._outbox = ClientOutbox(self, database)
         self._redirecting = threading.Lock()
 
+    @cached_property
+    def _lifespan(self) -> Lifespan | None:
+        """Raises: ImproperlyConfigured."""
+        try:
+            return None if self._lifespan_path is None else import_string(self._lifespan_path)
+        except ImportError as error:
+            raise ImproperlyConfigured(f"LOGMQ: cannot import LIFESPAN: {error}") from error
+
     def _runner(self) -> SessionThread:
         if django.is_testing():
             with self._redirecting:
@@ -86,16 +94,18 @@ def _project_client() -> ProjectClient:
         raise ImproperlyConfigured(f"LOGMQ: {error}") from None
 
 
-def _check(**_: object) -> list[checks.Error]:
-    """What can only be checked once all applications are loaded."""
-    try:
-        mq._tasks.middleware  # noqa: B018 - this imports it
-        if mq._outbox is not None:
-            mq._outbox.check()
-        _check_name_is_free(mq._tasks.group)
-    except ImproperlyConfigured as error:
-        return [checks.Error(str(error), id="logmq.E002")]
-    return []
+def check_project() -> None:
+    """Check what can only be checked once all applications are loaded. Raises: ImproperlyConfigured."""
+    mq._tasks.middleware  # noqa: B018 - this imports it
+    mq._lifespan  # noqa: B018
+    if mq._outbox is not None:
+        mq._outbox.check()
+    _check_name_is_free(mq._tasks.group)
+    for task in mq._tasks.tasks():
+        try:
+            task._signature  # noqa: B018 - this checks its annotations
+        except TypeError as error:
+            raise ImproperlyConfigured(str(error)) from None
 
 
 def _check_name_is_free(application: str) -> None:
@@ -108,4 +118,3 @@ def _check_name_is_free(application: str) -> None:
 
 
 mq = _project_client()
-checks.register(_check)

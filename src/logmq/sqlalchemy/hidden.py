@@ -14,7 +14,7 @@ from weakref import WeakKeyDictionary
 import sqlalchemy as sa
 from sqlalchemy import orm
 
-from logmq.api.outbox import Message, decode_job
+from logmq.api.outbox import Unrelayed, unrelayed_job
 from logmq.api.outbox_testing import HiddenJob, hidden_jobs
 from logmq.sqlalchemy.connection import is_in_memory, is_shared
 
@@ -49,10 +49,10 @@ class HiddenRows:
                 with suppress(ValueError):  # the test has ended meanwhile
                     hidden_jobs.remove(job)
 
-    def find(self, id: str) -> Message | None:
+    def find(self, id: str) -> Unrelayed | None:
         """The waiting job with this id, if there is one."""
-        messages = [decode_job(job.message) for job in self._own_jobs() if job.is_current()]
-        return next((message for message in messages if message is not None and message.id == id), None)
+        jobs = [unrelayed_job(job.message) for job in self._own_jobs() if job.is_current()]
+        return next((job for job in jobs if job is not None and job.message.id == id), None)
 
     def _own_jobs(self) -> list[HiddenJob]:
         return [job for job in hidden_jobs.copy() if job.outbox is self]

@@ -10,7 +10,7 @@ import sqlalchemy as sa
 from sqlalchemy import orm
 
 from logmq.api.arguments.values import Duration
-from logmq.api.outbox import Message, Relay, decode_message, send_all
+from logmq.api.outbox import Relay, Unrelayed, decode_message, send_all
 from logmq.api.outbox_testing import HiddenJob, test_brokers
 from logmq.api.session.handles import TopicHandle
 from logmq.api.task_queue.definition import TaskDefinition
@@ -179,7 +179,7 @@ class Outbox:
         else:
             insert_before_commit(session, self._table.insert(), rows)
 
-    def _find(self, uuid: str) -> Message | None:
+    def _find(self, uuid: str) -> Unrelayed | None:
         return self._hidden.find(uuid) or find_message(self._table, self._engine, uuid)
 
     def _relay(self, log: WorkerClient) -> Relay:
@@ -211,7 +211,7 @@ class _Siblings:
     def __call__(self, log: WorkerClient) -> list[Relay]:
         return [outbox._relay(log) for outbox in self._in_use()]
 
-    def find(self, uuid: str) -> Message | None:
+    def find(self, uuid: str) -> Unrelayed | None:
         return next(filter(None, (outbox._find(uuid) for outbox in self._in_use())), None)
 
     def _in_use(self) -> list[Outbox]:

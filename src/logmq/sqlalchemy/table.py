@@ -8,7 +8,7 @@ from weakref import WeakSet
 
 import sqlalchemy as sa
 
-from logmq.api.outbox import Message, Row, decode_job, message_range
+from logmq.api.outbox import Row, Unrelayed, message_range, unrelayed_job
 from logmq.api.outbox_databases import mysql_delete_hint
 from logmq.sqlalchemy.connection import configuration_of, is_shared, relay_connection
 
@@ -40,15 +40,15 @@ def define_table(name: str, metadata: sa.MetaData) -> sa.Table:
     return table
 
 
-def find_message(table: sa.Table, engine: sa.Engine, id: str) -> Message | None:
+def find_message(table: sa.Table, engine: sa.Engine, id: str) -> Unrelayed | None:
     """The committed job with this id, if it is in the table.
 
     This opens a connection as a relay does, since the caller may hold the pool's last one or be on another event loop.
     """
-    select = sa.select(table.c.message).where(table.c.message.between(*message_range(id)))
+    select = sa.select(table.c.message, table.c.retry_ms).where(table.c.message.between(*message_range(id)))
     with closing(relay_connection(engine)) as connection:
         rows = connection.read(select, {})
-    return decode_job(rows[0].message) if rows else None
+    return unrelayed_job(*rows[0]) if rows else None
 
 
 class OutboxTable:

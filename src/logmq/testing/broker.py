@@ -39,6 +39,7 @@ class Broker(embedded.Broker):
         self._loop: MovedLoop | None = None
         self._cut_off_workers: set[str] = set()
         """Workers that were alive when an injected fault ended their connections."""
+        self._attached: list[Client | AsyncClient] = []
 
     def _new_host(self) -> ProgramHost:
         return ProgramHost(self._clock, partial(with_faults, faults=self._faults))
@@ -79,9 +80,11 @@ class Broker(embedded.Broker):
             raise TypeError(f"client must be a logmq.Client or AsyncClient, not {type(client).__name__}")
         original = client._new_session
         client._reconnect(self._runner().session._new_session)
+        self._attached.append(client)
         try:
             yield
         finally:
+            self._attached.remove(client)
             outbox_testing.hidden_jobs.clear()
             client._reconnect(original)
 
@@ -144,6 +147,12 @@ class Broker(embedded.Broker):
         expire when their time has passed.
         """
         running, seconds = self._thread(), check_seconds(seconds, "seconds")
+        for client in self._attached:
+            if client._tasks.outboxes:  # a delay counts from when its job reaches the broker
+                from logmq.testing.tasks import relay_outboxes  # noqa: PLC0415 - most tests have no tasks
+
+                relay_outboxes(self, client)
+
         assert self._loop is not None
         move = partial(self._loop.move, seconds)
         running.call(jobs.move_time(running.started.broker, move, seconds, self._cut_off_workers))

@@ -1,17 +1,15 @@
-"""Lists the calls of a task that are waiting in a test's broker."""
+"""Lists the calls of a task that are waiting in a test's broker, or in an outbox."""
 
 from __future__ import annotations
 
-import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 
 from logmq.api.task_queue.applications import group_of, queue_prefix
 from logmq.api.task_queue.conversion.annotations import signature_of
-from logmq.api.task_queue.definition import TaskDefinition
+from logmq.api.task_queue.definition import TaskClient, TaskDefinition
 from logmq.api.task_queue.messages import decode, task_name_in
 from logmq.api.task_queue.task import AsyncTask, Task
-from logmq.api.work import django
 from logmq.errors import UnknownQueue, UnknownTopic
 
 if TYPE_CHECKING:
@@ -23,8 +21,8 @@ def waiting_calls(broker: Log, task: TaskDefinition[..., Any]) -> list[dict[str,
     """See `Broker.enqueued`."""
     if not isinstance(task, Task | AsyncTask):
         raise TypeError(f"task must be a function with the decorator mq.task, not {type(task).__name__}")
-    with django.lent_by_test(to_jobs=False), ThreadPoolExecutor(1) as thread:
-        messages = thread.submit(_waiting_messages, broker, task).result()  # an async test has an event loop here
+    relay_outboxes(broker, task._log)
+    messages = _waiting_messages(broker, task)
 
     calls = []
     for message in messages:
@@ -34,11 +32,13 @@ def waiting_calls(broker: Log, task: TaskDefinition[..., Any]) -> list[dict[str,
     return calls
 
 
-def _waiting_messages(broker: Log, task: Task[..., Any] | AsyncTask[..., Any]) -> list[Record[bytes]]:
-    for relay in task._log._tasks.relays(broker):
-        with relay.running(is_brief=True):
-            asyncio.run(relay.flush())
+def relay_outboxes(broker: Log, client: TaskClient) -> None:
+    """Move what has been committed to the outboxes of a client to the broker."""
+    with ThreadPoolExecutor(1) as thread:  # an async test has an event loop on this one
+        thread.submit(client._tasks.relay_for_test, broker).result()
 
+
+def _waiting_messages(broker: Log, task: Task[..., Any] | AsyncTask[..., Any]) -> list[Record[bytes]]:
     if (chosen := task._sending.topic) is not None:
         topics = [chosen]
     else:

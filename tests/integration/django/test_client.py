@@ -77,6 +77,12 @@ def test_the_tests_of_a_project_on_postgresql(python: str, database: dict[str, A
 
 
 @pytest.mark.slow
+def test_the_setting_is_checked_although_nothing_imports_the_client(tmp_path: Path) -> None:
+    output = check([sys.executable, "-m", "django", "check"], tmp_path, variables_for(PROJECT, OUTBOX="other"))
+    assert "(logmq.W001) LOGMQ: OUTBOX must be a name in DATABASES" in output
+
+
+@pytest.mark.slow
 def test_the_project_in_the_guide(python: str, tmp_path: Path) -> None:
     (tmp_path / "shop").mkdir()
     (tmp_path / "shop" / "__init__.py").touch()

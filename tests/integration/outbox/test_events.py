@@ -10,7 +10,6 @@ from tests.integration.outbox.shop import at_step, new_shop, relay_batch
 
 import logmq
 from logmq.api import outbox as relaying
-from logmq.api.outbox_testing import test_brokers
 from logmq.sqlalchemy import Outbox
 
 
@@ -99,7 +98,7 @@ def test_a_worker_without_tasks_relays_events_and_takes_no_jobs(sqlite_shop):
 
 
 @pytest.mark.parametrize(("is_test", "shipped"), [(True, [2]), (False, [1, 2])])
-def test_outboxes_can_share_their_metadata(sqlite_shop, tmp_path, is_test, shipped):
+def test_outboxes_can_share_their_metadata(sqlite_shop, tmp_path, monkeypatch, is_test, shipped):
     """In a test, the first is left over from an earlier call of the factory. Otherwise it has a database of its own."""
     shop = sqlite_shop
     shop.order(1)
@@ -110,5 +109,5 @@ def test_outboxes_can_share_their_metadata(sqlite_shop, tmp_path, is_test, shipp
         second.enqueue(session, shop.ship, 2)
 
     if not is_test:
-        test_brokers.discard(shop.log)
+        monkeypatch.setattr("logmq.sqlalchemy.outbox.test_brokers", set())
     assert sorted(shop.work()) == shipped

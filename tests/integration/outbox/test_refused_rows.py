@@ -125,3 +125,13 @@ def test_a_row_that_fits_in_a_request_when_it_is_compressed_is_relayed(engine):
         shop.order(str(list(range(500))) * 10)
         assert relay_batch(shop)
         assert shop.row_count() == 0
+
+
+def test_a_refused_job_says_why_it_waits(shop):
+    with shop.engine.begin() as connection:
+        job = shop.outbox.enqueue(connection, shop.ship, "x" * 2_000_000)
+    assert "refused" not in job.status().wait_reason
+    relay_batch(shop)
+    assert "the broker has refused it" in job.status().wait_reason
+    with pytest.raises(logmq.TimedOut, match="the broker has refused it"):
+        job.result(timeout=0)

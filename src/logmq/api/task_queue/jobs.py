@@ -18,6 +18,7 @@ from logmq.api.jobs.blocking_waits import blocking_wait
 from logmq.api.task_queue.applications import group_of, queue_of
 from logmq.api.task_queue.current import must_be_awaited, running_attempt
 from logmq.api.task_queue.merging import Original, merged_into
+from logmq.api.work import django
 from logmq.arguments import checked
 from logmq.client.errors import ServerError, TimedOut
 from logmq.clock import monotonic
@@ -29,7 +30,8 @@ from logmq.wire.job_state import TaskState, task_state
 
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
-    from logmq.api.outbox import Message
+    from logmq.api.outbox import Unrelayed
+    from logmq.api.task_queue.clients import WorkerClient
     from logmq.api.task_queue.definition import TaskDefinition
 
 T = TypeVar("T")
@@ -40,6 +42,8 @@ _log = logger("logmq.jobs")
 ANY_TASK = "(any)"
 """The name of the task of a job from `mq.job`, until the job has been found."""
 
+_REFUSAL = "the broker has refused it, and the log of the workers says why"
+_REFUSED = f"it is still in the outbox: {_REFUSAL}"
 _RELAY_POLL_MIN_S = 0.025
 _RELAY_POLL_MAX_S = 1.0
 """Between these limits, the pause doubles while a job stays in an outbox."""
@@ -256,8 +260,8 @@ class _JobOfTask(Generic[R_co]):
             with suppress(UnknownJob):  # most jobs have been relayed, and need no query
                 return await self._search(admin)
         for find in lookups:
-            if (message := await asyncio.to_thread(find, self.uuid)) is not None:
-                return self._unrelayed(message)
+            if (found := await asyncio.to_thread(find, self.uuid)) is not None:
+                return self._unrelayed(found)
         # A relay sends a job before it deletes the row, so the broker has to be asked last.
         return await self._search(admin)
 
@@ -267,8 +271,9 @@ class _JobOfTask(Generic[R_co]):
         self._place = topic, job.id
         return job
 
-    def _unrelayed(self, message: Message) -> JobInfo[bytes]:
+    def _unrelayed(self, found: Unrelayed) -> JobInfo[bytes]:
         """A job that is still in an outbox."""
+        message = found.message
         now_ms = self._task._log._time_source()()
         due_ms, _, _ = read_job_headers(message.headers, now_ms)
         is_delayed = due_ms is not None and due_ms > now_ms
@@ -278,7 +283,7 @@ class _JobOfTask(Generic[R_co]):
             self.uuid, "delayed" if is_delayed else "ready", 0, None, None, None, None, uuid=uuid, task=task
         )
         self._check(job)
-        return replace(job, wait_reason="it is still in the outbox")
+        return replace(job, wait_reason=_REFUSED if found.is_refused else "it is still in the outbox")
 
     async def _find_in_queue(self, admin: Admin, wait_s: float) -> JobInfo[bytes]:
         """As `_find`, but wait while the job is in an outbox. Raises: UnknownJob, TimedOut."""
@@ -291,10 +296,11 @@ class _JobOfTask(Generic[R_co]):
                 return job
 
             waited_s = monotonic() - began_s
+            cause = _REFUSAL if job.wait_reason == _REFUSED else "is a worker running?"
             if waited_s >= wait_s:
-                raise TimedOut(f"job {self.id} is still in the outbox after {wait_s:g} s; is a worker running?")
+                raise TimedOut(f"job {self.id} is still in the outbox after {wait_s:g} s; {cause}")
             if waited_s >= _RELAY_WAIT_S and not has_warned:
-                _log.warning("waiting for job %s, which is still in the outbox; is a worker running?", self.id)
+                _log.warning("waiting for job %s, which is still in the outbox; %s", self.id, cause)
                 has_warned = True
             await asyncio.sleep(min(pause_s, wait_s - waited_s))
             pause_s = min(2 * pause_s, _RELAY_POLL_MAX_S)
@@ -349,6 +355,9 @@ class _JobOfTask(Generic[R_co]):
         return await self._queue(admin).history(job.id)
 
     async def _cancel(self, admin: Admin) -> bool:
+        log = self._task._log
+        if log._tasks.outbox is not None and django.is_testing():
+            await asyncio.to_thread(log._tasks.relay_for_test, cast("WorkerClient", log))
         job = await self._find_in_queue(admin, _RELAY_WAIT_S)
         try:
             return job.state != "dead" and await self._queue(admin).change_jobs("cancel", [job.id], running=True) > 0

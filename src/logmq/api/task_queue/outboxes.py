@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, Unpack
 
 from logmq.api.arguments.values import Duration, bytes_of, with_job_headers
-from logmq.api.outbox import Event, Relay, Table, decode_job, encode_message
+from logmq.api.outbox import Event, Relay, Table, decode_message, encode_message
 from logmq.api.session.handles import Headers, Key, TopicHandle
 from logmq.clock import SYSTEM_CLOCK
 from logmq.wire.job_records import new_uuid
@@ -72,5 +72,5 @@ class ClientRelay(Relay):
 
     def prepare(self, topic: str, message: bytes) -> None:
         """The topic of an event needs no set-up."""
-        if decode_job(message) is not None:
+        if not isinstance(decode_message(message), Event):
             self._tasks.prepare(self._worker_client, topic)

@@ -14,11 +14,12 @@ from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS, MissingSettings, as_it_
 from logmq.api.task_queue.applications import group_of, group_of_application, queue_of
 from logmq.api.task_queue.options import checked_defaults
 from logmq.api.task_queue.schedules import DeclaredTask, QueueSchedules
+from logmq.api.work import django
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.log_relay import logger
 
 if TYPE_CHECKING:
-    from logmq.api.outbox import Message, Relay
+    from logmq.api.outbox import Relay, Unrelayed
     from logmq.api.session.session import ClientSession
     from logmq.api.task_queue.clients import SessionClient, WorkerClient
     from logmq.api.task_queue.identity import Identity
@@ -69,7 +70,7 @@ class Registry(Generic[T]):
         """Those that a worker in this process was told to serve."""
         self.outboxes: list[Callable[[WorkerClient], Sequence[Relay]]] = []
         """For each, the function that makes a relay for each of its databases."""
-        self.outbox_lookups: list[Callable[[str], Message | None]] = []
+        self.outbox_lookups: list[Callable[[str], Unrelayed | None]] = []
         """For each, a blocking function that finds a committed job that has not been relayed, by its uuid."""
         self.outbox: DefaultOutbox | None = None
         """The one of them that `enqueue` itself uses, if there is one."""
@@ -110,6 +111,13 @@ class Registry(Generic[T]):
     def relays(self, log: WorkerClient) -> list[Relay]:
         """New relays for all outboxes."""
         return [relay for new_relays in self.outboxes for relay in new_relays(log)]
+
+    def relay_for_test(self, log: WorkerClient) -> None:
+        """Relay what the outboxes have now, since a test has no worker running. Call this outside an event loop."""
+        with django.lent_by_writers():
+            for relay in self.relays(log):
+                with relay.running(is_brief=True):
+                    asyncio.run(relay.flush())
 
     def prepare(self, log: SessionClient, topic: str) -> None:
         """As `prepare_async`, for a blocking client."""

@@ -31,8 +31,8 @@ class BackendOutbox:
         """The call with this id, if it is still in the table."""
         if not id.isalnum():  # none of ours, and PostgreSQL would raise an error for some characters
             return None
-        message = self._rows.find(id)
-        return None if message is None else _call_in(message)
+        job = self._rows.find(id)
+        return None if job is None else decode(job.message.value, Call)
 
     def relay(self) -> Relay:
         """A new relay for these rows."""

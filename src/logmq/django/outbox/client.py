@@ -10,7 +10,7 @@ from uuid import UUID
 from asgiref.sync import sync_to_async
 from django.core.exceptions import ImproperlyConfigured
 
-from logmq.api.outbox import Message, Relay, decode_job
+from logmq.api.outbox import Relay, Unrelayed
 from logmq.api.task_queue.outboxes import ClientRelay, NewRow, SendArguments, event_row, job_row
 from logmq.django.outbox.table import OutboxRows
 
@@ -57,9 +57,8 @@ class ClientOutbox:
     def _insert(self, rows: list[NewRow]) -> None:
         self._rows.add([row._replace(uuid=UUID(row.uuid).hex) for row in rows])
 
-    def _find(self, uuid: str) -> Message | None:
-        message = self._rows.find_from_other_thread(UUID(uuid).hex)
-        return None if message is None else decode_job(message)
+    def _find(self, uuid: str) -> Unrelayed | None:
+        return self._rows.find_from_other_thread(UUID(uuid).hex)
 
     def _relays(self, log: WorkerClient) -> list[Relay]:
         return [ClientRelay(log, self._log._tasks, self._rows.for_relay())]

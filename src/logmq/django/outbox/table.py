@@ -13,7 +13,7 @@ from django.db import connections, reset_queries, transaction
 from django.db.models import BigIntegerField, F
 from django.db.models.functions import Coalesce
 
-from logmq.api.outbox import Row, Table
+from logmq.api.outbox import Row, Table, Unrelayed, unrelayed_job
 from logmq.api.outbox_databases import mysql_delete_hint
 from logmq.api.task_queue.outboxes import NewRow
 from logmq.api.work import django
@@ -37,8 +37,6 @@ class OutboxRows:
         self._owner = owner
         self._database = database
         self._model = apps.get_model("logmq_outbox", "OutboxJob")
-        self._test_connection: Any = None
-        """The last one that has added rows within a transaction, if this process runs tests."""
 
     def add(self, new_rows: Sequence[NewRow]) -> None:
         """Insert rows in this thread's transaction, if it has one. Their uuids have no hyphens."""
@@ -55,25 +53,25 @@ class OutboxRows:
     def _insert(self, rows: list[Any]) -> None:
         with borrowed(self._database):
             self._model.objects.using(self._database).bulk_create(rows, batch_size=_INSERT_COUNT_MAX)
-            if django.is_testing() and connections[self._database].in_atomic_block:
-                self._test_connection = connections[self._database]
+            if django.is_testing():
+                lending.writers[self._database] = connections[self._database]
 
-    def find(self, id: str) -> bytes | None:
-        """The message of the row with this id, as this thread sees it."""
+    def find(self, id: str) -> Unrelayed | None:
+        """The job with this id, as this thread sees it."""
         with borrowed(self._database):
-            return self._message_of(id)
+            return self._job_of(id)
 
-    def find_from_other_thread(self, id: str) -> bytes | None:
+    def find_from_other_thread(self, id: str) -> Unrelayed | None:
         """The same on a thread of a pool, while the caller waits. Only in a test does it see uncommitted rows."""
-        if (connection := self._test_connection) is not None and connection.in_atomic_block:
+        if (connection := lending.writers.get(self._database)) is not None and connection.in_atomic_block:
             with lending.using(connection):
-                return self._message_of(id)
+                return self._job_of(id)
         with closing(connections[self._database]):
-            return self._message_of(id)
+            return self._job_of(id)
 
-    def _message_of(self, id: str) -> bytes | None:
-        message = self._query().filter(result_id=id).values_list("message", flat=True).first()
-        return None if message is None else bytes(message)
+    def _job_of(self, id: str) -> Unrelayed | None:
+        row = self._query().filter(result_id=id).values_list("message", "retry_ms").first()
+        return None if row is None else unrelayed_job(*row)
 
     def for_relay(self) -> Table:
         """The same rows for a new relay."""

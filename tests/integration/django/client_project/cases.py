@@ -3,7 +3,7 @@
 from io import StringIO
 from unittest import skipUnless
 
-from asgiref.sync import async_to_sync
+from asgiref.sync import async_to_sync, sync_to_async
 from django.conf import settings
 from django.core.checks import run_checks
 from django.core.exceptions import ImproperlyConfigured
@@ -13,7 +13,7 @@ from django.template import Context, Engine
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 from django.utils.translation import gettext_lazy
 from library.models import Book
-from library.tasks import add_book, async_title_of, cache_identity, echo, title_of
+from library.tasks import add_book, async_title_of, cache_identity, echo, leave_open, title_of
 
 import logmq.testing
 from logmq.django import mq, outbox
@@ -51,6 +51,19 @@ class TransactionTests(WithBroker, TestCase):
         call_command("logmq_worker", timeout=0, stdout=(output := StringIO()))
         self.assertEqual([mq.job(job.uuid).result(timeout=30) for job in jobs], ["Emma", "Emma"])
         self.assertIn("Working on default at", output.getvalue())
+
+    async def test_an_async_test_lists_and_runs_jobs(self):
+        book = await Book.objects.acreate(title="Emma")
+        job = await async_title_of.aenqueue(book.id)
+        self.assertEqual(self.broker.enqueued(async_title_of), [{"book_id": book.id}])
+        await sync_to_async(mq.work)(timeout=0, raise_errors=True)
+        self.assertEqual(await job.result(timeout=30), "Emma")
+
+    def test_time_moves_and_jobs_are_cancelled_without_a_worker(self):
+        due = echo.using(delay=3600).enqueue("due")
+        self.broker.move_time(3600)
+        self.assertEqual(due.status().state, "ready")
+        self.assertTrue(echo.enqueue("unwanted").cancel())
 
     def test_a_job_commits_and_enqueues(self):
         with self.captureOnCommitCallbacks() as callbacks:
@@ -130,6 +143,16 @@ class CommitTests(WithBroker, TransactionTestCase):
         self.assertEqual(self.broker.topics(), [])
 
 
+class LeakTests(WithBroker, TransactionTestCase):
+    def test_a_transaction_that_is_left_open_takes_no_other_job_with_it(self):
+        leaking = leave_open.enqueue("Lost")
+        add_book.enqueue("Emma")
+        with self.assertLogs("logmq.jobs"):
+            mq.work(timeout=0)
+        self.assertIn("has left an atomic block open", leaking.status().error)
+        self.assertEqual(titles(), ["Emma", "Emma, committed"])
+
+
 class MistakeTests(SimpleTestCase):
     def test_a_wrong_setting_is_named(self):
         for setting, message in [
@@ -141,6 +164,8 @@ class MistakeTests(SimpleTestCase):
                 ProjectClient(setting)
         with self.assertRaisesRegex(ImproperlyConfigured, "cannot load MIDDLEWARE"):
             ProjectClient({"MIDDLEWARE": ["library.Missing"]}).middleware  # noqa: B018
+        with self.assertRaisesRegex(ImproperlyConfigured, "cannot import LIFESPAN"):
+            ProjectClient({"LIFESPAN": "library.missing"})._lifespan  # noqa: B018
         with self.assertRaisesRegex(ImproperlyConfigured, "OUTBOX must be a name in DATABASES"):
             ProjectClient({"OUTBOX": "other"})._outbox.check()
 

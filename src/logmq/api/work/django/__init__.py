@@ -81,6 +81,12 @@ def lent_by_test(*, to_jobs: bool) -> AbstractContextManager[object]:
     return block
 
 
+def lent_by_writers() -> AbstractContextManager[object]:
+    """See `lending.lent_by_writers`."""
+    block: AbstractContextManager[object] = _connections().lending.lent_by_writers() if is_set_up() else _NO_BLOCK
+    return block
+
+
 def before_fork() -> None:
     """Prepare the calling thread for a fork."""
     if is_set_up():

@@ -6,12 +6,20 @@ import asyncio
 import threading
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, asynccontextmanager, contextmanager, nullcontext, suppress
+from contextlib import (
+    AbstractAsyncContextManager,
+    ExitStack,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
 from typing import Any
 
-from asgiref.sync import SyncToAsync, sync_to_async
+from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext, sync_to_async
 from django import db
 from django.core.cache import caches, close_caches
+from django.db.transaction import TransactionManagementError
 
 from logmq.api.work.django import lending
 
@@ -36,7 +44,7 @@ class ThreadConnections:
         _close_old()
         self._use_own_caches()
         try:
-            with nullcontext() if self._loan is None else self._loan.job():
+            with nullcontext() if self._loan is None else self._loan.job(), _ending_its_transactions():
                 yield
         finally:
             _close_old()
@@ -61,6 +69,25 @@ class ThreadConnections:
                 with suppress(db.Error):
                     connection.close()
                 connection.dec_thread_sharing()
+
+
+@contextmanager
+def _ending_its_transactions() -> Iterator[None]:
+    """If a job left a transaction open, all later jobs of its thread would write into that, and never commit."""
+    depths = {one.alias: len(one.atomic_blocks) for one in db.connections.all(initialized_only=True)}
+    try:
+        yield
+    finally:
+        left_open = [
+            block
+            for one in db.connections.all(initialized_only=True)
+            for block in one.atomic_blocks[depths.get(one.alias, 0) :]
+        ]
+        for block in reversed(left_open):
+            with suppress(db.Error):
+                block.__exit__(TransactionManagementError, None, None)
+    if left_open:
+        raise TransactionManagementError("the job has left an atomic block open, so that was rolled back")
 
 
 def _outside_transactions() -> list[Any]:
@@ -88,9 +115,30 @@ _due_checks: set[bool] = set()
 _checks: set[asyncio.Task[None]] = set()
 
 
+def async_job() -> AbstractAsyncContextManager[None]:
+    """The block around an async job."""
+    loan = lending.loan_to_jobs()
+    return _on_shared_thread() if loan is None else _on_own_thread(loan)
+
+
 @asynccontextmanager
-async def async_job() -> AsyncIterator[None]:
-    """The same for the one thread on which `sync_to_async` runs the queries of all async jobs.
+async def _on_own_thread(loan: lending.Loan) -> AsyncIterator[None]:
+    """In an async test, `sync_to_async` would use the thread that is running this worker."""
+    with suppress(AttributeError):
+        del AsyncToSync.executors.current  # only in the job's context
+    async with ThreadSensitiveContext():
+        stack = ExitStack()
+        stack.callback(close_all)
+        try:
+            await sync_to_async(stack.enter_context)(loan.job())
+            yield
+        finally:
+            await sync_to_async(stack.close)()
+
+
+@asynccontextmanager
+async def _on_shared_thread() -> AsyncIterator[None]:
+    """Look after the one thread on which `sync_to_async` runs the queries of all async jobs.
 
     No job waits for that thread here, since another one may keep it busy. It takes its calls in order.
     """
@@ -98,18 +146,12 @@ async def async_job() -> AsyncIterator[None]:
     if not _async_jobs:
         _check_soon()
     _async_jobs.add(job)
-    borrowing = ExitStack()
-    loan = lending.loan_to_jobs()
     try:
         await asyncio.sleep(0)  # so that a check comes before the job's first query
-        if loan is not None:
-            await sync_to_async(borrowing.enter_context)(loan.job())
         yield
     finally:
         _async_jobs.discard(job)
         _check_soon()
-        if loan is not None:
-            await sync_to_async(borrowing.close)()
 
 
 def _check_soon() -> None:
@@ -155,6 +197,7 @@ def abandon_inherited() -> None:
             _inherited.append(connection.connection)
             connection.connection = None
             connection.in_atomic_block = False
+            connection.atomic_blocks = []
 
     for alias, settings in db.connections.settings.items():
         if settings.get("OPTIONS", {}).get("pool"):  # which another thread may have opened

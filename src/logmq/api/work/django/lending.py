@@ -6,8 +6,8 @@ No other connection sees the rows in the test's transaction, and with SQLite no 
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Any
 
@@ -20,8 +20,9 @@ _PATIENCE_S = 1.0
 class Loan:
     """The connections of a test that is waiting for a worker. One thread at a time uses them."""
 
-    def __init__(self) -> None:
-        self.connections = {one.alias: one for one in db.connections.all(initialized_only=True) if one.in_atomic_block}
+    def __init__(self, connections: Iterable[Any]) -> None:
+        """Only those that are in a transaction need to be lent."""
+        self.connections = {one.alias: one for one in connections if one.in_atomic_block}
         self._lock = threading.RLock()
 
     @contextmanager
@@ -44,18 +45,24 @@ class Loan:
             yield
 
 
+writers: dict[str, Any] = {}
+"""While tests run, the connection that has last added to the outbox of each database."""
 _loans: list[Loan] = []
 _loan_to_jobs: ContextVar[Loan | None] = ContextVar("logmq loan", default=None)
 
 
-@contextmanager
-def lent_by_test(to_jobs: bool) -> Iterator[None]:
-    """Within this block, relays borrow the connections on which this thread has a transaction, and so may jobs."""
-    loan = Loan()
-    if not loan.connections:
-        yield
-        return
+def lent_by_test(to_jobs: bool) -> AbstractContextManager[None]:
+    """A block in which relays borrow the connections of this thread, and so may jobs."""
+    return _lent(Loan(db.connections.all(initialized_only=True)), to_jobs)
 
+
+def lent_by_writers() -> AbstractContextManager[None]:
+    """A block in which relays borrow the `writers`. It is for any thread for which the test is waiting."""
+    return _lent(Loan(writers.values()), to_jobs=False)
+
+
+@contextmanager
+def _lent(loan: Loan, to_jobs: bool) -> Iterator[None]:
     _loans.append(loan)
     token = _loan_to_jobs.set(loan if to_jobs else None)
     try:
@@ -67,8 +74,8 @@ def lent_by_test(to_jobs: bool) -> Iterator[None]:
 
 
 def loan_of(database: str) -> Loan | None:
-    """The current loan, if it includes the connection to this database."""
-    return next((loan for loan in _loans.copy() if database in loan.connections), None)
+    """The newest loan that includes the connection to this database."""
+    return next((loan for loan in reversed(_loans.copy()) if database in loan.connections), None)
 
 
 def loan_to_jobs() -> Loan | None:

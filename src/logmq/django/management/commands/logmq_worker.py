@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 from django.apps import apps
 from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.db import connections
 from django.utils.autoreload import get_child_arguments
-from django.utils.module_loading import autodiscover_modules, import_string
+from django.utils.module_loading import autodiscover_modules
 
 from logmq.api.task_queue.applications import queue_of
 from logmq.api.task_queue.command import FLAGS, LOG_FLAGS, flag_name, run_command, work_arguments
@@ -101,7 +102,7 @@ class Command(BaseCommand):
             raise CommandError(str(error)) from error
 
     def _run_client(self, flags: dict[str, Any]) -> None:
-        from logmq.django.client import mq  # noqa: PLC0415 - a project that uses only the backend has no such setting
+        from logmq.django.client import check_project, mq  # noqa: PLC0415 - it reads the setting
 
         if flags["event_loop"] == "own":
             raise CommandError("--event-loop own is only for a backend in TASKS")
@@ -112,10 +113,10 @@ class Command(BaseCommand):
 
         arguments = work_arguments(flags)
         try:
-            if mq._lifespan_path is not None:
-                arguments["lifespan"] = import_string(mq._lifespan_path)
+            check_project()
+            arguments["lifespan"] = mq._lifespan
             work = plan_work(mq._tasks, None, None, flags["queue"], arguments, flag_name, flags["group"])
-        except (ImportError, TypeError, ValueError) as error:
+        except (ImproperlyConfigured, TypeError, ValueError) as error:
             raise CommandError(str(error)) from error
 
         names = [*map(queue_of, work.task_topics), *(handler.name for handler in work.event_handlers)]

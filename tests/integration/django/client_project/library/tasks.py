@@ -37,6 +37,12 @@ def add_book(title: str, *, then: str = "") -> None:
 
 
 @mq.task
+def leave_open(title: str) -> None:
+    transaction.atomic().__enter__()
+    Book.objects.create(title=title)
+
+
+@mq.task
 def echo(text: str) -> list[str]:
     return [text, logmq.current_job().headers["stamp"]]
 

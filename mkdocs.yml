@@ -44,6 +44,7 @@ nav:
       - docs/jobs/database.md
       - docs/jobs/testing.md
       - docs/jobs/monitoring.md
+      - docs/jobs/incidents.md
       - docs/jobs/production.md
       - docs/jobs/from-celery.md
   - Events:

@@ -1,11 +1,12 @@
 /** Screenshots of every screen for the documentation: light and dark, at a desk and on a phone. `npm run screenshots` */
 
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
 import { mkdirSync, readdirSync } from "node:fs";
 import { connect } from "node:net";
 import { resolve } from "node:path";
 import { expect, inject, test } from "vitest";
-import { type Api, Broker, callAt } from "./browser/support/broker";
+import { type Api, Broker, callAt, PYTHON } from "./browser/support/broker";
 import { pretendCluster } from "./browser/support/cluster";
 import { type Console, DESKTOP, openConsole, PHONE } from "./browser/support/console";
 import { seedQueue, seedRegistry, seedTasks } from "./browser/support/seed";
@@ -28,7 +29,6 @@ const SHOTS: Shot[] = [
   ["queue-workers", "#/queues/mailers/emails/workers"],
   ["queue-schedules", "#/queues/mailers/emails/schedules"],
   ["queue-group", "#/groups/mailers"],
-  ["tasks", "#/tasks"],
   ["jobs", "#/tasks/jobs"],
   ["job-history", "#/tasks/jobs?task=shop.charge_card&state=done", (view) => view.rows("Jobs").getByText("2 attempts").first().click()],
   ["workers", "#/tasks/workers"],
@@ -193,6 +193,26 @@ test("every screen", async () => {
   const { stop } = traffic();
   await shoot(SHOTS, inject("url"));
   stop();
+  shrink();
+});
+
+const clickButton = (name: string) => (view: Console) => view.page.getByRole("button", { name }).click();
+
+const INCIDENT: Shot[] = [
+  ["tasks", "#/tasks", (view) => view.rows("Failures").first().waitFor()],
+  ["task", "#/tasks?task=shop.charge_card"],
+  ["failure", "#/tasks", (view) => view.rows("Failures").first().click()],
+  ["retry-release", "#/tasks?release=v42", clickButton("Retry all…")],
+];
+
+test("an incident", async () => {
+  const program = spawn(PYTHON, [resolve(import.meta.dirname, "incident.py")], { stdio: ["pipe", "pipe", "inherit"] });
+  try {
+    const [address] = await once(program.stdout, "data");
+    await shoot(INCIDENT, `http://${String(address).trim()}`);
+  } finally {
+    program.stdin.end();
+  }
   shrink();
 });
 

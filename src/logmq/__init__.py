@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from logmq.api.async_client import AsyncClient, AsyncLog
     from logmq.api.async_topic import AsyncBuffer, AsyncSubscription, AsyncTopic, AsyncTransaction
     from logmq.api.client import Client
+    from logmq.api.failure_reports import FailureGroup
     from logmq.api.job_reports import (
         FoundJob,
         JobInfo,
@@ -96,16 +97,16 @@ __all__ = [
     "PROVIDED", "AsyncBuffer", "AsyncClient", "AsyncJob", "AsyncJobs", "AsyncLog", "AsyncQueue", "AsyncSubscription",
     "AsyncTable", "AsyncTask", "AsyncTaskJob", "AsyncTopic", "AsyncTransaction", "AsyncWorker", "AuthenticationFailed",
     "BoundTask", "Broker", "BrokerClosed", "Buffer", "CannotConnect", "Client", "ClientClosed", "ClientError",
-    "Conflict", "ConnectionLost", "Damaged", "DecodeError", "DirectoryInUse", "FoundJob", "GroupHasMembers",
-    "GroupInUse", "GroupInfo", "GroupPartitionInfo", "InvalidConfig", "InvalidGroupName", "InvalidSchedule",
-    "InvalidSetting", "InvalidTopicName", "Job", "JobFinished", "JobInfo", "JobRecord", "Jobs", "LockLost", "Log",
-    "LogMQError", "Message", "MessageTooLarge", "Middleware", "NotAuthenticated", "NotAuthorized", "OffsetOutOfRange",
-    "OutcomeUnknown", "PartitionInfo", "PartitionLost", "ProduceError", "ProtocolViolation", "Queue", "QueueInfo",
-    "QueueSettings", "Receipt", "Record", "RequestError", "ScheduleInfo", "SendError", "ServerError", "Snooze",
-    "StartupError", "Subscription", "Table", "Task", "TaskCall", "TaskFailed", "TaskInfo", "TaskJob", "TaskStatus",
-    "TimedOut", "Topic", "TopicExists", "TopicInfo", "Transaction", "UnknownGroup", "UnknownJob", "UnknownPartition",
-    "UnknownQueue", "UnknownSchedule", "UnknownTopic", "UnreadableBatch", "Worker", "WorkerInfo", "WrongJobState",
-    "__version__", "current_job",
+    "Conflict", "ConnectionLost", "Damaged", "DecodeError", "DirectoryInUse", "FailureGroup", "FoundJob",
+    "GroupHasMembers", "GroupInUse", "GroupInfo", "GroupPartitionInfo", "InvalidConfig", "InvalidGroupName",
+    "InvalidSchedule", "InvalidSetting", "InvalidTopicName", "Job", "JobFinished", "JobInfo", "JobRecord", "Jobs",
+    "LockLost", "Log", "LogMQError", "Message", "MessageTooLarge", "Middleware", "NotAuthenticated", "NotAuthorized",
+    "OffsetOutOfRange", "OutcomeUnknown", "PartitionInfo", "PartitionLost", "ProduceError", "ProtocolViolation",
+    "Queue", "QueueInfo", "QueueSettings", "Receipt", "Record", "RequestError", "ScheduleInfo", "SendError",
+    "ServerError", "Snooze", "StartupError", "Subscription", "Table", "Task", "TaskCall", "TaskFailed", "TaskInfo",
+    "TaskJob", "TaskStatus", "TimedOut", "Topic", "TopicExists", "TopicInfo", "Transaction", "UnknownGroup",
+    "UnknownJob", "UnknownPartition", "UnknownQueue", "UnknownSchedule", "UnknownTopic", "UnreadableBatch", "Worker",
+    "WorkerInfo", "WrongJobState", "__version__", "current_job",
 ]  # fmt: skip
 
 _MODULES = {
@@ -114,6 +115,7 @@ _MODULES = {
     "logmq.api.client": "Client",
     "logmq.api.jobs.asynchronous": "AsyncJob AsyncJobs AsyncQueue AsyncWorker",
     "logmq.api.jobs.blocking": "Job Jobs Queue Worker",
+    "logmq.api.failure_reports": "FailureGroup",
     "logmq.api.job_reports": "FoundJob JobInfo JobRecord QueueInfo QueueSettings ScheduleInfo TaskInfo WorkerInfo",
     "logmq.api.log": "Log",
     "logmq.api.topic": "Buffer Subscription Topic Transaction",

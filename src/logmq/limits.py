@@ -220,6 +220,18 @@ QUEUE_TASK_NAMES_MAX = 200
 BROKER_TASK_NAMES_MAX = 1_000
 """The same for all queues of a broker together. A task that is in two queues counts twice."""
 
+QUEUE_ACTIVITY_CELLS_MAX = 50_000
+"""Counts of one task, release and interval that a queue keeps, at 500 bytes each. A busy task needs about 110."""
+
+QUEUE_FAILURE_KINDS_MAX = 2_000
+"""Pairs of a cause and a release that a queue tells apart among its failed jobs. Further ones share a group."""
+
+FAILURE_GROUPS_LISTED_MAX = 100
+"""Groups of failed jobs in one response. Each takes a lookup for its example."""
+
+RELEASES_LISTED_MAX = 50
+"""Releases in one response, and in each of its groups."""
+
 JOB_SEARCH_PAGE_MAX = 200
 """Jobs in one page of a search of all states. A dead one takes a read of its dead letter."""
 

@@ -499,6 +499,7 @@ export interface components {
         };
         TaskList: {
             tasks: components["schemas"]["TaskLine"][];
+            is_counting?: boolean;
         };
         TaskLine: {
             task: string;
@@ -519,19 +520,52 @@ export interface components {
             mean_ms: number;
             p95_ms: number;
         };
-        WorkerList: {
-            workers: components["schemas"]["WorkerLine"][];
+        TaskHistory: {
+            hour: components["schemas"]["TaskSeries"];
+            day: components["schemas"]["TaskSeries"];
+            releases: components["schemas"]["ReleaseLine"][];
+            is_counting: boolean;
         };
-        WorkerLine: {
-            name: string;
+        TaskSeries: {
+            start_ms: number;
+            interval_ms: number;
+            done: number[];
+            retried: number[];
+            failed: number[];
+            mean_ms: (number | null)[];
+            max_ms: (number | null)[];
+        };
+        ReleaseLine: {
+            release: string;
+            first_ms: number;
+            last_ms: number;
+            done: number;
+            retried: number;
+            failed: number;
+            mean_ms: number | null;
+        };
+        FailureList: {
+            groups: components["schemas"]["FailureGroup"][];
+            total: number;
+            job_count: number;
+            releases: components["schemas"]["ReleaseCount"][];
+        };
+        FailureGroup: {
+            id: string;
+            task: string | null;
+            exception: string;
+            place: string | null;
+            count: number;
+            retryable: number;
+            first_ms: number;
+            last_ms: number;
+            releases: components["schemas"]["ReleaseCount"][];
             queues: string[];
-            running: number;
-            since_ms: number | null;
+            example: components["schemas"]["FoundJob"] | null;
         };
-        FoundJobs: {
-            jobs: components["schemas"]["FoundJob"][];
-            next: string | null;
-            searched_to_ms?: number | null;
+        ReleaseCount: {
+            release: string | null;
+            count: number;
         };
         FoundJob: {
             id: string;
@@ -549,17 +583,51 @@ export interface components {
             ended?: components["schemas"]["JobRecord"] | null;
             waits_for?: string | null;
         };
+        WorkerList: {
+            workers: components["schemas"]["WorkerLine"][];
+        };
+        WorkerLine: {
+            name: string;
+            queues: string[];
+            running: number;
+            since_ms: number | null;
+        };
+        FoundJobs: {
+            jobs: components["schemas"]["FoundJob"][];
+            next: string | null;
+            searched_to_ms?: number | null;
+        };
         TaskToRetry: {
-            task: string;
+            task?: string | null;
             group?: string;
             queue?: string | null;
             states?: ("dead" | "delayed" | "failed" | "waiting")[] | null;
+            search?: string;
+            since_ms?: number | null;
+            until_ms?: number | null;
+            release?: string | null;
+            failure?: string | null;
+            schedule?: string | null;
+            dry_run?: boolean;
+            preview?: string | null;
+        };
+        ChangedJobs: {
+            count: number;
+            preview?: string | null;
         };
         TaskToCancel: {
-            task: string;
+            task?: string | null;
             group?: string;
             queue?: string | null;
             states?: ("dead" | "delayed" | "failed" | "ready" | "running" | "waiting")[] | null;
+            search?: string;
+            since_ms?: number | null;
+            until_ms?: number | null;
+            release?: string | null;
+            failure?: string | null;
+            schedule?: string | null;
+            dry_run?: boolean;
+            preview?: string | null;
         };
         TakenJobs: {
             jobs: components["schemas"]["TakenJob"][];

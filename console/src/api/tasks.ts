@@ -9,6 +9,9 @@ export type WorkerRow = Schemas["WorkerLine"];
 export type FoundJob = Schemas["FoundJob"];
 export type TaskState = FoundJob["state"];
 export type FoundJobs = Schemas["FoundJobs"];
+export type TaskHistory = Schemas["TaskHistory"];
+export type FailureList = Schemas["FailureList"];
+export type FailureGroup = Schemas["FailureGroup"];
 
 /** An empty `queue` stands for all queues of the group. */
 export interface Scope {
@@ -22,20 +25,40 @@ export interface JobFilter extends Scope {
   search: string;
   since_ms: number | null;
   until_ms: number | null;
+  release: string;
+  /** The id of a group of failed jobs. */
+  failure: string;
+  schedule: string;
 }
 
+export const NO_FILTER = { task: "", state: "", search: "", since_ms: null, until_ms: null, release: "", failure: "", schedule: "" };
+
 export const getTasks = async (scope: Scope, signal: AbortSignal) => (await call<Schemas["TaskList"]>(`/tasks${query({ ...scope })}`, { signal })).tasks;
+
+export const getTaskHistory = (scope: Scope, task: string, signal: AbortSignal) => call<TaskHistory>(`/tasks/history${query({ ...scope, task })}`, { signal });
+
+export const getFailures = (scope: Scope, task: string, release: string, signal: AbortSignal) =>
+  call<FailureList>(`/failures${query({ ...scope, task, release })}`, { signal });
 
 export const getWorkers = async (scope: Scope, signal: AbortSignal) =>
   (await call<Schemas["WorkerList"]>(`/workers${query({ ...scope })}`, { signal })).workers;
 
 /** A page can be empty although more pages follow. */
-export const searchJobs = (filter: JobFilter, after: string, signal: AbortSignal) => call<FoundJobs>(`/jobs${query({ ...filter, after })}`, { signal });
+export const searchJobs = (filter: JobFilter, after: string, signal: AbortSignal, limit?: number) =>
+  call<FoundJobs>(`/jobs${query({ ...filter, after, limit })}`, { signal });
 
 /** In whichever queue of the group it is. */
 export const findJob = (group: string, uuid: string, signal: AbortSignal) =>
   call<Pick<FoundJob, "topic" | "id">>(`/groups/${segment(group)}/jobs/${segment(uuid)}`, { signal });
 
+function changeOf({ state: _, ...filter }: JobFilter, states: TaskState[]) {
+  return { ...Object.fromEntries(Object.entries(filter).filter(([, value]) => value !== "")), states };
+}
+
+/** How many jobs `changeJobs` would change, and the preview that limits it to those. */
+export const countJobs = async (filter: JobFilter, action: JobAction, states: TaskState[], signal: AbortSignal): Promise<Schemas["ChangedJobs"]> =>
+  states.length === 0 ? { count: 0 } : call(`/jobs/${action}`, { method: "POST", body: { ...changeOf(filter, states), dry_run: true }, signal });
+
 /** Returns the number of jobs that were changed. */
-export const changeTask = async ({ group, queue }: Scope, task: string, action: JobAction, states: TaskState[]) =>
-  (await call<Schemas["JobCount"]>(`/jobs/${action}`, { method: "POST", body: { group, queue: queue || null, task, states } })).count;
+export const changeJobs = async (filter: JobFilter, action: JobAction, states: TaskState[], preview: string) =>
+  (await call<Schemas["ChangedJobs"]>(`/jobs/${action}`, { method: "POST", body: { ...changeOf(filter, states), preview } })).count;

@@ -1,8 +1,9 @@
-/** What an operator should look into: dead jobs, stalled queues, lagging groups and schedules that are held up. */
+/** What an operator should look into: failed jobs, stalled queues, lagging groups and schedules that are held up. */
 
 import type { Schedule } from "../api/schedules";
 import type { GroupRow, QueueRow } from "../api/types";
 import { duration, plural } from "./format";
+import { isTaskQueue, queueName } from "./jobs";
 import { lagText } from "./lag";
 
 /** A worker that polls is not counted between two requests, so a shorter wait says nothing. */
@@ -22,6 +23,7 @@ export interface Concern {
   detail: string;
   /** The path of the screen that shows more. */
   path: string[];
+  query?: Record<string, string>;
   /** Orders the concerns of one kind, the largest first. */
   size: number;
 }
@@ -38,11 +40,14 @@ export function isUnattended(queue: QueueRow, now_ms: number): boolean {
 
 function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
   const concerns: Concern[] = [];
-  const add = (kind: Concern["kind"], title: string, detail: string, size: number, tab = "ready") =>
-    concerns.push({ kind, title, detail, size, place: `${queue.topic} for ${queue.group}`, path: ["queues", queue.group, queue.topic, tab] });
+  const place = `${queue.topic} for ${queue.group}`;
+  const concern = (kind: Concern["kind"], title: string, detail: string, size: number, tab = "ready"): Concern =>
+    ({ kind, title, detail, size, place, path: ["queues", queue.group, queue.topic, tab] });
+  const add = (...fields: Parameters<typeof concern>) => concerns.push(concern(...fields));
   for (const problem of queue.problems) add("problem", "Queue problem", problem, 0);
   const advice = queue.dead === 1 ? "it does not run again until you retry it" : "they do not run again until you retry them";
-  if (queue.dead > 0) add("dead", plural(queue.dead, "dead job"), advice, queue.dead, "dead");
+  const failures = isTaskQueue(queue) ? { path: ["tasks"], query: { group: queue.group, queue: queueName(queue) } } : {};
+  if (queue.dead > 0) concerns.push({ ...concern("dead", plural(queue.dead, "failed job"), advice, queue.dead, "dead"), ...failures });
   // A job whose task no worker has stays ready, and one that a worker has snoozed is delayed.
   const putOffTab = queue.put_off > queue.delayed ? "ready" : "delayed";
   if (queue.put_off > 0) add("put-off", `${plural(queue.put_off, "job")} put off`, "waiting for a worker with other code", queue.put_off, putOffTab);

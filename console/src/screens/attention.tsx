@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { getGroups } from "../api/broker";
-import { Refusal } from "../api/client";
+import { query, Refusal } from "../api/client";
 import { brokerNow } from "../api/clock";
 import { getQueues } from "../api/queues";
 import { getSchedules } from "../api/schedules";
@@ -68,9 +68,9 @@ function Concerns({ concerns }: { concerns: Concern[] }) {
         )}
       </header>
       <ul>
-        {concerns.slice(0, shown.value).map(({ kind, title, place, detail, path }, index) => (
+        {concerns.slice(0, shown.value).map(({ kind, title, place, detail, path, query: parameters = {} }, index) => (
           <li key={index}>
-            <a href={link(...path)}>
+            <a href={link(...path) + query(parameters)}>
               <span class={`concern-icon badge-${LOOKS[kind][1]}`}>
                 <Icon name={LOOKS[kind][0]} />
               </span>

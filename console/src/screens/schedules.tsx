@@ -5,6 +5,7 @@ import type { ComponentChildren } from "preact";
 import { getTopic } from "../api/broker";
 import { getSchedules, getUnattended, runSchedule, type Schedule } from "../api/schedules";
 import { duration, plural, timestamp } from "../logic/format";
+import { taskOf } from "../logic/tasks";
 import { useResource } from "../resource";
 import { link } from "../router";
 import { none, who } from "../session";
@@ -14,6 +15,7 @@ import { FormDialog } from "../ui/form-dialog";
 import { Grid, type Column } from "../ui/grid";
 import { Badge, Empty, Facts, Notice, Page, Problem, Waiting } from "../ui/page";
 import { Summary, summaryFacts } from "./queue/summary";
+import { ScheduleRuns } from "./schedule-runs";
 import { Contents } from "./topic/message";
 
 const REFRESH_MS = 5000;
@@ -156,6 +158,7 @@ function ScheduleDialog({ schedule, onClose }: { schedule: Schedule; onClose: ()
     <Dialog title={`Schedule ${name}`} look="wide" actions={mayRun && <Button onClick={() => (isAsking.value = true)}>Run now…</Button>} onClose={onClose}>
       <div class="message job">
         <Facts facts={facts.filter(([, value]) => value)} />
+        {message && <ScheduleRuns schedule={schedule} task={taskOf(message)?.name ?? ""} />}
         {message ? (
           <Contents key={JSON.stringify(message)} record={message} fileName={`schedule-${name}`} />
         ) : (

@@ -11,6 +11,11 @@ export interface Line {
   points: readonly Point[];
 }
 
+interface Mark {
+  time_ms: number;
+  label: string;
+}
+
 interface ChartProps {
   title: string;
   lines: Line[];
@@ -24,6 +29,10 @@ interface ChartProps {
   scale?: "linear" | "logarithmic";
   /** Draws the points as counts, in stacked bars that start at their times. */
   bars?: Span & { width_ms: number };
+  /** As `bars`, but the points are joined by lines. */
+  intervals?: Span & { width_ms: number };
+  /** Events, the most important first: a label that would cover an earlier one is left out. */
+  marks?: Mark[];
   /** Shown at the end of the legend. */
   note?: string;
 }
@@ -36,21 +45,26 @@ const LEFT = 56;
 const BAR_SHARE = 0.72;
 /** One failure among thousands is still visible. */
 const BAR_HEIGHT_MIN = 1.5;
+const MARK_HEIGHT = 14;
+const MARK_LENGTH_MAX = 12;
+const MARK_LETTER_WIDTH = 7;
 
-export function Chart({ title, lines, times, format, least, unit, scale, bars, note }: ChartProps) {
+export function Chart({ title, lines, times, format, least, unit, scale, bars, intervals, marks = [], note }: ChartProps) {
   const box = useRef<HTMLDivElement>(null);
   const width = useWidth(box);
   const cursor = useSignal<number | null>(null);
-  const width_ms = bars?.width_ms ?? 0;
+  const width_ms = (bars ?? intervals)?.width_ms ?? 0;
   const now = (times.at(-1) ?? 0) + width_ms;
-  const { span_ms, label_ms } = bars ?? spanOf(now - (times[0] ?? now));
+  const { span_ms, label_ms } = bars ?? intervals ?? spanOf(now - (times[0] ?? now));
   /** The height of the first `count` lines on top of each other. */
   const stacked = (count: number, index: number) => lines.slice(0, count).reduce((sum, line) => sum + (line.points[index] ?? 0), 0);
   const values = lines.flatMap((line) => line.points.filter((point) => point !== null && point > 0)) as number[];
   const most = Math.max(least, ...(bars ? times.map((_, index) => stacked(lines.length, index)) : values));
   const steps = scale === "logarithmic" ? decades(Math.min(least / 10, ...values), most) : ticks(most, bars ? "whole" : unit);
   const x = (time: number) => LEFT + ((time - (now - span_ms)) / span_ms) * (width.value - LEFT - 1);
-  const y = (value: number) => TOP + (1 - height(value, steps, scale)) * (HEIGHT - TOP - BOTTOM);
+  const marked = marks.filter(({ time_ms }) => time_ms >= now - span_ms);
+  const plotTop = marked.length > 0 ? TOP + MARK_HEIGHT : TOP;
+  const y = (value: number) => plotTop + (1 - height(value, steps, scale)) * (HEIGHT - plotTop - BOTTOM);
   const at = (index: number) => x(times[index]! + width_ms / 2);
   const barWidth = (x(width_ms) - x(0)) * BAR_SHARE;
   const barsPath = (level: number) =>
@@ -115,8 +129,10 @@ export function Chart({ title, lines, times, format, least, unit, scale, bars, n
             <g key={line.name} class={`tone-${line.tone}`}>
               {lines.length === 1 && <path class="chart-area" d={areaPath(line.points, at, y)} />}
               {bars ? <path class="chart-bars" d={barsPath(level)} /> : <path class="chart-line" d={linePath(line.points, at, y)} />}
+              {intervals && line.points.map((value, index) => value !== null && <circle key={index} class="chart-point" cx={at(index)} cy={y(value)} r="2" />)}
             </g>
           ))}
+          <Marks marks={marked} x={x} width={width.value} />
           {shown !== null && <line class="chart-cursor" x1={at(shown)} x2={at(shown)} y1={TOP} y2={HEIGHT - BOTTOM} />}
           {shown !== null &&
             !bars &&
@@ -130,6 +146,31 @@ export function Chart({ title, lines, times, format, least, unit, scale, bars, n
       </div>
     </figure>
   );
+}
+
+/** A label follows its line, unless that is too near the right edge. */
+function Marks({ marks, x, width }: { marks: Mark[]; x: (time: number) => number; width: number }) {
+  const taken: [number, number][] = [];
+  return marks.map(({ time_ms, label }) => {
+    const text = label.length > MARK_LENGTH_MAX ? `${label.slice(0, MARK_LENGTH_MAX - 1)}…` : label;
+    const at = x(time_ms);
+    const length = (text.length + 1) * MARK_LETTER_WIDTH;
+    const follows = at + length <= width;
+    const left = follows ? at : at - length;
+    const fits = taken.every(([start, end]) => left + length <= start || left >= end);
+    if (fits) taken.push([left, left + length]);
+    return (
+      <g key={label} class="chart-mark">
+        <title>{label}</title>
+        <line x1={at} x2={at} y1={2} y2={HEIGHT - BOTTOM} />
+        {fits && (
+          <text x={follows ? at + 4 : at - 4} y={MARK_HEIGHT - 2} text-anchor={follows ? "start" : "end"}>
+            {text}
+          </text>
+        )}
+      </g>
+    );
+  });
 }
 
 /** How far up the axis a value lies, from 0 to 1. */

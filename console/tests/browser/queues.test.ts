@@ -65,9 +65,9 @@ test("the overview leads to dead jobs, a search narrows what is retried, and a l
   const view = await openConsole({ url: broker.url });
   const { page } = view;
   await view.goto("#/");
-  await page.getByRole("link", { name: /^7 dead jobs invoices/ }).waitFor();
+  await page.getByRole("link", { name: /^7 failed jobs invoices/ }).waitFor();
   expect(await view.complaints()).toEqual([]);
-  await page.getByRole("link", { name: /^7 dead jobs invoices/ }).click();
+  await page.getByRole("link", { name: /^7 failed jobs invoices/ }).click();
   await page.getByRole("region", { name: "History" }).getByText("8 failed").waitFor();
   await page.getByRole("searchbox").fill("MAILBOX IS FULL");
   await click(view, "Retry 2 jobs…");

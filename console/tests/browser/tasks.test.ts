@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { Broker } from "./support/broker";
 import { type Console, openConsole, PHONE } from "./support/console";
-import { seedTasks } from "./support/seed";
+import { deploy, seedTasks } from "./support/seed";
 
 const MARKUP = "<img src=x onerror=globalThis.hacked=1>";
 
@@ -32,6 +32,8 @@ test("a task leads to its jobs, and a finished one shows its record and its hist
   await expectUsable(view);
 
   await row.getByRole("link").click();
+  await view.page.getByRole("figure", { name: "Durations" }).waitFor();
+  await view.page.getByRole("link", { name: "Jobs", exact: true }).click();
   await expect.poll(() => view.rows("Jobs").count()).toBe(3);
   await view.rows("Jobs").getByText("48000, cents=1990").click();
   const dialog = view.page.getByRole("dialog");
@@ -69,15 +71,58 @@ test("jobs are cancelled and retried by task, and users' text stays text", async
   await view.goto("#/tasks");
   await view.page.getByLabel("Application", { exact: true }).selectOption("other");
   await view.rows("Tasks").getByRole("link", { name: MARKUP }).click();
+  await view.rows("Failures").getByText(MARKUP).first().waitFor();
+  await view.page.getByRole("link", { name: "Jobs", exact: true }).click();
 
-  await click(view, "Cancel by task…");
-  await click(view, "Cancel jobs");
+  await click(view, "Cancel matches…");
+  await click(view, "Cancel 1 job");
   await view.page.getByText("Cancelled 1 job").waitFor();
-  await click(view, "Retry by task…");
-  await click(view, "Retry jobs");
+  await click(view, "Retry matches…");
+  await click(view, "Retry 1 job");
   await view.page.getByText("Made 1 job ready").waitFor();
   expect(await broker.call("GET", queue)).toMatchObject({ ready: 2, dead: 0 });
   expect(await view.page.evaluate(() => "hacked" in globalThis)).toBe(false);
+});
+
+test("a search cancels only the jobs that it shows", async () => {
+  const queue = "/groups/many/queues/many.queue.default";
+  const records = Array.from({ length: 45 }, (_, index) => ({ value: { task: "mail", args: [index < 5 ? "ada" : "bob"] } }));
+  await broker.call("POST", "/topics/many.queue.default/records", { records });
+  await broker.call("PUT", queue);
+  const view = await openConsole({ url: broker.url });
+  await view.goto("#/tasks/jobs?group=many&task=mail&search=ada");
+
+  await click(view, "Cancel matches…");
+  await click(view, "Cancel 5 jobs");
+  await view.page.getByText("Cancelled 5 jobs").waitFor();
+  expect(await broker.call("GET", queue)).toMatchObject({ ready: 40 });
+});
+
+test("a bad release is found, and only the failures that were counted are retried", async () => {
+  await deploy(broker, "shop", "v41", { good: 20, declined: 2, broken: 0 });
+  await deploy(broker, "shop", "v42", { good: 3, declined: 1, broken: 6 });
+  const view = await openConsole({ url: broker.url });
+  await view.goto("#/tasks?group=shop");
+  await expect.poll(() => view.rows("Releases").allInnerTexts()).toEqual([expect.stringMatching(/v42.*70%\s+7/s), expect.stringMatching(/v41.*\s2$/s)]);
+  await expect.poll(() => view.rows("Failures").first().innerText()).toMatch(/KeyError.*billing.py:\d+ in price.*v42.*6/s);
+  await view.page.getByRole("figure", { name: "Attempts by outcome" }).locator("text", { hasText: "v42" }).waitFor();
+
+  await view.rows("Releases").getByRole("link", { name: "v42" }).click();
+  await view.page.getByRole("heading", { name: "7 failed jobs in release v42" }).waitFor();
+  await click(view, "Retry all…");
+  await view.page.getByRole("button", { name: "Retry 7 jobs" }).waitFor();
+  await deploy(broker, "shop", "v42", { good: 0, declined: 0, broken: 1 });
+  await click(view, "Retry 7 jobs");
+  await view.page.getByText("Made 7 jobs ready").waitFor();
+  expect(await broker.call("GET", "/groups/shop/queues/shop.queue.default")).toMatchObject({ ready: 7, dead: 3 });
+
+  await view.page.getByRole("link", { name: "Show all releases" }).click();
+  await view.rows("Failures").getByText("CardDeclined").click();
+  await view.page.getByRole("dialog").getByText("raise CardDeclined").waitFor();
+  await click(view, "Cancel jobs…");
+  await click(view, "Cancel 2 jobs");
+  await view.page.getByRole("heading", { name: "1 failed job", exact: true }).waitFor();
+  await expectUsable(view);
 });
 
 test("workers are listed across queues, their group is not empty, and the queues fit a phone", async () => {
@@ -92,7 +137,7 @@ test("workers are listed across queues, their group is not empty, and the queues
   await expect.poll(() => view.rows("Queues").first().locator(".cell:visible").count()).toBe(5);
 });
 
-test("a schedule is run now", async () => {
+test("a schedule is run now, and shows how its runs have ended", async () => {
   await broker.call("PUT", "/topics/chores/schedules/sweep", { every_ms: 365 * 86_400_000, value: "sweep" });
   const view = await openConsole({ url: broker.url });
   await view.goto("#/schedules");
@@ -101,6 +146,12 @@ test("a schedule is run now", async () => {
   await click(view, "Run now");
   await view.page.getByText("Sent the message of sweep").waitFor();
   expect(await broker.call("GET", "/topics/chores/records")).toMatchObject({ records: [{ value: "sweep" }] });
+
+  const queue = "/groups/sweepers/queues/chores";
+  const taken = await broker.call<{ jobs: { receipt: string }[] }>("POST", `${queue}/take`);
+  await broker.call("POST", `${queue}/reject`, { receipt: taken.jobs[0]!.receipt, reason: "no broom" });
+  await view.rows("Schedules").first().click();
+  await expect.poll(() => view.page.getByRole("region", { name: "Last runs" }).getByRole("listitem").allInnerTexts()).toEqual([expect.stringMatching(/failed.*no broom/s)]);
 });
 
 test("on a phone, a Celery task that is only acknowledged is not called done", async () => {

@@ -27,8 +27,8 @@ test("what needs attention is listed with the most urgent first", () => {
   expect(concernsOf(queues, groups, schedules, NOW).map(({ title, place, detail }) => `${title} | ${place} | ${detail}`)).toEqual([
     "Queue problem | failing for g | its dead letters cannot be written",
     "Schedule held up | nightly on reports | its owner may not write",
-    "75 dead jobs | failing for g | they do not run again until you retry them",
-    "1 dead job | alone for g | it does not run again until you retry it",
+    "75 failed jobs | failing for g | they do not run again until you retry them",
+    "1 failed job | alone for g | it does not run again until you retry it",
     "2 jobs put off | outdated for g | waiting for a worker with other code",
     "No worker | alone for g | 3 jobs waiting for up to 6 s",
     "Paused | stopped for g | 3 jobs waiting for up to 1 min 30 s",

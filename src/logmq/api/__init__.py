@@ -39,6 +39,7 @@ Each of the following groups imports only from those below it, even for annotati
     reading/           fetching, with and without a consumer group
 
     job_reports.py     what the calls about queues return
+    failure_reports.py the same for groups of failed jobs
     arguments/         checks and converts values, positions and settings
     kafka/             connections and requests in Kafka's protocol
 

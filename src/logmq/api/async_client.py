@@ -23,7 +23,8 @@ from logmq.threads import shared_property
 if TYPE_CHECKING:
     from uuid import UUID
 
-    from logmq.api.admin.tasks import SearchArguments
+    from logmq.api.admin.tasks import ChangeArguments, FailureArguments, SearchArguments
+    from logmq.api.failure_reports import FailureGroup
     from logmq.api.job_reports import FoundJob, QueueInfo, TaskInfo, WorkerInfo
     from logmq.api.jobs.asynchronous import AsyncQueue, AsyncWorker
     from logmq.api.task_queue.definition import TaskRegistry
@@ -336,12 +337,21 @@ class AsyncLog:
             await worker.run_async(twin, work, self._session)
 
     async def list_tasks(self, *, queue: str | None = None, group: str | None = None) -> list[TaskInfo]:
-        """Return the tasks that have had jobs since the broker started, with their outcomes, rates and times.
+        """Return the tasks that have had jobs, with their outcomes and times in the last 24 hours, and their rates.
 
         `queue` is the name of one queue, such as `"default"`. `group` is that of the client's application, unless you
         name another application, or the group of Django's or Celery's tasks.
         """
         return await task_admin(self, self._session().admin, group, queue).tasks()
+
+    async def list_failures(
+        self, *, queue: str | None = None, group: str | None = None, **filters: Unpack[FailureArguments]
+    ) -> list[FailureGroup]:
+        """Return the failed jobs, grouped by task, type of exception and place in the code: the 100 largest groups.
+
+        The filters `task`, `release` and `since` are those of `search_jobs`, and the others are as in `list_tasks`.
+        """
+        return await task_admin(self, self._session().admin, group, queue).failures(filters)
 
     async def list_workers(self, *, queue: str | None = None, group: str | None = None) -> list[WorkerInfo]:
         """Return the workers with their queues, slots, tasks and releases. The arguments are those of `list_tasks`."""
@@ -354,27 +364,44 @@ class AsyncLog:
 
             await mq.search_jobs("ada@example.com", task="shop.send_welcome", since=timedelta(days=1))
 
-        - `words` must all occur in a job's arguments or in the name of its task, in any case.
+        - `words` must all occur in a job's arguments, its error or the name of its task, in any case.
         - `task` is the full name of a task, and `state` one of those of `TaskStatus`, such as `"failed"`.
         - `since` and `until` are a `datetime`, or a `timedelta` for an age.
+        - `release` is that of the worker in which a job has ended, `failure` the `id` of one of `list_failures`, and
+          `schedule` the name of the schedule that has sent the job.
         - `limit` is the most jobs to return; 100 by default. `queue` and `group` are as in `list_tasks`.
         """
         return await task_admin(self, self._session().admin, group, queue).search(words, filters)
 
     async def retry_jobs(
-        self, task: str, *states: RetriedState, queue: str | None = None, group: str | None = None
+        self,
+        task: str | None = None,
+        *states: RetriedState,
+        queue: str | None = None,
+        group: str | None = None,
+        **filters: Unpack[ChangeArguments],
     ) -> int:
-        """Make the jobs of a task in these states ready, by default the `"failed"` ones. Returns their number."""
-        return await task_admin(self, self._session().admin, group, queue).change("retry", task, states)
+        """Make the jobs of a task in these states ready, by default the `"failed"` ones. Returns their number.
+
+        The filters `words`, `since`, `until`, `release`, `failure` and `schedule` are those of `search_jobs`. With one
+        of them, `task` can be left out. `dry_run=True` only counts the jobs.
+        """
+        return await task_admin(self, self._session().admin, group, queue).change("retry", task, states, filters)
 
     async def cancel_jobs(
-        self, task: str, *states: CancelledState, queue: str | None = None, group: str | None = None
+        self,
+        task: str | None = None,
+        *states: CancelledState,
+        queue: str | None = None,
+        group: str | None = None,
+        **filters: Unpack[ChangeArguments],
     ) -> int:
-        """Cancel the jobs of a task in these states, and return their number.
+        """Cancel the jobs of a task in these states, and return their number. The filters are those of `retry_jobs`.
 
-        The default is `"ready"`, `"delayed"` and `"waiting"`. The other states are `"running"` and `"failed"`.
+        The default is `"ready"`, `"delayed"` and `"waiting"`, or `"failed"` with the filter `release` or `failure`.
+        The other state is `"running"`.
         """
-        return await task_admin(self, self._session().admin, group, queue).change("cancel", task, states)
+        return await task_admin(self, self._session().admin, group, queue).change("cancel", task, states, filters)
 
     @shared_property
     def _tasks(self) -> TaskRegistry:

@@ -12,10 +12,11 @@ from logmq.threads import shared_property
 if TYPE_CHECKING:
     from uuid import UUID
 
-    from logmq.api.admin.tasks import SearchArguments, TaskAdmin
+    from logmq.api.admin.tasks import ChangeArguments, FailureArguments, SearchArguments, TaskAdmin
     from logmq.api.admin.topics import Admin
     from logmq.api.arguments.positions import Position
     from logmq.api.arguments.values import Duration, ValueCodec
+    from logmq.api.failure_reports import FailureGroup
     from logmq.api.job_reports import FoundJob, QueueInfo, TaskInfo, WorkerInfo
     from logmq.api.jobs.blocking import Queue, Worker
     from logmq.api.record import GroupInfo, TopicInfo
@@ -336,12 +337,21 @@ class Log(ABC):
         worker.run(self, worker.plan_work(self._tasks, handlers, group, queues, options, groups=groups))
 
     def list_tasks(self, *, queue: str | None = None, group: str | None = None) -> list[TaskInfo]:
-        """Return the tasks that have had jobs since the broker started, with their outcomes, rates and times.
+        """Return the tasks that have had jobs, with their outcomes and times in the last 24 hours, and their rates.
 
         `queue` is the name of one queue, such as `"default"`. `group` is that of the client's application, unless you
         name another application, or the group of Django's or Celery's tasks.
         """
         return self._administer(lambda admin: task_admin(self, admin, group, queue).tasks())
+
+    def list_failures(
+        self, *, queue: str | None = None, group: str | None = None, **filters: Unpack[FailureArguments]
+    ) -> list[FailureGroup]:
+        """Return the failed jobs, grouped by task, type of exception and place in the code: the 100 largest groups.
+
+        The filters `task`, `release` and `since` are those of `search_jobs`, and the others are as in `list_tasks`.
+        """
+        return self._administer(lambda admin: task_admin(self, admin, group, queue).failures(filters))
 
     def list_workers(self, *, queue: str | None = None, group: str | None = None) -> list[WorkerInfo]:
         """Return the workers with their queues, slots, tasks and releases. The arguments are those of `list_tasks`."""
@@ -354,25 +364,48 @@ class Log(ABC):
 
             mq.search_jobs("ada@example.com", task="shop.send_welcome", since=timedelta(days=1))
 
-        - `words` must all occur in a job's arguments or in the name of its task, in any case.
+        - `words` must all occur in a job's arguments, its error or the name of its task, in any case.
         - `task` is the full name of a task, and `state` one of those of `TaskStatus`, such as `"failed"`.
         - `since` and `until` are a `datetime`, or a `timedelta` for an age.
+        - `release` is that of the worker in which a job has ended, `failure` the `id` of one of `list_failures`, and
+          `schedule` the name of the schedule that has sent the job.
         - `limit` is the most jobs to return; 100 by default. `queue` and `group` are as in `list_tasks`.
         """
         return self._administer(lambda admin: task_admin(self, admin, group, queue).search(words, filters))
 
-    def retry_jobs(self, task: str, *states: RetriedState, queue: str | None = None, group: str | None = None) -> int:
-        """Make the jobs of a task in these states ready, by default the `"failed"` ones. Returns their number."""
-        return self._administer(lambda admin: task_admin(self, admin, group, queue).change("retry", task, states))
+    def retry_jobs(
+        self,
+        task: str | None = None,
+        *states: RetriedState,
+        queue: str | None = None,
+        group: str | None = None,
+        **filters: Unpack[ChangeArguments],
+    ) -> int:
+        """Make the jobs of a task in these states ready, by default the `"failed"` ones. Returns their number.
+
+        The filters `words`, `since`, `until`, `release`, `failure` and `schedule` are those of `search_jobs`. With one
+        of them, `task` can be left out. `dry_run=True` only counts the jobs.
+        """
+        return self._administer(
+            lambda admin: task_admin(self, admin, group, queue).change("retry", task, states, filters)
+        )
 
     def cancel_jobs(
-        self, task: str, *states: CancelledState, queue: str | None = None, group: str | None = None
+        self,
+        task: str | None = None,
+        *states: CancelledState,
+        queue: str | None = None,
+        group: str | None = None,
+        **filters: Unpack[ChangeArguments],
     ) -> int:
-        """Cancel the jobs of a task in these states, and return their number.
+        """Cancel the jobs of a task in these states, and return their number. The filters are those of `retry_jobs`.
 
-        The default is `"ready"`, `"delayed"` and `"waiting"`. The other states are `"running"` and `"failed"`.
+        The default is `"ready"`, `"delayed"` and `"waiting"`, or `"failed"` with the filter `release` or `failure`.
+        The other state is `"running"`.
         """
-        return self._administer(lambda admin: task_admin(self, admin, group, queue).change("cancel", task, states))
+        return self._administer(
+            lambda admin: task_admin(self, admin, group, queue).change("cancel", task, states, filters)
+        )
 
     @shared_property
     def _tasks(self) -> TaskRegistry:

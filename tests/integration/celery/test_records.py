@@ -54,6 +54,12 @@ def test_outcomes_are_reported(url: str, namespace: str, log: logmq.Client, pool
         assert record_of(log, namespace, failed.id).error.startswith("KeyError: 'on purpose'\nTraceback")
         assert record_of(log, namespace, flaky.id).outcome == "done"
         assert log.queue(namespace, f"{namespace}.queue.celery").info().dead == 1
+        groups = {one.task: one for one in log.list_failures(group=namespace)}
+        assert {task: (one.count, one.retryable) for task, one in groups.items()} == {
+            "fail": (1, 0),
+            "fail_for_good": (1, 1),
+        }
+        assert (groups["fail"].exception, groups["fail"].place.split()[-1]) == ("KeyError", "fail")
 
         for offset in range(3):  # scripts get the same exit code before and after the report
             job = [namespace, f"{namespace}.queue.celery", f"0-{offset}"]

@@ -13,6 +13,9 @@ import logmq
 import logmq.client
 
 FIELDS = {
+    "logmq.api.failure_reports.FailureGroup": (
+        "id task exception place count retryable first last releases queues example"
+    ),
     "logmq.api.job_reports.FoundJob": "id uuid task queue state time arguments error ended",
     "logmq.api.job_reports.JobInfo": (
         "id state attempts time error worker message + outcome result progress snooze_reason uuid task ended waits_for"

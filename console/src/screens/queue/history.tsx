@@ -12,13 +12,13 @@ import { Segmented } from "../../ui/controls";
 const REFRESH_MS = 2000;
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
-const SPANS = {
+export const SPANS = {
   Hour: { span_ms: HOUR_MS, label_ms: 15 * MINUTE_MS, width_ms: MINUTE_MS, unit: "minute" },
   Day: { span_ms: 24 * HOUR_MS, label_ms: 6 * HOUR_MS, width_ms: 30 * MINUTE_MS, unit: "half hour" },
 };
-type SpanName = keyof typeof SPANS;
+export type SpanName = keyof typeof SPANS;
 
-const total = (counts: number[]) => counts.reduce((sum, each) => sum + each, 0);
+export const total = (counts: number[]) => counts.reduce((sum, each) => sum + each, 0);
 
 export function History({ queue }: { queue: QueueName }) {
   const { data, error } = useResource("history", (signal) => getHistory(queue, signal), REFRESH_MS);

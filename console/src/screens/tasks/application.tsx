@@ -1,4 +1,4 @@
-/** The tasks, jobs and workers of one application, across its queues. */
+/** The tasks, failures, jobs and workers of one application, across its queues. */
 
 import { getQueues } from "../../api/queues";
 import type { Scope } from "../../api/tasks";
@@ -12,7 +12,7 @@ import { Page, Problem, Tabs, Waiting } from "../../ui/page";
 import { JOB_STATES } from "../queue/queue-table";
 import { JobSearch } from "./job-search";
 import { tasksLink } from "./links";
-import { TaskTable } from "./task-table";
+import { TaskOverview } from "./task-overview";
 import { WorkerTable } from "./worker-table";
 import "../../styles/tasks.css";
 
@@ -44,15 +44,19 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
     </>
   );
   const key = `${scope.group} ${scope.queue}`;
+  const task = shown === "" ? (query.get("task") ?? "") : "";
+  const above = task === "" ? {} : { above: { title: "Tasks", href: tasksLink("", scope) } };
   return (
-    <Page title={TABS[shown]} facts={queues.length > 0 && <Counts scope={scope} queues={queues} />} actions={choices}>
-      <Tabs label="Parts of the application" tabs={Object.entries(TABS).map(([each, title]) => ({ href: tasksLink(each, scope), title, current: each === shown }))} />
-      {shown === "" && <TaskTable key={key} scope={scope} />}
+    <Page title={task || TABS[shown]} {...above} facts={queues.length > 0 && task === "" && <Counts scope={scope} queues={queues} />} actions={choices}>
+      <Tabs label="Parts of the application" tabs={Object.entries(TABS).map(([each, title]) => ({ href: tasksLink(each, scope, each === "jobs" ? { task } : {}), title, current: each === shown }))} />
+      {shown === "" && <TaskOverview key={`${key} ${task}`} scope={scope} task={task} release={query.get("release") ?? ""} />}
       {shown === "jobs" && <JobSearch key={key} scope={scope} query={query} />}
       {shown === "workers" && <WorkerTable key={key} scope={scope} />}
     </Page>
   );
 }
+
+const wordOf = (state: string) => (state === "dead" ? "failed" : state);
 
 /** The unfinished jobs in each state, as links to them. */
 function Counts({ scope, queues }: { scope: Scope; queues: QueueRow[] }) {
@@ -60,8 +64,8 @@ function Counts({ scope, queues }: { scope: Scope; queues: QueueRow[] }) {
   return (
     <>
       {JOB_STATES.map((state) => (
-        <a key={state} href={tasksLink("jobs", scope, { state })}>
-          {compact(chosen.reduce((sum, row) => sum + row[state], 0))} {state}
+        <a key={state} href={tasksLink("jobs", scope, { state: wordOf(state) })}>
+          {compact(chosen.reduce((sum, row) => sum + row[state], 0))} {wordOf(state)}
         </a>
       ))}
     </>

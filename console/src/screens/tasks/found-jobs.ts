@@ -61,5 +61,5 @@ export function useFoundJobs(question: string, filterOf: () => JobFilter | null)
     restart();
     return () => underWay.current?.abort();
   }, [question]);
-  return { ...progress.value, stop, resume, restart };
+  return { ...progress.value, filter: filter.current, stop, resume, restart };
 }

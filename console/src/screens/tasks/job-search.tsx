@@ -2,7 +2,6 @@
 
 import { useSignal } from "@preact/signals";
 import { useEffect, useId } from "preact/hooks";
-import { getGroup } from "../../api/broker";
 import { brokerNow } from "../../api/clock";
 import type { JobAction } from "../../api/queues";
 import { findJob, getTasks, type FoundJob, type JobFilter, type Scope } from "../../api/tasks";
@@ -19,23 +18,25 @@ import { JobDialog } from "../queue/job";
 import { actionsOf, Confirm, verbOf, type Question } from "../queue/job-actions";
 import { StateBadge } from "../queue/state-badge";
 import { Marked } from "../topic/payload-view";
-import { ChangeTask } from "./change-task";
+import { applies, ChangeJobs, useMayChange } from "./change-jobs";
 import { keyOf, useFoundJobs } from "./found-jobs";
 import { OTHER_TASKS } from "./task-table";
 
 const STATES = ["ready", "delayed", "waiting", "running", "done", "failed", "cancelled", "expired", "finished", "acknowledged"];
-const FIELDS = ["search", "task", "state", "since", "until"] as const;
+const FIELDS = ["search", "task", "state", "since", "until", "release", "failure", "schedule"] as const;
+/** Only links set these two. */
+const LINKED_FIELDS = ["failure", "schedule"] as const;
 
 type Fields = Record<(typeof FIELDS)[number], string>;
 
 const fieldsIn = (query: URLSearchParams) => Object.fromEntries(FIELDS.map((name) => [name, query.get(name) ?? ""])) as Fields;
 
 /** Null if a time cannot be understood. */
-function filterOf(scope: Scope, { search, task, state, since, until }: Fields): JobFilter | null {
+function filterOf(scope: Scope, { task, release, since, until, ...others }: Fields): JobFilter | null {
   const timeOf = (text: string) => (text.trim() === "" ? null : (parseTime(text, brokerNow()) ?? undefined));
   const since_ms = timeOf(since);
   const until_ms = timeOf(until);
-  return since_ms === undefined || until_ms === undefined ? null : { ...scope, search, task: task.trim(), state, since_ms, until_ms };
+  return since_ms === undefined || until_ms === undefined ? null : { ...scope, ...others, task: task.trim(), release: release.trim(), since_ms, until_ms };
 }
 
 export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchParams }) {
@@ -49,11 +50,10 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
   const fields = JSON.parse(question) as Fields;
   useEffect(() => remember({ ...scope, ...fields, job: open.value ?? "" }), [question, open.value]);
 
-  const { jobs, after, searched_to_ms, isRunning, error, stop, resume, restart } = useFoundJobs(question, () => filterOf(scope, fields));
+  const { filter, jobs, after, searched_to_ms, isRunning, error, stop, resume, restart } = useFoundJobs(question, () => filterOf(scope, fields));
   const isValid = filterOf(scope, fields) !== null;
-  const mayChange = useResource(scope.group, (signal) => getGroup(scope.group, signal)).data.value?.operations.includes("read") ?? false;
+  const mayChange = useMayChange(scope.group);
   const changing = useSignal<JobAction | null>(null);
-  const task = fields.task.trim();
 
   return (
     <div class="job-search">
@@ -62,17 +62,17 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
       {isValid && (
         <div class="toolbar">
           <span role="status" class="quiet">
-            {count(jobs.length)} found{searched_to_ms !== null && ` back to ${timestamp(searched_to_ms).slice(0, -4)}`}
+            {count(jobs.length)} found{after !== null && " so far"}{searched_to_ms !== null && `, back to ${timestamp(searched_to_ms).slice(0, -4)}`}
             {isRunning && ", searching…"}
           </span>
           <div class="toolbar-text">
             <Button look="quiet" icon={isRunning ? "pause" : "refresh"} label={isRunning ? "Stop" : "Search again"} onClick={isRunning ? stop : restart} />
           </div>
           {isUuid(fields.search.trim()) && <OpenByUuid key={fields.search} group={scope.group} uuid={fields.search.trim()} onOpen={(place) => (open.value = place)} />}
-          {mayChange && task !== "" && (
+          {mayChange && filter !== null && jobs.length > 0 && (
             <div class="actions">
-              <Button onClick={() => (changing.value = "retry")}>Retry by task…</Button>
-              <Button onClick={() => (changing.value = "cancel")}>Cancel by task…</Button>
+              {applies("retry", filter) && <Button onClick={() => (changing.value = "retry")}>Retry matches…</Button>}
+              {applies("cancel", filter) && <Button onClick={() => (changing.value = "cancel")}>Cancel matches…</Button>}
             </div>
           )}
         </div>
@@ -83,7 +83,7 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
       )}
       {jobs.length === 0 && after === null && (
         <Empty icon="search" title="No matching jobs.">
-          <p>Every word must occur in a job's arguments or in the name of its task. Finished jobs are found for as long as their records are kept.</p>
+          <p>Every word must occur in a job's arguments, its error or the name of its task. Finished jobs are found for as long as their records are kept.</p>
         </Empty>
       )}
       {isValid && after !== null && !isRunning && (
@@ -92,7 +92,7 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
         </div>
       )}
       {open.value !== null && <OpenJob key={open.value} group={scope.group} place={open.value} mayChange={mayChange} onChange={restart} onClose={() => (open.value = null)} />}
-      {changing.value && <ChangeTask scope={scope} task={task} action={changing.value} onDone={restart} onClose={() => (changing.value = null)} />}
+      {changing.value && filter && <ChangeJobs filter={filter} action={changing.value} onDone={restart} onClose={() => (changing.value = null)} />}
     </div>
   );
 }
@@ -115,12 +115,18 @@ function Filters({ scope, fields, onChange }: { scope: Scope; fields: Fields; on
   );
   return (
     <div class="toolbar filters">
-      <SearchBox label="Search jobs" hint="Words of the arguments" value={fields.search} onInput={(search) => onChange({ search })} />
+      <SearchBox label="Search jobs" hint="Words of the arguments or the error" value={fields.search} onInput={(search) => onChange({ search })} />
       {input("task", "Task", "Any task", listId)}
       <datalist id={listId}>{tasks.map(({ task }) => task !== OTHER_TASKS && <option key={task} value={task} />)}</datalist>
       <Select label="State" value={fields.state} options={[["", "Any state"], ...STATES.map((state) => [state, state] as const)]} onChange={(state) => onChange({ state })} />
+      {input("release", "Release", "Any release")}
       {input("since", "From", "From: 2h ago")}
       {input("until", "Until", "Until: 14:30")}
+      {LINKED_FIELDS.filter((name) => fields[name] !== "").map((name) => (
+        <Button key={name} icon="close" label={`Remove the filter ${name}`} onClick={() => onChange({ [name]: "" })}>
+          {name} {fields[name]}
+        </Button>
+      ))}
     </div>
   );
 }

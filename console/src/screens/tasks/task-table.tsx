@@ -31,7 +31,8 @@ const SORT_KEYS: Record<string, (row: TaskRow) => string | number> = {
   waiting: (row) => row.waiting?.mean_ms ?? -1,
 };
 
-export function TaskTable({ scope }: { scope: Scope }) {
+/** An empty `task` stands for all. */
+export function TaskTable({ scope, task }: { scope: Scope; task: string }) {
   const { data, error, reload } = useResource("tasks", (signal) => getTasks(scope, signal), REFRESH_MS);
   const search = useSignal("");
   const sorting = useSignal<Sorting>({ column: "name", descending: false });
@@ -47,38 +48,41 @@ export function TaskTable({ scope }: { scope: Scope }) {
     );
   }
 
-  const jobsLink = ({ task }: TaskRow) => tasksLink("jobs", scope, task === OTHER_TASKS ? {} : { task });
-  const found = data.value.filter((row) => row.task.toLowerCase().includes(search.value.trim().toLowerCase()));
+  const linkOf = (row: TaskRow) => (row.task === OTHER_TASKS ? tasksLink("jobs", scope) : tasksLink(task === "" ? "" : "jobs", scope, { task: row.task }));
+  const wanted = search.value.trim().toLowerCase();
+  const found = data.value.filter((row) => (task === "" ? row.task.toLowerCase().includes(wanted) : row.task === task));
   return (
     <>
-      <div class="toolbar">
-        <SearchBox label="Search tasks" value={search.value} onInput={(value) => (search.value = value)} />
-      </div>
+      {task === "" && (
+        <div class="toolbar">
+          <SearchBox label="Search tasks" value={search.value} onInput={(value) => (search.value = value)} />
+        </div>
+      )}
       {found.length === 0 ? (
         <Empty icon="search" title="No matching tasks." />
       ) : (
         <Grid
           name="tasks"
           label="Tasks"
-          columns={columnsOf(jobsLink)}
+          columns={columnsOf(linkOf)}
           rows={sorted(found, SORT_KEYS[sorting.value.column]!, sorting.value.descending)}
           keyOf={(row) => row.task}
-          onOpen={(row) => go(jobsLink(row))}
+          onOpen={(row) => go(linkOf(row))}
           sorting={sorting.value}
           onSort={(value) => (sorting.value = value)}
           rowHeight={54}
           narrowRowHeight={found.some((row) => row.expired > 0) ? 104 : 84}
         />
       )}
-      <p class="field-note">Rate and Failing cover the attempts of the last five minutes. The other figures start again when the broker restarts.</p>
+      <p class="field-note">Rate and Failing cover the attempts of the last five minutes. Waiting starts again when the broker restarts. The other figures cover the last 24 hours.</p>
     </>
   );
 }
 
-function columnsOf(jobsLink: (row: TaskRow) => string): Column<TaskRow>[] {
+function columnsOf(linkOf: (row: TaskRow) => string): Column<TaskRow>[] {
   const name = (row: TaskRow) => (
     <div class="two-lines">
-      <a class="name" href={jobsLink(row)} title={row.task} tabIndex={-1}>
+      <a class="name" href={linkOf(row)} title={row.task} tabIndex={-1}>
         {row.task}
       </a>
       <span class="quiet">{row.queues.join(", ")}</span>

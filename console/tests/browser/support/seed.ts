@@ -1,7 +1,10 @@
 /** Data as a shop would have it; always the same. */
 
-import { spawn, type ChildProcess } from "node:child_process";
+import { execFile, spawn, type ChildProcess } from "node:child_process";
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { promisify } from "node:util";
 import { type Api, type Broker, PYTHON, REPOSITORY } from "./broker";
 
 const CITIES = ["Lisboa", "Kraków", "Graz", "Utrecht", "Bergen", "Nantes"];
@@ -193,4 +196,38 @@ export async function seedTasks(broker: Api, rounds = 1): Promise<void> {
   await take("default", "web-1:4711");
   await enqueue("default", "reports.export", [], { month: "2026-01" }, { dedup_id: "export" });
   await enqueue("default", "shop.send_reminder", [48_003], { to: names[3] }, { delay_ms: 3_600_000 });
+}
+
+const BILLING = `
+import sys, time, logmq
+mq = logmq.Client(sys.argv[1], application=None if sys.argv[2] == "tasks" else sys.argv[2])
+
+class CardDeclined(Exception): pass
+
+def price(currency):
+    return {"EUR": 1990}[currency]
+
+@mq.task(name="shop.charge_card", max_attempts=1)
+def charge_card(order: int, currency: str = "EUR", card: str = "good") -> int:
+    if card == "declined":
+        raise CardDeclined("insufficient funds")
+    return price(currency)
+
+good, declined, broken = map(int, sys.argv[4:])
+for number in range(good + declined + broken):
+    charge_card.enqueue(52_000 + number, "CHF" if number < broken else "EUR", "declined" if number >= good + broken else "good")
+mq.work(timeout=0, release=sys.argv[3])
+`;
+
+/** A real worker of a release runs some new jobs. Only Python's workers have releases. */
+export async function deploy(broker: { url: string }, application: string, release: string, jobs: { good: number; declined: number; broken: number }): Promise<void> {
+  const directory = await mkdtemp(join(tmpdir(), "logmq-release-"));
+  const program = join(directory, "billing.py");
+  try {
+    await writeFile(program, BILLING);
+    const counts = [jobs.good, jobs.declined, jobs.broken].map(String);
+    await promisify(execFile)(PYTHON, [program, new URL(broker.url).host, application, release, ...counts], { timeout: 60_000 });
+  } finally {
+    await rm(directory, { recursive: true });
+  }
 }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
@@ -14,7 +14,9 @@ from logmq.api.admin.queues import job_record_of, time_or_none
 from logmq.api.admin.topics import Admin
 from logmq.api.arguments import positions
 from logmq.api.arguments.values import group_name
+from logmq.api.failure_reports import FailureGroup
 from logmq.api.job_reports import FoundJob, TaskInfo, WorkerInfo
+from logmq.api.record import time_of
 from logmq.arguments import check_count, checked
 from logmq.client.older_brokers import needing_records
 from logmq.errors import UnknownGroup
@@ -24,32 +26,62 @@ from logmq.wire.http.call import HttpRequest
 from logmq.wire.job_state import as_task_word
 
 A = TypeVar("A")
+C = TypeVar("C", calls.TaskList, calls.TaskHistory)
 
 _STATES = {"retry": calls.RetriedState, "cancel": calls.CancelledState}
 
 
-class SearchArguments(TypedDict, total=False):
+class JobFilters(TypedDict, total=False):
+    """The keyword arguments that searches and changes have in common."""
+
+    since: datetime | timedelta | None
+    until: datetime | timedelta | None
+    release: str | None
+    failure: str | None
+    schedule: str | None
+
+
+class SearchArguments(JobFilters, total=False):
     """The keyword arguments of `search_jobs`."""
 
     task: str | None
     state: calls.SearchedState | None
-    since: datetime | timedelta | None
-    until: datetime | timedelta | None
     limit: int
+
+
+class ChangeArguments(JobFilters, total=False):
+    """The keyword arguments of `retry_jobs` and `cancel_jobs`."""
+
+    words: str
+    dry_run: bool
+
+
+class FailureArguments(TypedDict, total=False):
+    """The keyword arguments of `list_failures`."""
+
+    task: str | None
+    release: str | None
+    since: datetime | timedelta | None
 
 
 async def found_jobs(
     call: Callable[[HttpRequest[calls.FoundJobs]], Awaitable[calls.FoundJobs]], query: calls.JobSearchQuery, limit: int
-) -> list[calls.FoundJob]:
-    """The first `limit` matches of a search, from as many pages as that takes."""
+) -> calls.FoundJobs:
+    """The first `limit` matches of a search, from as many pages as that takes. With `next`, there may be more."""
     jobs: list[calls.FoundJob] = []
-    while len(jobs) < limit:
+    while True:
         page = await call(calls.SEARCH_JOBS(replace(query, limit=min(limit - len(jobs), JOB_SEARCH_PAGE_MAX))))
         jobs += page.jobs
-        if page.next is None:
-            break
+        if page.next is None or len(jobs) >= limit:
+            return calls.FoundJobs(jobs, page.next)
         query = replace(query, after=page.next)
-    return jobs
+
+
+async def fully_counted(call: Callable[[HttpRequest[C]], Awaitable[C]], request: HttpRequest[C]) -> C:
+    """Repeat a request until the broker has counted the records from before its start. Each time it counts more."""
+    while (answer := await call(request)).is_counting:
+        pass
+    return answer
 
 
 class TaskAdmin:
@@ -63,7 +95,8 @@ class TaskAdmin:
     async def tasks(self) -> list[TaskInfo]:
         """The tasks, by name."""
         with suppress(UnknownGroup):
-            found = await self._call("list tasks", calls.LIST_TASKS(calls.ApplicationQuery(self._group, self._queue)))
+            request = calls.LIST_TASKS(calls.ApplicationQuery(self._group, self._queue))
+            found = await fully_counted(partial(self._call, "list tasks"), request)
             return list(map(_task_info, found.tasks))
         return []
 
@@ -75,39 +108,51 @@ class TaskAdmin:
             return [WorkerInfo(one.name, one.running, time_or_none(one.since_ms)) for one in found.workers]
         return []
 
+    async def failures(self, given: FailureArguments) -> list[FailureGroup]:
+        """The groups of failed jobs, the largest first."""
+        _check_names(given, FailureArguments, "list_failures")
+        task, release = _text(given, "task"), _text(given, "release")
+        since_ms = self._time_ms(given.get("since"), "since") or 0
+        request = calls.LIST_FAILURES(calls.FailuresQuery(self._group, self._queue, task, release, since_ms))
+        return list(map(_failure_group, (await self._call("list failures", request)).groups))
+
     async def search(self, words: str, given: SearchArguments) -> list[FoundJob]:
         """The jobs that match, the newest first."""
-        for name in given.keys() - SearchArguments.__annotations__.keys():
-            raise TypeError(f"search_jobs has no argument {name!r}")
+        _check_names(given, SearchArguments, "search_jobs")
         limit = check_count(given.get("limit", 100), "limit", 1)
-        task, state = given.get("task"), given.get("state")
-        if state is not None:
+        if (state := given.get("state")) is not None:
             _check_states([state], calls.SearchedState)
-        query = calls.JobSearchQuery(
-            self._group,
-            self._queue,
-            task=None if task is None else checked(task, str, "task"),
-            state=state,
-            search=checked(words, str, "words"),
-            since_ms=self._time_ms(given.get("since"), "since"),
-            until_ms=self._time_ms(given.get("until"), "until"),
-        )
+        filters = self._filters(given)
+        search = checked(words, str, "words")
+        query = calls.JobSearchQuery(self._group, self._queue, _text(given, "task"), state, search, **filters)
 
         with suppress(UnknownGroup):
-            return list(map(_found_job, await found_jobs(partial(self._call, "search jobs"), query, limit)))
+            return list(map(_found_job, (await found_jobs(partial(self._call, "search jobs"), query, limit)).jobs))
         return []
 
-    async def change(self, action: str, task: str, states: Sequence[Any]) -> int:
-        """Retry or cancel the jobs of a task in some states."""
+    async def change(self, action: str, task: str | None, states: Sequence[Any], given: ChangeArguments) -> int:
+        """Retry or cancel the jobs that match and are in some states."""
+        _check_names(given, ChangeArguments, f"{action}_jobs")
         _check_states(states, _STATES[action])
-        fields = (checked(task, str, "task"), self._group, self._queue, list(states) or None)
-        if action == "retry":
-            request = calls.RETRY_TASK(calls.TaskToRetry(*fields))
-        else:
-            request = calls.CANCEL_TASK(calls.TaskToCancel(*fields))
+        fields = (None if task is None else checked(task, str, "task"), self._group, self._queue, list(states) or None)
+        options = self._filters(given) | {
+            "search": checked(given.get("words", ""), str, "words"),
+            "dry_run": checked(given.get("dry_run", False), bool, "dry_run"),
+        }
+        body = calls.TaskToRetry(*fields, **options) if action == "retry" else calls.TaskToCancel(*fields, **options)
+        if not body.filters():
+            raise TypeError(f"{action}_jobs needs a task, or a filter such as release or failure")
+
+        request = calls.RETRY_TASK(body) if action == "retry" else calls.CANCEL_TASK(body)
+        what = f"{action} jobs" if task is None else f"{action} the jobs of task {task}"
         with needing_records():
-            changed = await self._admin.caller(f"{action} the jobs of task {task}").call_at_most_once(request)
+            changed = await self._admin.caller(what).call_at_most_once(request)
         return changed.count
+
+    def _filters(self, given: JobFilters) -> dict[str, Any]:
+        """As the fields of a request."""
+        times = {f"{name}_ms": self._time_ms(given.get(name), name) for name in ("since", "until")}
+        return times | {name: _text(given, name) for name in ("release", "failure", "schedule")}
 
     def _time_ms(self, time: object, name: str) -> int | None:
         if time is None:
@@ -121,6 +166,15 @@ class TaskAdmin:
     async def _call(self, action: str, request: HttpRequest[A]) -> A:
         with needing_records():
             return await self._admin.call(action, request)
+
+
+def _check_names(given: Mapping[str, object], accepted: type, method: str) -> None:
+    for name in given.keys() - accepted.__annotations__.keys():
+        raise TypeError(f"{method} has no argument {name!r}")
+
+
+def _text(given: Mapping[str, object], name: str) -> str | None:
+    return None if given.get(name) is None else checked(given[name], str, name)
 
 
 def _check_states(states: Sequence[object], accepted: object) -> None:
@@ -144,6 +198,22 @@ def _task_info(task: calls.TaskLine) -> TaskInfo:
         per_minute=task.per_minute,
         mean_duration=None if task.running is None else timedelta(milliseconds=task.running.mean_ms),
         mean_wait=None if task.waiting is None else timedelta(milliseconds=task.waiting.mean_ms),
+    )
+
+
+def _failure_group(group: calls.FailureGroup) -> FailureGroup:
+    return FailureGroup(
+        id=group.id,
+        task=group.task,
+        exception=group.exception,
+        place=group.place,
+        count=group.count,
+        retryable=group.retryable,
+        first=time_of(group.first_ms),
+        last=time_of(group.last_ms),
+        releases={one.release: one.count for one in group.releases},
+        queues=group.queues,
+        example=None if group.example is None else _found_job(group.example),
     )
 
 

@@ -18,8 +18,8 @@ from logmq.records.batches import LOG_APPEND_TIME, NO_PRODUCER, header_at
 from logmq.records.job_headers import DEDUP_ID, with_due_time
 from logmq.records.records import batch_of, encode_fields
 from logmq.storage.engine import Append, ProducerBatch
+from logmq.wire.http.schedules import NAME_HEADER
 
-NAME_HEADER = "logmq-schedule"
 TIME_HEADER = "logmq-schedule-time"
 
 

@@ -1,21 +1,24 @@
-"""`logmq task list|workers|jobs|job|wait|retry|cancel`: an application's jobs, by the names in its code."""
+"""`logmq task list|failures|workers|jobs|job|wait|retry|cancel`: an application's jobs, by the names in its code."""
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Sequence
 from functools import partial
 from math import inf
-from typing import Any, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 import click
 import msgspec
+from msgspec.structs import replace
 
-from logmq.api.admin.tasks import found_jobs
+from logmq.api.admin.tasks import found_jobs, fully_counted
 from logmq.api.task_queue.merging import Original, merged_into
-from logmq.cli import group_queues
+from logmq.cli import group_queues, task_failures
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option
 from logmq.cli.details import local_time
+from logmq.cli.exits import ExitCode
 from logmq.cli.group_queues import StateChoice, counted_jobs, first_line, one_line
 from logmq.cli.http_calls import call, over_http
 from logmq.cli.options import (
@@ -29,7 +32,7 @@ from logmq.cli.options import (
 )
 from logmq.cli.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
-from logmq.client.http_link import HttpLink
+from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.listings import needing_http
 from logmq.client.older_brokers import needing_records
 from logmq.clock import monotonic
@@ -61,6 +64,7 @@ from logmq.wire.jobs import JobId
 
 A = TypeVar("A")
 F = TypeVar("F", bound=Callable[..., None])
+_Change: TypeAlias = calls.TaskToRetry | calls.TaskToCancel
 
 _ARGUMENTS_SIZE = 60
 _PARENTS_SHOWN = 10
@@ -75,7 +79,37 @@ _group_option = click.option(
 )
 _queue_option = click.option("--queue", metavar="NAME", help="Only this queue, such as default.")
 _uuid_argument = argument("uuid", metavar="UUID", help="The job's uuid, or its id together with --queue.")
-_target_argument = argument("target", metavar="TASK|UUID", help="The name of a task, or the uuid or id of one job.")
+_target_argument = argument(
+    "target", required=False, metavar="[TASK|UUID]", help="The name of a task, or the uuid or id of one job."
+)
+_words_option = click.option(
+    "words", "--search", default="", metavar="WORDS", help="As the words of `logmq task jobs`."
+)
+_dry_run_option = click.option("--dry-run", is_flag=True, help="Only print how many jobs match.")
+_task_option = click.option("name", "--task", metavar="NAME", help="Only the jobs of the task with this full name.")
+_release_option = click.option("--release", metavar="NAME", help="Only the jobs that have ended in this release.")
+_since_option = click.option(
+    "--since", type=Position(), metavar="TIME", help="Only from this time on, such as 15m or 'today 8:00'."
+)
+
+
+def _filter_options(command: F) -> F:
+    """What searches and changes have in common. `_filters` takes these arguments."""
+    options = [
+        _release_option,
+        click.option("--failure", metavar="ID", help="Only the jobs in this group of `logmq task failures`."),
+        click.option("--schedule", metavar="NAME", help="Only the jobs that this schedule has sent."),
+        _since_option,
+        click.option("--until", type=Position(), metavar="TIME", help="Only before this time."),
+    ]
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+def _filters(*, since: str | None, until: str | None, **names: str | None) -> dict[str, Any]:
+    """As the fields of a request."""
+    return {"since_ms": _time_ms(since), "until_ms": _time_ms(until), **names}
 
 
 def _listed(states: Sequence[str]) -> str:
@@ -94,7 +128,7 @@ def _states_option(accepted: object, default: Sequence[str]) -> Callable[[F], F]
 
 @click.group(cls=CommandGroup)
 def task() -> None:
-    """List tasks and workers, and search, retry and cancel their jobs."""
+    """List tasks, failures and workers, and search, retry and cancel their jobs."""
 
 
 @task.command("list")
@@ -105,11 +139,13 @@ def task() -> None:
 def list_tasks(group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
     """List the tasks with their outcomes, rates and times.
 
-    The counts begin when the broker starts.
+    The counts cover the last 24 hours, as far as records are kept.
     """
-    tasks = _call(server, calls.LIST_TASKS(calls.ApplicationQuery(group, queue))).tasks
+    with needing_records(), needing_http():
+        request = calls.LIST_TASKS(calls.ApplicationQuery(group, queue))
+        tasks = over_http(server, lambda link: fully_counted(link.call, request)).tasks
     headers = ["TASK", "QUEUES", "DONE", "RETRIED", "FAILED", "CANCELLED", "EXPIRED", "PER MINUTE", "DURATION", "WAIT"]
-    _print(output, tasks, headers, list(map(_task_row, tasks)), "no job of a task has ended since the broker started")
+    _print(output, tasks, headers, list(map(_task_row, tasks)), "no job of a task has ended in the last 24 hours")
     if not tasks and output is not OutputFormat.JSON:
         _name_other_applications(server, group)
 
@@ -134,6 +170,49 @@ def _duration(duration_ms: float) -> str:
 
 
 @task.command()
+@_task_option
+@_release_option
+@_since_option
+@click.option("--limit", type=CountParameter(min=1), default=10, help="Maximum number of groups.")
+@_group_option
+@_queue_option
+@server_option
+@format_option
+def failures(
+    name: str | None,
+    release: str | None,
+    since: str | None,
+    limit: int,
+    group: str,
+    queue: str | None,
+    server: Address,
+    output: OutputFormat,
+) -> None:
+    """List the failed jobs by their causes, and compare releases.
+
+    A group has the jobs of one task that raised the same type of exception at the same place. The largest comes first.
+    """
+    found = _call(server, calls.LIST_FAILURES(calls.FailuresQuery(group, queue, name, release, _time_ms(since) or 0)))
+    groups = found.groups[:limit]
+    if output is OutputFormat.JSON:
+        print_json(msgspec.to_builtins(groups))
+    elif not groups:
+        click.echo("no failed job matches" if name or release or since else "there are no failed jobs", err=True)
+        _name_other_applications(server, group)
+    else:
+        for one in groups:
+            task_failures.print_group(one)
+        if release is None:
+            history = _call(server, calls.TASK_HISTORY(calls.TaskQuery(group, queue, name)))
+            task_failures.print_releases(found, history)
+        task_failures.print_total(found)
+    if len(groups) < found.total:
+        click.echo(
+            f"listed {len(groups)} of {found.total:,} groups; raise --limit, or add --task or --release", err=True
+        )
+
+
+@task.command()
 @_group_option
 @_queue_option
 @server_option
@@ -146,11 +225,10 @@ def workers(group: str, queue: str | None, server: Address, output: OutputFormat
 
 
 @task.command()
-@argument("words", nargs=-1, metavar="[WORD]...", help="Words that must all occur in the arguments or the task's name.")
-@click.option("name", "--task", metavar="NAME", help="Only the jobs of the task with this full name.")
+@argument("words", nargs=-1, metavar="[WORD]...", help="Words that must all occur in the arguments, task or error.")
+@_task_option
 @click.option("--state", type=_state_choice(calls.SearchedState), help="Only the jobs in this state.")
-@click.option("--since", type=Position(), metavar="TIME", help="Only from this time on, such as 15m or 'today 8:00'.")
-@click.option("--until", type=Position(), metavar="TIME", help="Only before this time.")
+@_filter_options
 @click.option("--limit", type=CountParameter(min=1), default=20, help="Maximum number of jobs.")
 @_group_option
 @_queue_option
@@ -160,28 +238,30 @@ def jobs(
     words: tuple[str, ...],
     name: str | None,
     state: Any,
-    since: str | None,
-    until: str | None,
     limit: int,
     group: str,
     queue: str | None,
     server: Address,
     output: OutputFormat,
+    **filters: Any,
 ) -> None:
     """Search jobs in all states, the newest first.
 
     \b
         logmq task jobs ada@example.com --task shop.send_welcome --since 1d
     """
-    query = calls.JobSearchQuery(group, queue, name, state, " ".join(words), _time_ms(since), _time_ms(until))
+    query = calls.JobSearchQuery(group, queue, name, state, " ".join(words), **_filters(**filters))
     with needing_records(), needing_http():
-        found = over_http(server, lambda link: found_jobs(link.call, query, limit))
+        page = over_http(server, lambda link: found_jobs(link.call, query, limit))
+    found = page.jobs
     headers = ["JOB", "TASK", "QUEUE", "STATE", "TIME", "ARGUMENTS", "ERROR"]
     rows = list(map(_job_row, found))
     if any(job.waits_for for job in found):
         headers.append("WAITS FOR")
         rows = [[*row, job.waits_for or "-"] for row, job in zip(rows, found, strict=True)]
     _print(output, found, headers, rows, "no job matches")
+    if page.next is not None:
+        click.echo(f"stopped after {counted_jobs(limit)}; there may be more, so raise --limit to see them", err=True)
 
 
 def _time_ms(position: str | None) -> int | None:
@@ -310,43 +390,112 @@ def _merged_into(server: Address, group: str, topic: str, job: JobAnswer) -> Ori
 @task.command()
 @_target_argument
 @_states_option(calls.RetriedState, calls.RETRIED_BY_DEFAULT)
+@_words_option
+@_filter_options
+@_dry_run_option
 @_group_option
 @_queue_option
+@yes_option
 @server_option
-def retry(target: str, states: tuple[Any, ...], group: str, queue: str | None, server: Address) -> None:
-    """Run the failed jobs of a task again, or one given job."""
-    if not _names_a_job(target):
-        request = calls.RETRY_TASK(calls.TaskToRetry(target, group, queue, list(states) or None))
-    else:
-        _refuse_states(states)
-        topic, id = _located(server, group, queue, target)
-        request = RETRY_JOBS(JobsToRetry([id]), group=group, topic=topic)
-    click.echo(f"{counted_jobs(_call(server, request).count)} made ready", err=True)
+def retry(server: Address, yes: bool, **options: Any) -> None:
+    """Run failed jobs again: those of a task, those that match, or one given job.
+
+    With a filter, it says how many jobs match and asks first. Jobs that fail after that are left alone.
+
+    \b
+        logmq task retry --release v42
+    """
+    count = _change(server, calls.TaskToRetry(**_change_fields(**options)), yes)
+    if count is not None:
+        click.echo(f"{counted_jobs(count)} made ready", err=True)
 
 
 @task.command()
 @_target_argument
 @_states_option(calls.CancelledState, calls.CANCELLED_BY_DEFAULT)
+@_words_option
+@_filter_options
+@_dry_run_option
 @_group_option
 @_queue_option
 @yes_option
 @server_option
-def cancel(target: str, states: tuple[Any, ...], group: str, queue: str | None, yes: bool, server: Address) -> None:
-    """Drop the jobs of a task that have yet to run, or one given job."""
-    if not _names_a_job(target):
-        if not yes:
-            ask_to_delete(f"all {_listed(states or calls.CANCELLED_BY_DEFAULT)} jobs of task {target}")
-        request = calls.CANCEL_TASK(calls.TaskToCancel(target, group, queue, list(states) or None))
-    else:
-        _refuse_states(states)
-        topic, id = _located(server, group, queue, target)
-        request = CANCEL_JOBS(JobsToCancel([id], running=True), group=group, topic=topic)
-    click.echo(f"{counted_jobs(_call(server, request).count)} cancelled", err=True)
+def cancel(server: Address, yes: bool, **options: Any) -> None:
+    """Drop jobs that have yet to run: those of a task, those that match, or one given job.
+
+    It says how many jobs match and asks first. With --release or --failure, it drops failed jobs.
+    """
+    count = _change(server, calls.TaskToCancel(**_change_fields(**options)), yes)
+    if count is not None:
+        click.echo(f"{counted_jobs(count)} cancelled", err=True)
 
 
-def _refuse_states(states: tuple[str, ...]) -> None:
-    if states:
+def _change_fields(
+    *,
+    target: str | None,
+    states: Sequence[str],
+    words: str,
+    dry_run: bool,
+    group: str,
+    queue: str | None,
+    **others: Any,
+) -> dict[str, Any]:
+    """Those of a request, whose `task` may also name a single job."""
+    fields = {"task": target, "group": group, "queue": queue, "states": list(states) or None}
+    return fields | {"search": words, "dry_run": dry_run} | _filters(**others)
+
+
+def _change(server: Address, change: _Change, yes: bool) -> int | None:
+    """Retry or cancel jobs, and return their number; None after a dry run."""
+    filters = change.filters()
+    if not filters:
+        raise click.UsageError("name a task or a job, or pass a filter such as --release or --failure")
+    if change.task is not None and _names_a_job(change.task):
+        return _change_one(server, change, change.task)
+
+    if change.dry_run:
+        click.echo(_send(server, change).count)
+        return None
+    is_whole_task = filters.keys() == {"task"}
+    if yes or (is_whole_task and isinstance(change, calls.TaskToRetry)):
+        return _send(server, change).count
+
+    try:
+        seen = _send(server, replace(change, dry_run=True))
+    except RequestRefused as error:
+        if error.field != "dry_run" or not is_whole_task:
+            raise
+        ask_to_delete(f"all {_listed(change.chosen_states())} jobs of task {change.task}")  # an older broker
+        return _send(server, change).count
+    _confirm(change, seen.count)
+    return _send(server, replace(change, preview=seen.preview)).count if seen.count else 0
+
+
+def _confirm(change: _Change, count: int) -> None:
+    """Raises: click.UsageError: there is no terminal. SystemExit: the answer is no."""
+    if not sys.stdin.isatty():
+        raise click.UsageError(f"cannot ask about {counted_jobs(count)} without a terminal; pass --yes to go ahead")
+    verb = "Retry" if isinstance(change, calls.TaskToRetry) else "Permanently delete"
+    if count and not click.confirm(f"{verb} {counted_jobs(count)} ({', '.join(change.chosen_states())})?", err=True):
+        click.echo("nothing was changed", err=True)
+        raise SystemExit(ExitCode.REFUSED)
+
+
+def _send(server: Address, change: _Change) -> calls.ChangedJobs:
+    return _call(
+        server, calls.RETRY_TASK(change) if isinstance(change, calls.TaskToRetry) else calls.CANCEL_TASK(change)
+    )
+
+
+def _change_one(server: Address, change: _Change, job: str) -> int:
+    if change.states:
         raise click.UsageError("--state selects among the jobs of a task; leave it out for a single job")
+    if change.dry_run or change.filters().keys() != {"task"}:
+        raise click.UsageError("filters and --dry-run select among many jobs; leave them out for a single job")
+    topic, id = _located(server, change.group, change.queue, job)
+    if isinstance(change, calls.TaskToRetry):
+        return _call(server, RETRY_JOBS(JobsToRetry([id]), group=change.group, topic=topic)).count
+    return _call(server, CANCEL_JOBS(JobsToCancel([id], running=True), group=change.group, topic=topic)).count
 
 
 def _names_a_job(text: str) -> bool:

@@ -13,6 +13,8 @@ from logmq.wire.http.call import Call, Query
 from logmq.wire.http.producing import NO_TEXT, Header, Placed, Priority
 from logmq.wire.http.records import Base64, HeaderAnswer
 
+NAME_HEADER = "logmq-schedule"
+"""The header in which the message of a tick names its schedule."""
 _NAME = re.compile(r"[A-Za-z0-9._:-]{1,249}")
 
 

@@ -1,4 +1,4 @@
-"""The calls about all queues of an application: its tasks and workers, and searching, retrying and cancelling jobs.
+"""The calls about all queues of an application: its tasks, failures and workers, and searching and changing jobs.
 
 An application is a group. Its queue `default` has the topic `<group>.queue.default`; any other queue of the group has
 the name of its topic.
@@ -6,6 +6,7 @@ the name of its topic.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Annotated, Literal, TypeAlias, get_args
 
 from msgspec import Meta, Struct
@@ -13,7 +14,6 @@ from msgspec import Meta, Struct
 from logmq.limits import JOB_SEARCH_PAGE_MAX, JOB_SEARCH_TEXT_LENGTH_MAX
 from logmq.model import TASK_TOPIC_PREFIX
 from logmq.wire.http.call import Call, Query
-from logmq.wire.http.queues import JobCount
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, JobRecord
 from logmq.wire.job_state import DescribedJob, TaskState, as_task_word, task_state
 
@@ -33,6 +33,17 @@ _TIME_MAX_MS = 1 << 53
 _Group = Annotated[str, Meta(description="the group of the application")]
 _Queue = Annotated[str, Meta(max_length=249, description="only this queue, such as `default`")]
 _Task = Annotated[str, Meta(min_length=1, max_length=TASK_NAME_LENGTH_MAX, description="the full name of a task")]
+_Time = Annotated[int, Meta(ge=0, le=_TIME_MAX_MS)]
+_Words = Annotated[
+    str,
+    Meta(
+        max_length=JOB_SEARCH_TEXT_LENGTH_MAX,
+        description="words that must each occur in the arguments, the task's name or the error, or be an id",
+    ),
+]
+_Release = Annotated[str, Meta(min_length=1, max_length=250, description="only the jobs that ended in this release")]
+_Failure = Annotated[str, Meta(pattern="^[0-9a-f]{8}$", description="the `id` of a group of failed jobs")]
+_Schedule = Annotated[str, Meta(min_length=1, max_length=249, description="only the jobs that this schedule sent")]
 
 
 class ApplicationQuery(Query, frozen=True):
@@ -50,11 +61,12 @@ class TaskTimes(Struct, frozen=True):
 
 
 class TaskLine(Struct, frozen=True):
-    """What has happened to the jobs of a task since a broker last loaded their queues.
+    """What has happened to the jobs of a task in the last 24 hours, as far as their records are kept.
 
     `retried` counts the failed attempts that were followed by another, and `failed` the jobs that were given up.
     `per_minute` is the rate of attempts in the last five minutes, and `failures_per_minute` that of the failed ones.
     `running` is the duration of attempts, and `waiting` the time from when a job was due until it first started.
+    The rates and `waiting` start again when a broker loads the queue.
     `acknowledged` counts the jobs of Celery whose workers have not reported an outcome, such as those that still run.
     """
 
@@ -73,10 +85,53 @@ class TaskLine(Struct, frozen=True):
     waiting: TaskTimes | None
 
 
-class TaskList(Struct, frozen=True):
-    """Tasks by name. A task is listed once one of its attempts or jobs has ended."""
+class TaskList(Struct, frozen=True, omit_defaults=True):
+    """Tasks by name. A task is listed once one of its attempts or jobs has ended.
+
+    With `is_counting`, the broker has not read all records from before its start. Ask again, and it goes on.
+    """
 
     tasks: list[TaskLine]
+    is_counting: bool = False
+
+
+class TaskQuery(ApplicationQuery, frozen=True):
+    """One task, or all."""
+
+    task: _Task | None = None
+
+
+class TaskSeries(Struct, frozen=True):
+    """Attempts by their outcomes, and their durations, in consecutive intervals from `start_ms` up to the current."""
+
+    start_ms: int
+    interval_ms: int
+    done: list[int]
+    retried: list[int]
+    failed: list[int]
+    mean_ms: list[float | None]
+    max_ms: list[int | None]
+
+
+class ReleaseLine(Struct, frozen=True):
+    """The attempts of one release in the last 24 hours, and when the first and the last of them ended."""
+
+    release: str
+    first_ms: int
+    last_ms: int
+    done: int
+    retried: int
+    failed: int
+    mean_ms: float | None
+
+
+class TaskHistory(Struct, frozen=True):
+    """The last hour and the last day, and their releases, the newest first. `is_counting` is as in `TaskList`."""
+
+    hour: TaskSeries
+    day: TaskSeries
+    releases: list[ReleaseLine]
+    is_counting: bool
 
 
 class WorkerLine(Struct, frozen=True):
@@ -99,17 +154,14 @@ class JobSearchQuery(ApplicationQuery, frozen=True):
 
     task: Annotated[str | None, Meta(description="only the jobs of the task with this full name")] = None
     state: Annotated[SearchedState | None, Meta(description="only the jobs in this state")] = None
-    search: Annotated[
-        str,
-        Meta(
-            max_length=JOB_SEARCH_TEXT_LENGTH_MAX,
-            description="words that must each occur in the arguments or the task's name, in any case, or be an id",
-        ),
-    ] = ""
+    search: _Words = ""
     since_ms: Annotated[int, Meta(ge=0, le=_TIME_MAX_MS, description="only from this time on")] | None = None
     until_ms: Annotated[int, Meta(ge=0, le=_TIME_MAX_MS, description="only before this time")] | None = None
     after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
     limit: Annotated[int, Meta(ge=1, le=JOB_SEARCH_PAGE_MAX, description="jobs in one page")] = 50
+    release: _Release | None = None
+    failure: _Failure | None = None
+    schedule: _Schedule | None = None
 
 
 class FoundJob(Struct, frozen=True):
@@ -147,22 +199,105 @@ class FoundJobs(Struct, frozen=True):
     searched_to_ms: int | None = None
 
 
-class TaskToRetry(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The jobs of a task that are in `states`, by default the failed ones."""
+class FailuresQuery(TaskQuery, frozen=True):
+    """Which failed jobs to group."""
 
-    task: _Task
+    release: _Release | None = None
+    since_ms: Annotated[int, Meta(ge=0, le=_TIME_MAX_MS, description="only those that failed from this time on")] = 0
+
+
+class ReleaseCount(Struct, frozen=True):
+    """How many jobs have failed in a release; null if their workers named none, or their records have expired."""
+
+    release: str | None
+    count: int
+
+
+class FailureGroup(Struct, frozen=True):
+    """The failed jobs of a task that have the same type of exception and the same place in the code.
+
+    For an error that is no exception, `exception` is its first line without numbers, and `place` is null. `retryable`
+    counts the jobs that their queues still hold, which Celery's are not. `example` is the job that failed last.
+    """
+
+    id: str
+    task: str | None
+    exception: str
+    place: str | None
+    count: int
+    retryable: int
+    first_ms: int
+    last_ms: int
+    releases: list[ReleaseCount]
+    queues: list[str]
+    example: FoundJob | None
+
+
+class FailureList(Struct, frozen=True):
+    """The largest groups first. `total` counts all groups, and `job_count` and `releases` the jobs in them."""
+
+    groups: list[FailureGroup]
+    total: int
+    job_count: int
+    releases: list[ReleaseCount]
+
+
+class JobChange(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The jobs that a search with these filters finds.
+
+    `dry_run` only counts them. A change with the `preview` of a dry run leaves out the jobs that have been enqueued or
+    have failed since. A change without any filter needs a `preview`.
+    """
+
+    task: _Task | None = None
     group: _Group = DEFAULT_GROUP
     queue: _Queue | None = None
+    states: Sequence[str] | None = None
+    search: _Words = ""
+    since_ms: _Time | None = None
+    until_ms: _Time | None = None
+    release: _Release | None = None
+    failure: _Failure | None = None
+    schedule: _Schedule | None = None
+    dry_run: bool = False
+    preview: str | None = None
+
+    def filters(self) -> dict[str, str | int]:
+        """Those that are set, by name, other than the queues and the states."""
+        names = "task", "release", "failure", "schedule", "since_ms", "until_ms"
+        filters = {name: getattr(self, name) for name in names} | {"search": self.search.strip()}
+        return {name: value for name, value in filters.items() if value not in {None, ""}}
+
+
+class TaskToRetry(JobChange, frozen=True):
+    """The jobs that match and are in `states`, by default the failed ones."""
+
     states: Annotated[list[RetriedState], Meta(min_length=1)] | None = None
 
+    def chosen_states(self) -> list[str]:
+        """`states` or their default, in the words of tasks."""
+        return sorted(set(map(as_task_word, self.states or RETRIED_BY_DEFAULT)))
 
-class TaskToCancel(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The jobs of a task that are in `states`, by default the ready, delayed and waiting ones."""
 
-    task: _Task
-    group: _Group = DEFAULT_GROUP
-    queue: _Queue | None = None
+class TaskToCancel(JobChange, frozen=True):
+    """The jobs that match and are in `states`.
+
+    By default those are the ready, delayed and waiting ones, or with `release` or `failure` the failed ones.
+    """
+
     states: Annotated[list[CancelledState], Meta(min_length=1)] | None = None
+
+    def chosen_states(self) -> list[str]:
+        """`states` or their default, in the words of tasks."""
+        default = ("failed",) if self.release or self.failure else CANCELLED_BY_DEFAULT
+        return sorted(set(map(as_task_word, self.states or default)))
+
+
+class ChangedJobs(Struct, frozen=True, omit_defaults=True):
+    """The number of jobs that were changed. For a dry run, the number that would be, and the `preview`."""
+
+    count: int
+    preview: str | None = None
 
 
 def queue_name(group: str, topic: str) -> str:
@@ -193,7 +328,9 @@ def found_state(group: str, job: DescribedJob) -> FoundState:
 
 
 LIST_TASKS = Call("GET", "/tasks", query=ApplicationQuery, answer=TaskList)
+TASK_HISTORY = Call("GET", "/tasks/history", query=TaskQuery, answer=TaskHistory)
+LIST_FAILURES = Call("GET", "/failures", query=FailuresQuery, answer=FailureList)
 LIST_WORKERS = Call("GET", "/workers", query=ApplicationQuery, answer=WorkerList)
 SEARCH_JOBS = Call("GET", "/jobs", query=JobSearchQuery, answer=FoundJobs)
-RETRY_TASK = Call("POST", "/jobs/retry", body=TaskToRetry, answer=JobCount)
-CANCEL_TASK = Call("POST", "/jobs/cancel", body=TaskToCancel, answer=JobCount)
+RETRY_TASK = Call("POST", "/jobs/retry", body=TaskToRetry, answer=ChangedJobs)
+CANCEL_TASK = Call("POST", "/jobs/cancel", body=TaskToCancel, answer=ChangedJobs)

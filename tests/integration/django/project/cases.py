@@ -178,6 +178,9 @@ class Tasks(WithBroker, SimpleTestCase):
         with self.assertLogs("django.tasks", "ERROR") as logged:
             finished(result)
         self.assertIn("ValueError: attempt 1", logged.output[0])
+        (group,) = self.broker.list_failures(group=self.name)
+        self.assertEqual((group.task, group.exception, group.retryable), ("jobs.succeed_in", "ValueError", 1))
+        self.assertRegex(group.place, r"^jobs.py:\d+ in succeed_in$")
         self.assertEqual((result.status, result.errors[0].exception_class), ("FAILED", ValueError))
         self.assertTrue(result.errors[0].traceback.endswith("ValueError: attempt 1\n"))
         self.assertIn("ValueError: attempt 1\nTraceback", self.queue.list_jobs("dead")[0].error)

@@ -196,6 +196,7 @@ class _Run:
         if self._simulation.random.random() < 0.2:
             await self._faults.do(Step(0, "restart"))
             await self._questions.ask_everything()
+        await self._questions.ask_for_failures()
 
     async def _wait_until_idle(self) -> None:
         history, last_seen, changed_s = self._history, None, 0.0

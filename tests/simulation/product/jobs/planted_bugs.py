@@ -69,7 +69,7 @@ def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
     patch.setattr(Conditions, "_load", load_without_calls)
 
 
-@planted("a_result_is_that_of_the_call", seed=533)
+@planted("a_result_is_that_of_the_call", seed=9)
 def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     """So later calls are merged into it, although it will not see what has caused them."""
     load, can_start = Conditions._load, Source.can_start

@@ -43,6 +43,9 @@ class Questions:
             for way in self._simulation.random.sample(self._ways_for_one, 2):
                 await self._ask(way(job))
 
+    async def ask_for_failures(self) -> None:
+        await self._ask(self._by_failures())
+
     async def wait_for(self, job: Job) -> None:
         """Wait for the job's end in one of the ways that block."""
         await self._ask(self._simulation.random.choice([self._by_result, self._by_long_poll])(job))
@@ -143,6 +146,24 @@ class Questions:
                 self._history.answer(job, "search", asked_s, "duplicate", original_uuid=one.ended.duplicate_of)
             else:
                 self._history.answer(job, "search", asked_s, one.state, remark=_first_line(one.error))
+
+    async def _by_failures(self) -> None:
+        """Each job that a queue holds as failed is in exactly one group. Nothing else may happen meanwhile."""
+        mq, asked_s = self._process.mq, self._history.now_s()
+        groups = await mq.list_failures()
+        held_count = sum(
+            [(await mq.queue(GROUP, topic_of(name)).info()).dead for name in self._history.settings.queues]
+        )
+        if sum(group.retryable for group in groups) != held_count:
+            self._history.errors.append(f"the queues hold {held_count} failed jobs, but the groups are {groups}")
+
+        for group in groups:
+            found = await mq.search_jobs(failure=group.id, limit=1000)
+            if len(found) < group.retryable:
+                self._history.errors.append(f"a search finds only {len(found)} jobs of {group}")
+            for one in found:
+                for job in [job for job in self._history.jobs if job.uuid == one.uuid]:
+                    self._history.answer(job, "search", asked_s, one.state, remark=_first_line(one.error))
 
     async def _by_lists(self) -> None:
         for queue in self._history.settings.queues:

@@ -40,6 +40,8 @@ _LIMITS = {
         "_JOBS_PER_TURN": [1],
     },
     "broker.queues.intake.unread_children": {"READ_SIZE": [1]},
+    "broker.queues.records.summaries": {"READ_SIZE": [1], "_RECORDS_PER_TURN": [1]},
+    "broker.queues.records.failed_jobs": {"_DESCRIBED_PER_TURN": [1]},
     "broker.queues.records.key_ranges": {"JOB_INDEX_GAPS_MAX": [0, 1]},
     "broker.queues.gate.exclusion": {"_JOBS_PER_TURN": [1]},
     "broker.queues.gate.uniqueness": {"_BUCKET_COUNT": [1]},

@@ -20,6 +20,7 @@ from logmq.broker.queues.gate.jobs import Job
 from logmq.broker.queues.intake import intake, lookahead
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.tools import changing
+from logmq.broker.queues.tools.selection import JobSelection
 from logmq.model import TopicPartition
 from logmq.wire.jobs import JobId, Outcome
 
@@ -397,7 +398,9 @@ async def test_one_retry_recovers_a_chain_across_partitions_and_queues(
 
     queues = rig.broker.queues
     retrying = (
-        queues.search.retry(GROUP, topics, "step", ["failed"]) if is_by_task else queues.retry(GROUP, TOPIC, None)
+        queues.search.change(GROUP, topics, JobSelection("step", ["failed"]), is_retry=True)
+        if is_by_task
+        else queues.retry(GROUP, TOPIC, None)
     )
     assert await retrying == 40
     await asyncio.sleep(5)

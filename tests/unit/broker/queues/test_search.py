@@ -22,6 +22,7 @@ from logmq.broker.queues.operations import search
 from logmq.broker.queues.records import results, task_counts
 from logmq.broker.queues.tools import search_logs, search_records
 from logmq.broker.queues.tools.arguments import arguments_of, shown
+from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import InvalidJobRequest, Unavailable
 from logmq.model import Format
 from logmq.records.records import BatchRecord
@@ -139,7 +140,9 @@ async def test_a_job_that_has_failed_and_was_retried_is_found_only_as_it_is_now(
     await rig.ack(*await rig.take(), outcome=Outcome.REJECT)
     await enqueue(rig, *range(40), task="other")
     await rig.ack(*await rig.take(40))
-    assert await rig.broker.queues.search.retry(GROUP, [TOPIC], "shop.mail", ["failed"]) == 1
+    assert (
+        await rig.broker.queues.search.change(GROUP, [TOPIC], JobSelection("shop.mail", ["failed"]), is_retry=True) == 1
+    )
     assert await found(rig, task="shop.mail") == [("again", "ready")]
 
     await rig.ack(*await rig.take())
@@ -252,7 +255,9 @@ async def test_a_backlog_that_the_queue_has_not_read_is_searched_and_cancelled(
 
     assert await found(rig, 7) == [(number, "ready") for number in reversed(range(60))]
     assert not rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.state.partitions[0].has_read(59)
-    assert await rig.broker.queues.search.cancel(GROUP, [TOPIC], "task10", ["ready"]) == 30
+    assert (
+        await rig.broker.queues.search.change(GROUP, [TOPIC], JobSelection("task10", ["ready"]), is_retry=False) == 30
+    )
     assert {number // 10 for number, _ in await found(rig, states=["ready"])} == {0, 2, 4}
     assert len(await found(rig, states=["cancelled"])) == 30
 
@@ -283,8 +288,8 @@ async def test_only_the_jobs_of_the_task_in_the_states_are_changed(rig: Rig) -> 
     (running,) = await rig.take(lock_ms=600_000)
 
     jobs = rig.broker.queues.search
-    assert await jobs.cancel(GROUP, [TOPIC], "shop.mail", ["ready", "running"]) == 2
-    assert await jobs.retry(GROUP, [TOPIC], "shop.mail", ["delayed"]) == 1
+    assert await jobs.change(GROUP, [TOPIC], JobSelection("shop.mail", ["ready", "running"]), is_retry=False) == 2
+    assert await jobs.change(GROUP, [TOPIC], JobSelection("shop.mail", ["delayed"]), is_retry=True) == 1
     await rig.ack(running)
     await rig.restart(crash=True)
     assert await found(rig, states=["cancelled"]) == [("running", "cancelled"), ("ready", "cancelled")]
@@ -306,7 +311,7 @@ async def test_a_job_that_moves_on_while_its_task_is_cancelled_does_not_stop_the
         return await change(*arguments)
 
     monkeypatch.setattr(jobs, "_change", after_a_worker)
-    assert await jobs.cancel(GROUP, [TOPIC], "shop.mail", ["ready"]) == 1
+    assert await jobs.change(GROUP, [TOPIC], JobSelection("shop.mail", ["ready"]), is_retry=False) == 1
 
 
 @on_one_broker

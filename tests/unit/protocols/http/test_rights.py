@@ -61,7 +61,13 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
     "POST /topics/{topic}/schedules/{schedule}/run": ("/topics/orders/schedules/s/run", {}, ["write topic:orders"]),
     **{
         f"GET {path}": (f"{path}?queue=a", {}, ["describe group:tasks", f"{operation} topic:tasks.queue.a"])
-        for path, operation in (("/tasks", "describe"), ("/workers", "describe"), ("/jobs", "read"))
+        for path, operation in (
+            ("/tasks", "describe"),
+            ("/tasks/history", "describe"),
+            ("/workers", "describe"),
+            ("/jobs", "read"),
+            ("/failures", "read"),
+        )
     },
     **{
         f"POST {path}": (path, {"json": {"task": "t", "queue": "a"}}, ["read group:tasks", "read topic:tasks.queue.a"])

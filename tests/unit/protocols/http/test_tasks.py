@@ -44,6 +44,8 @@ async def test_an_application_without_queues_has_nothing(http: HttpStage) -> Non
     assert (await http.client.get("/tasks")).json() == {"tasks": []}
     assert (await http.client.get("/workers")).json() == {"workers": []}
     assert await search(http.client) == []
+    assert (await http.client.get("/failures")).json()["groups"] == []
+    assert (await http.client.get("/tasks/history")).json()["releases"] == []
     assert (await http.client.post("/jobs/cancel", json={"task": "mail"})).json() == {"count": 0}
     assert (await http.client.get("/jobs?queue=typo")).json()["code"] == "UNKNOWN_QUEUE"
 
@@ -119,6 +121,26 @@ async def test_queues_that_a_user_may_not_read_are_left_out(tmp_path: Path) -> N
         assert [(await alice.get(f"/jobs?queue={name}")).status_code for name in ("secret", "missing")] == [403, 403]
         assert (await alice.post("/jobs/cancel", json={"task": "mail"})).json() == {"count": 1}
         assert await search(root, state="ready") == [("secret", "", "ready")]
+
+
+async def test_failures_need_the_right_to_read_and_a_change_needs_a_filter(tmp_path: Path) -> None:
+    async with opened(tmp_path) as site, site.client("root") as root, site.client("alice") as alice:
+        for queue in "open", "secret":
+            await enqueue(root, queue, "mail")
+            await root.post(f"{path_of(queue)}/reject", json={"receipt": await take(root, queue), "reason": queue})
+        await site.allow(
+            "allow alice describe group:tasks",
+            "allow alice read topic:tasks.queue.open",
+            "allow alice describe topic:tasks.queue.secret",
+        )
+
+        assert [one["exception"] for one in (await alice.get("/failures")).json()["groups"]] == ["open"]
+        assert sum((await alice.get("/tasks/history")).json()["hour"]["failed"]) == 2
+        assert (await alice.post("/jobs/retry", json={"dry_run": True})).status_code == 403
+        for body in {}, {"search": " "}, {"preview": "2"}, {"preview": "2.5.x"}:
+            assert (await root.post("/jobs/retry", json=body)).json()["code"] == "INVALID_JOB_REQUEST"
+        preview = (await root.post("/jobs/retry", json={"dry_run": True})).json()["preview"]
+        assert (await root.post("/jobs/retry", json={"preview": preview})).json() == {"count": 2}
 
 
 async def test_a_schedule_runs_now_and_keeps_its_next_tick(tmp_path: Path) -> None:

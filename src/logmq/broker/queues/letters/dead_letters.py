@@ -67,6 +67,11 @@ def original_of(letter: BatchRecord, offset: int) -> BatchRecord:
     return replace(letter, offset=offset, timestamp_ms=int(sent[-1]) if sent else -1, headers=headers)
 
 
+def reason_in(letter: BatchRecord) -> str:
+    """Why the job of a dead letter has failed."""
+    return (dict(letter.headers).get(REASON_HEADER) or b"").decode(errors="replace")
+
+
 class DeadLetters:
     """The dead letters of one queue. Belongs to the event loop's thread."""
 

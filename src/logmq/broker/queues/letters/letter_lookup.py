@@ -62,6 +62,14 @@ class LetterLookup:
                 return (await self.read(id.partition, destination, {id.offset: entry[1]})).get(id.offset)
         return None
 
+    async def letters_of_dead(self, index: int, offsets: list[int]) -> dict[int, BatchRecord]:
+        """The letters of those of these jobs that are dead, and whose letters can be read. The offsets must ascend."""
+        found: dict[int, BatchRecord] = {}
+        for destination, letters in list(self._state.partitions[index].dead.items()):
+            if places := {offset: at for offset, at, _ in letters.get_many(offsets).entries()}:
+                found |= await self.read(index, destination, places)
+        return found
+
     def is_lost(self, id: JobId) -> bool:
         """Whether a job has a dead letter that is known to be lost."""
         lists = _lists(self._state.partitions[id.partition])

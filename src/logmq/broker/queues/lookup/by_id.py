@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.letters.dead_letters import REASON_HEADER, original_of
+from logmq.broker.queues.letters.dead_letters import original_of, reason_in
 from logmq.broker.queues.lookup.ends import last_end, message_of
 from logmq.broker.queues.lookup.reasons import wait_reason
 from logmq.broker.queues.lookup.states import report_of, state_of
@@ -82,8 +82,7 @@ async def _message_and_letter(served: ServedQueue, id: JobId) -> tuple[BatchReco
 def _with_letter(job: JobReport, letter: BatchRecord | None) -> JobReport:
     if letter is None or job.state is not JobState.DEAD:
         return job
-    error = (dict(letter.headers).get(REASON_HEADER) or b"").decode(errors="replace")
-    return replace(job, time_ms=letter.timestamp_ms, error=error)
+    return replace(job, time_ms=letter.timestamp_ms, error=reason_in(letter))
 
 
 async def _end_of(

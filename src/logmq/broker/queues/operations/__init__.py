@@ -2,7 +2,8 @@
 
 queues.py          starts and stops the queues; the operations that inspect and change them
 workers.py         the operations of workers
-search.py          searches the jobs of several queues, and retries or cancels those of a task
+search.py          searches the jobs of several queues, and retries or cancels those that match
+failures.py        the failures and the activity of several queues
 job_watcher.py     the jobs that one client waits for
 preconditions.py   what an operation checks first
 ack_checks.py      checks the arguments of acknowledgements

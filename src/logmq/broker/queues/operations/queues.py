@@ -20,12 +20,13 @@ from logmq.broker.queues.lookup.by_uuid import UuidLookup
 from logmq.broker.queues.lookup.parents import parents_of, report_parents
 from logmq.broker.queues.messages.arrivals import TopicEnds
 from logmq.broker.queues.messages.reading import JobReader
+from logmq.broker.queues.operations.failures import FailureReports
 from logmq.broker.queues.operations.preconditions import Preconditions
 from logmq.broker.queues.operations.search import JobSearch
 from logmq.broker.queues.operations.workers import WAIT_SLICE_MS, WorkerOperations
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.storing.state_log import StateLog
-from logmq.broker.queues.tools.admin import bring_up_to_date
+from logmq.broker.queues.tools.admin import bring_up_to_date, count_latest
 from logmq.broker.queues.tools.listing import list_jobs
 from logmq.broker.queues.tools.reports import queue_report
 from logmq.broker.queues.tools.waiting import ended_jobs, wait_for_job
@@ -87,6 +88,7 @@ class Queues:
         self.preconditions = Preconditions(self.coordinators, self._context)
         self.workers = WorkerOperations(self.coordinators, self.preconditions, self._context, store)
         self.search = JobSearch(self.coordinators, self._context)
+        self.failures = FailureReports(self.coordinators, self._context)
         self._settings: dict[tuple[str, str], QueueSettings] = {}
         self._settings_version = -1
         self._tidying = Chore("the periodic work of queues", self._tidy_forever, store.metrics.problems)
@@ -97,6 +99,7 @@ class Queues:
         else:
             router.serve(self.workers)
             router.serve(self.search)
+            router.serve(self.failures)
 
     async def start(self) -> None:
         """Load the queues that this broker coordinates, now and later on. Raises: DiskFull, Unavailable."""
@@ -212,7 +215,7 @@ class Queues:
     async def reports(self, group: str, topic: str | None = None, *, counts_latest: bool = False) -> list[QueueReport]:
         """The queues of a group in the order of their topics, or only the one for `topic`; empty if there is none.
 
-        With `counts_latest`, it waits a moment until the counts by task include the jobs that have just ended.
+        With `counts_latest`, the outcomes and durations by task are those of `Activity`, up to this moment.
         """
         try:
             await self.preconditions.check_exists(group)
@@ -224,14 +227,15 @@ class Queues:
     @routed("queues.reports")
     async def _reports(self, group: str, topic: str | None = None, counts_latest: bool = False) -> list[QueueReport]:
         if counts_latest:
-            await asyncio.gather(
-                *[one.results.wait_for_move() for one in self.coordinators.of(group).of_group(group, topic)]
-            )
+            await count_latest(self.coordinators.of(group).of_group(group, topic))
         reports = []
         async for one in in_turns(self.coordinators.of(group).of_group(group, topic), _REPORTS_PER_TURN):
             with suppress(UnknownTopic):
                 await bring_up_to_date(one)
-                reports.append(queue_report(one))
+                report = queue_report(one)
+                if counts_latest:
+                    report = replace(report, tasks=await one.results.summaries.activity.report())
+                reports.append(report)
         return reports
 
     async def all_reports(self) -> list[QueueReport]:

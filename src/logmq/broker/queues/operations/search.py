@@ -1,20 +1,25 @@
-"""Searches the jobs of several queues in all states, and retries or cancels those of a task.
+"""Searches the jobs of several queues in all states, and retries or cancels those that match.
 
 A page merges the logs of search_logs.py and search_records.py by time. It ends when it is full or has used up its share
 of work, and its cursor has the place that each log has reached, so the broker keeps nothing between pages.
+
+A dry run of a change counts the jobs, and returns a *preview*: that count, the time, and the cursor of the first page.
+A change with this preview leaves out the jobs that have been enqueued or have failed since.
 """
 
 from __future__ import annotations
 
 import asyncio
+import re
 import struct
 from array import array
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from contextlib import suppress
 from heapq import merge
 from itertools import chain, groupby, islice
 from operator import attrgetter, itemgetter
+from typing import NamedTuple
 from zlib import crc32
 
 from msgspec.structs import replace
@@ -29,16 +34,18 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.tools.admin import bring_up_to_date
 from logmq.broker.queues.tools.search_logs import Place, SearchedLog, Unfinished
 from logmq.broker.queues.tools.search_records import Ended
+from logmq.broker.queues.tools.selection import JobSelection
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
 from logmq.errors import InvalidJobRequest, UnknownQueue, UnknownTopic
 from logmq.limits import JOB_SEARCH_EXAMINED_MAX, JOB_SEARCH_LOGS_MAX, JOB_SEARCH_TIME_S, JOB_SEARCHES_MAX
 from logmq.turns import in_turns
-from logmq.wire.http.tasks import FoundJob, FoundJobs
+from logmq.wire.http.tasks import ChangedJobs, FoundJob, FoundJobs
 from logmq.wire.jobs import JobFilter, JobId, JobState
 
 _PLACE = struct.Struct(">Iq")
 """A number of a log's `Place` in a cursor, after a hash of the log's topic and number."""
+_PREVIEW = re.compile(r"([0-9]{1,15})\.([0-9]{1,15})\.([A-Za-z0-9_-]*)")
 _DESCRIBED_PER_TURN = 10
 
 
@@ -49,6 +56,9 @@ class _Matches:
         self.topic = topic
         self._numbers = array("q")
 
+    def __len__(self) -> int:
+        return len(self._numbers) // 3
+
     def add(self, job: FoundJob) -> None:
         self._numbers.extend([job.time_ms or 0, *JobId.parse(job.id)])
 
@@ -56,6 +66,24 @@ class _Matches:
         for position in reversed(range(0, len(self._numbers), 3)):
             time_ms, index, offset = self._numbers[position : position + 3]
             yield time_ms, self.topic, JobId(index, offset)
+
+
+class _Preview(NamedTuple):
+    """What a dry run has seen."""
+
+    job_count: int
+    time_ms: int
+    cursor: str
+
+    def __str__(self) -> str:
+        return f"{self.job_count}.{self.time_ms}.{self.cursor}"
+
+    @classmethod
+    def parse(cls, text: str) -> _Preview:
+        """Raises: InvalidJobRequest."""
+        if (match := _PREVIEW.fullmatch(text)) is None:
+            raise InvalidJobRequest("the preview is not valid; pass the `preview` that a dry run has returned")
+        return cls(int(match[1]), int(match[2]), match[3])
 
 
 class JobSearch:
@@ -72,15 +100,32 @@ class JobSearch:
     async def page(self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int) -> FoundJobs:
         """The next jobs of a group's queues for `topics`, the newest first. `cursor` is empty, or an earlier `next`."""
         self._require_upgraded()
-        return await self._page(group, topics, wanted, cursor, count_max, True)
+        return await self._page(group, topics, JobSelection.of(wanted), cursor, count_max, True)
 
-    async def retry(self, group: str, topics: Sequence[str], task: str, states: list[str]) -> int:
-        """Make the jobs of a task ready that are in `states`. Returns their number. Durability: when it returns."""
-        return await self._change_all(group, topics, JobFilter(task, states, skips_records=True), is_retry=True)
+    async def preview(self, group: str, topics: Sequence[str], wanted: JobSelection) -> ChangedJobs:
+        """Count the jobs that `change` would change, and return the preview for it."""
+        self._require_upgraded()
+        time_ms = await self._time_ms(group)
+        wanted = replace(wanted, skips_records=True, failed_by_ms=time_ms)
+        first_pages = [await self._page(group, [topic], wanted, "", 0, False) for topic in topics]
+        cursor = "".join([page.next or "" for page in first_pages])
 
-    async def cancel(self, group: str, topics: Sequence[str], task: str, states: list[str]) -> int:
-        """Drop the jobs of a task that are in `states`. Returns their number. Durability: when it returns."""
-        return await self._change_all(group, topics, JobFilter(task, states, skips_records=True), is_retry=False)
+        count = 0
+        for topic in topics if cursor else ():
+            async for jobs in self._pages(group, topic, wanted, cursor):
+                count += len(jobs)
+        return ChangedJobs(count, str(_Preview(count, time_ms, cursor)))
+
+    async def change(
+        self, group: str, topics: Sequence[str], wanted: JobSelection, preview: str | None = None, *, is_retry: bool
+    ) -> int:
+        """Make the jobs that match ready, or drop them. Returns their number. Durability: when it returns."""
+        self._require_upgraded()
+        seen = None if preview is None else _Preview.parse(preview)
+        if seen is not None and not seen.job_count:
+            return 0
+        wanted = replace(wanted, skips_records=True, failed_by_ms=None if seen is None else seen.time_ms)
+        return await self._change_all(group, topics, wanted, seen, is_retry=is_retry)
 
     def _require_upgraded(self) -> None:
         if not self._context.logs.cluster.membership.keeps_records:
@@ -88,17 +133,29 @@ class JobSearch:
 
     # -- searching -----------------------------------------------------------------------------------------------------
 
-    @routed("queues.search")
     async def _page(
+        self, group: str, topics: list[str], wanted: JobSelection, cursor: str, count_max: int, with_reasons: bool
+    ) -> FoundJobs:
+        """Uses the call that earlier brokers know whenever it can."""
+        page = self._filtered_page if wanted.is_plain else self._selected_page
+        return await page(group, topics, wanted, cursor, count_max, with_reasons)
+
+    @routed("queues.search")
+    async def _filtered_page(
         self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int, with_reasons: bool
     ) -> FoundJobs:
-        deadline_s = self._context.clock.monotonic() + JOB_SEARCH_TIME_S
-        coordinator = self.coordinators.of(group)
-        queues = []
-        for topic in topics:
-            with suppress(UnknownQueue, UnknownTopic):  # it was deleted a moment ago
-                queues.append(coordinator.find(group, topic))
+        return await self._selected_page(group, topics, JobSelection.of(wanted), cursor, count_max, with_reasons)
 
+    @routed("queues.select")
+    async def _selected_page(
+        self, group: str, topics: list[str], wanted: JobSelection, cursor: str, count_max: int, with_reasons: bool
+    ) -> FoundJobs:
+        queues = existing_queues(self.coordinators.of(group), group, topics)
+        for served in queues if wanted.needs_failures else ():
+            if not cursor or not served.results.summaries.failed.has_matched_queue:
+                await served.results.update_failures()
+
+        deadline_s = self._context.clock.monotonic() + JOB_SEARCH_TIME_S
         logs = await _open_logs(queues, wanted, _places_in(cursor) if cursor else None)
         async with self._searching:
             found = await self._merge(logs, count_max, deadline_s)
@@ -134,22 +191,37 @@ class JobSearch:
 
     # -- changing ------------------------------------------------------------------------------------------------------
 
-    async def _change_all(self, group: str, topics: Sequence[str], wanted: JobFilter, *, is_retry: bool) -> int:
+    @routed("queues.time")
+    async def _time_ms(self, group: str) -> int:
+        """By the clock that gives failures their times."""
+        return self._context.clock.now_ms()
+
+    async def _pages(self, group: str, topic: str, wanted: JobSelection, start: str) -> AsyncIterator[list[FoundJob]]:
+        cursor: str | None = start
+        while cursor is not None:
+            page = await self._page(group, [topic], wanted, cursor, JOBS_PER_STEP, False)
+            yield page.jobs
+            cursor = page.next
+
+    async def _change_all(
+        self, group: str, topics: Sequence[str], wanted: JobSelection, seen: _Preview | None, *, is_retry: bool
+    ) -> int:
         """Finds all jobs first, so that the oldest are changed first, and none is changed again after it has run.
 
         Jobs that have failed without an attempt are retried last, by their age across all queues. Each may have failed
         with an older one, and would fail again at once if it were retried before that parent.
         """
-        self._require_upgraded()
         first = [_Matches(topic) for topic in topics]
         last = [_Matches(topic) for topic in topics]
         for others, children in zip(first, last, strict=True):
-            cursor: str | None = ""
-            while cursor is not None:
-                page = await self._page(group, [others.topic], wanted, cursor, JOBS_PER_STEP, False)
-                for job in page.jobs:
+            async for found in self._pages(group, others.topic, wanted, "" if seen is None else seen.cursor):
+                for job in found:
                     (children if is_retry and job.state == "failed" and not job.attempts else others).add(job)
-                cursor = page.next
+
+        found_count = sum(map(len, first + last))
+        if seen is not None and found_count > seen.job_count:  # older jobs have come into the wanted states
+            counts = f"{found_count:,} jobs match now, but only {seen.job_count:,} were counted"
+            raise InvalidJobRequest(f"{counts}, so none was changed; count them again")
 
         held_as = sorted(wanted.job_states())
         count = 0
@@ -166,8 +238,17 @@ class JobSearch:
         return await change(group, topic, ids, set(states), "", skips_others=True)
 
 
+def existing_queues(coordinator: QueueCoordinator, group: str, topics: list[str]) -> list[ServedQueue]:
+    """The queues for these topics, without those that were deleted a moment ago."""
+    queues = []
+    for topic in topics:
+        with suppress(UnknownQueue, UnknownTopic):
+            queues.append(coordinator.find(group, topic))
+    return queues
+
+
 async def _open_logs(
-    queues: list[ServedQueue], wanted: JobFilter, places: dict[int, Place] | None
+    queues: list[ServedQueue], wanted: JobSelection, places: dict[int, Place] | None
 ) -> list[SearchedLog]:
     """The logs to search: those in the `places` of a cursor, or all."""
     if places is None:
@@ -180,7 +261,7 @@ async def _open_logs(
     return logs
 
 
-def _logs_of(served: ServedQueue, wanted: JobFilter) -> list[SearchedLog]:
+def _logs_of(served: ServedQueue, wanted: JobSelection) -> list[SearchedLog]:
     logs: list[SearchedLog] = []
     if wanted.job_states():
         logs += [Unfinished(served, index, wanted) for index in range(served.queue.topic().partition_count)]

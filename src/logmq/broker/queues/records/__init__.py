@@ -1,7 +1,10 @@
 """The results and records of jobs, after their attempts have ended.
 
 results.py      moves results and records to their topic, keeps them there, and finds them again
-task_counts.py  outcomes and durations by task
+task_counts.py  outcomes and durations by task since the queue was loaded, for metrics and rates
+summaries.py    adds the stored records to these two, so that they survive a restart:
+activity.py     outcomes and durations by task, release and time
+failed_jobs.py  why each failed job has failed
 uuids.py        finds a job by its uuid
 job_index.py    finds the messages of a job in a log
 key_ranges.py   rules out most blocks of that index

@@ -23,6 +23,7 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters, original_of
 from logmq.broker.queues.letters.letter_topics import name_with_hash
 from logmq.broker.queues.records.job_index import IndexedLog, JobIndex
+from logmq.broker.queues.records.summaries import Summaries
 from logmq.broker.queues.records.task_counts import TaskCounts
 from logmq.broker.queues.state.changes import Finished, ResultsMoved
 from logmq.broker.queues.state.job_list import NEVER
@@ -82,6 +83,7 @@ class Results:
         entry = queue.context.registry.of_group(queue.state.group).get(queue.state.topic)
         self.hold = {name: one for name, one in (entry.letters if entry else {}).items() if name == self._name}
         """What retention has to leave of the topic, for jobs that run after others. See `Registration.letters`."""
+        self.summaries = Summaries(queue, dead_letters, self.counts, self._name, self._oldest())
         self._mover = queue.chore("moving results", self._run)
         self._moving = asyncio.Lock()
         self._has_moved = asyncio.Event()
@@ -225,7 +227,7 @@ class Results:
 
     def expired_ms(self) -> int:
         """The time up to which records have expired."""
-        return self._queue.context.clock.now_ms() - self._queue.settings.result_retention_ms
+        return self.summaries.expired_ms()
 
     def _is_kept(self, end: StoredEnd, expired_ms: int) -> bool:
         return end.time_ms > expired_ms and self._is_wanted(end)
@@ -258,6 +260,18 @@ class Results:
         """The index of the topic, if there is one."""
         topic = self._logs.topics.by_name.get(self._name)
         return None if topic is None else self._index_of(topic)
+
+    async def update_failures(self) -> None:
+        """Let `summaries.failed` have exactly the jobs that are failed now. Raises: Unavailable."""
+        failed = self.summaries.failed
+        async with failed.lock:
+            await self.summaries.read_failures()
+            unmoved = [one for one in self._state.unmoved_results.values() if one.end and one.end.outcome == "failed"]
+            async for start in in_turns(range(0, len(unmoved), _BATCH_COUNT), 1):
+                some = unmoved[start : start + _BATCH_COUNT]
+                messages = await self._messages(some)
+                failed.add_earlier([end for one in some for end in ends_of(one, messages)])
+            await failed.match_queue()
 
     async def _store_table(self, key: bytes, table: bytes) -> int:
         return await self._append_batch([BatchRecord(0, self._queue.context.clock.now_ms(), key, table)])
@@ -389,6 +403,7 @@ class Results:
         topic = await self._open_topic()
         partition = TopicPartition(topic.name, 0)
         appends = [_append_of(partition, batch) async for batch in in_turns(batches, _JOBS_PER_TURN // _BATCH_COUNT)]
+        await self.summaries.find_end()
         await wait_for_capacity(self._logs.records)
         places = all_stored(await self._logs.records.append(appends))
 
@@ -400,6 +415,7 @@ class Results:
         uuids = [end.record.uuid for batch in batches for end in batch if end.record and end.record.uuid]
         for listener in self._listeners:
             listener(uuids)
+        await self.summaries.add(batches)
 
     def _oldest(self) -> list[JobResult]:
         """As many as one move takes."""

@@ -1,4 +1,4 @@
-"""How the jobs of each task have ended, and how long they have waited and run. This is not stored."""
+"""How the jobs of each task have ended, and how long they have waited and run, since the queue was loaded."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class TaskCounts:
         for end in ends:
             if (record := end.record) is None or record.task is None:
                 continue
-            name = record.task if record.task in self._by_task else self._add(record.task)
+            name = self.name_of(record.task)
             counters = self._by_task[name]
             counters.outcomes[record.outcome] = counters.outcomes.get(record.outcome, 0) + 1
             if end.is_reported:  # its acknowledgement may have been counted before a restart
@@ -71,8 +71,10 @@ class TaskCounts:
                 counters.waiting_s += waiting_s
                 counters.waiting_max_s = max(counters.waiting_max_s, waiting_s)
 
-    def _add(self, task: str) -> str:
-        """Returns the name under which a task is counted. Producers choose them, so those beyond a limit share one."""
+    def name_of(self, task: str) -> str:
+        """The name under which a task is counted. Producers choose them, so those beyond a limit share one."""
+        if task in self._by_task:
+            return task
         is_full = OTHER_TASKS in self._by_task or len(self._by_task) >= QUEUE_TASK_NAMES_MAX
         name = OTHER_TASKS if is_full or sum(self._name_counts.values()) >= BROKER_TASK_NAMES_MAX else task
         if name not in self._by_task:

@@ -7,5 +7,7 @@ waiting.py          waits until jobs are finished or dead
 changing.py         retries and cancels jobs
 search_logs.py      reads a queue's unfinished jobs backwards, for a search
 search_records.py   the same for the records of its jobs
+selection.py        the criteria of a search
+failures.py         groups failed jobs by their causes, and sums up attempts for charts
 arguments.py        the arguments of a job as text
 """

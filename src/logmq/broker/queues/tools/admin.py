@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 from logmq.broker.queues.intake.held_back import HeldJobs
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.partition_state import Jobs
+from logmq.limits import JOB_SEARCH_TIME_S
 from logmq.wire.jobs import JobState
 
 
@@ -28,6 +29,18 @@ async def bring_up_to_date(served: ServedQueue, *, reads_ahead: bool = True) -> 
     served.queue.topic()
     served.intake.tidy()
     served.dead_letters.lookup.report()
+
+
+async def count_latest(queues: Sequence[ServedQueue]) -> None:
+    """Let the activity of queues have the jobs that have just ended, and as many earlier ones as a moment allows.
+
+    Raises: Unavailable.
+    """
+    await asyncio.gather(*[served.results.wait_for_move() for served in queues])
+    if queues:
+        deadline_s = queues[0].queue.context.clock.monotonic() + JOB_SEARCH_TIME_S
+        for served in queues:
+            await served.results.summaries.count_until(deadline_s)
 
 
 def lists_of(served: ServedQueue, index: int, states: Collection[JobState]) -> list[Jobs]:

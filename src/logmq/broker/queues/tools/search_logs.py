@@ -16,6 +16,7 @@ from operator import itemgetter
 from typing import TypeAlias
 
 from logmq.broker.consuming.records import size_of
+from logmq.broker.queues.letters.dead_letters import reason_in
 from logmq.broker.queues.lookup.states import report_of
 from logmq.broker.queues.messages.reading import Selection, Window
 from logmq.broker.queues.serving.served import ServedQueue
@@ -23,18 +24,21 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.tools.admin import lists_of
 from logmq.broker.queues.tools.arguments import arguments_of, shown
+from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import OffsetOutOfRange
 from logmq.limits import KIB, READ_SIZE
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.batches import CONTROL, BatchHeader
 from logmq.records.records import BatchRecord
+from logmq.wire.failure_causes import summary_of
 from logmq.wire.http.tasks import FoundJob, found_state, queue_name
 from logmq.wire.job_records import identity_of
-from logmq.wire.jobs import JobFilter, JobId, JobState
+from logmq.wire.jobs import JobId, JobState
 
 _BLOCK_COUNT_MIN = 16
 _BLOCK_COUNT_MAX = 256
 """Jobs in a block, which takes some 3 ms. Blocks begin small, and grow while they have less than `READ_SIZE` bytes."""
+_LETTERS_AT_ONCE = 50
 _SIZE_PER_MESSAGE = KIB
 _PLAIN_OFFSETS_PER_JOB = 50
 """The offsets of a plain topic count bytes."""
@@ -47,7 +51,7 @@ Place: TypeAlias = tuple[int, ...]
 class SearchedLog(ABC):
     """The place of a search in one log. Not thread-safe. Its coroutines raise Damaged, Unavailable and UnknownTopic."""
 
-    def __init__(self, served: ServedQueue, number: int, wanted: JobFilter) -> None:
+    def __init__(self, served: ServedQueue, number: int, wanted: JobSelection) -> None:
         self.served = served
         self.number = number
         """A partition of the queue's topic, or `RESULTS_LOG`."""
@@ -168,6 +172,7 @@ class Unfinished(SearchedLog):
 
         found: list[tuple[Place, FoundJob]] = []
         times_ms = []
+        errors: dict[int, str] = {}
         messages: AsyncIterator[tuple[JobId, BatchRecord | None]]
         if unread is not None and (not known or known[0] < unread.end):
             start = unread.start
@@ -175,11 +180,13 @@ class Unfinished(SearchedLog):
         else:
             known = [offset for offset in known if unread is None or offset >= unread.end]
             start = known[-1] if known else self._start
+            known = list(filter(self._has_wanted_failure, known))
+            errors = await self._errors_of_dead(known) if self._wanted.words else {}
             messages = self._messages_of([JobId(self.number, offset) for offset in known])
         async for id, message in messages:
             if message is not None:
                 times_ms.append(message.timestamp_ms)
-            if (job := self._match(id, message)) is not None:
+            if (job := self._match(id, message, errors.get(id.offset))) is not None:
                 found.append(((id.offset + 1,), job))
 
         self.found.extend(reversed(found))
@@ -196,6 +203,29 @@ class Unfinished(SearchedLog):
         offsets += jobs.failed if JobState.DEAD in states else ()
         return nlargest(count, [offset for offset in offsets if self._start <= offset < self._end])
 
+    def _has_wanted_failure(self, offset: int) -> bool:
+        """A job that has failed since the search began has no known failure yet, and is left out."""
+        if not self._wanted.needs_failures:
+            return True
+        if self.served.queue.state.partitions[self.number].state_of(offset) is not JobState.DEAD:
+            return self._wanted.job_states() != {JobState.DEAD}
+        if (failure := self.served.results.summaries.failed.get(JobId(self.number, offset))) is None:
+            return False
+        kind, time_ms = failure
+        return self._wanted.has_failure(kind.cause.id, kind.release, time_ms)
+
+    async def _errors_of_dead(self, offsets: list[int]) -> dict[int, str]:
+        """What the dead letters of those of these jobs say that have one."""
+        errors: dict[int, str] = {}
+        offsets = sorted(offsets)
+        for start in range(0, len(offsets), _LETTERS_AT_ONCE):
+            some = offsets[start : start + _LETTERS_AT_ONCE]
+            letters = await self.served.dead_letters.lookup.letters_of_dead(self.number, some)
+            errors |= {offset: reason_in(letter) for offset, letter in letters.items()}
+            if letters:
+                await asyncio.sleep(0)
+        return errors
+
     def _last_unread(self, topic: TopicMetadata, count: int) -> Range | None:
         """The next offsets that the queue has not read, if jobs among them can match."""
         if self._wanted.job_states().isdisjoint({JobState.READY, JobState.DELAYED}):
@@ -210,17 +240,19 @@ class Unfinished(SearchedLog):
                 return Range(start, end)
         return None
 
-    def _match(self, id: JobId, message: BatchRecord | None) -> FoundJob | None:
+    def _match(self, id: JobId, message: BatchRecord | None, letter_error: str | None) -> FoundJob | None:
         wanted = self._wanted
         time_ms = None if message is None or message.timestamp_ms < 0 else message.timestamp_ms
         task, uuid = identity_of(message)
-        if wanted.task not in {None, task} or not wanted.has_time(time_ms or 0):
+        if wanted.task not in {None, task} or not wanted.has_time(time_ms or 0) or not wanted.has_message(message):
             return None
-        arguments = [] if message is None else arguments_of(message)
-        if not wanted.has_words(id, uuid, task, arguments):
+        if not self._has_wanted_failure(id.offset):  # it may have failed while its message was read
             return None
 
         job = report_of(self.served, id, message)
+        arguments = [] if message is None else arguments_of(message)
+        if not wanted.has_words(id, uuid, task, [*arguments, summary_of(letter_error or job.error)]):
+            return None
         state = found_state(self.served.queue.state.group, job)
         if job.state is None or not wanted.has_state(state):
             return None

@@ -21,13 +21,15 @@ from logmq.broker.queues.state.values import RESULTS_LOG, Range
 from logmq.broker.queues.storing.stored_ends import REPORTED, StoredEnd, stored_end_of
 from logmq.broker.queues.tools.arguments import arguments_of, shown
 from logmq.broker.queues.tools.search_logs import Place, SearchedLog
+from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import Damaged, Unavailable
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records.batches import BatchHeader
 from logmq.records.records import BatchRecord
 from logmq.turns import in_turns
+from logmq.wire.failure_causes import summary_of
 from logmq.wire.http.tasks import FoundJob, FoundState, found_state
-from logmq.wire.jobs import JobFilter, JobId, JobState
+from logmq.wire.jobs import JobId, JobState
 
 _MOVE_DELAY_MS = 5_000
 _INDEX_PRECISION_COUNT = 1_000
@@ -49,7 +51,7 @@ class _Unmoved(NamedTuple):
 class Ended(SearchedLog):
     """The jobs that have records."""
 
-    def __init__(self, served: ServedQueue, wanted: JobFilter) -> None:
+    def __init__(self, served: ServedQueue, wanted: JobSelection) -> None:
         super().__init__(served, RESULTS_LOG, wanted)
         self._outcomes = wanted.outcomes()
         self._unmoved: list[_Unmoved] = []
@@ -177,12 +179,12 @@ class Ended(SearchedLog):
         self._end = start
 
     def _is_worth_decoding(self, header: BatchHeader, batch: bytes) -> bool:
-        """Records are JSON, so a batch that lacks the wanted outcomes or task is recognized by its bytes."""
-        task = self._wanted.task
-        has_task = task is None or msgspec.json.encode(task) in batch
+        """Records are JSON, so a batch that lacks the wanted outcomes or names is recognized by its bytes."""
+        names = self._wanted.task, self._wanted.release
+        has_names = all(name is None or msgspec.json.encode(name) in batch for name in names)
         has_outcome = any(outcome.encode() in batch for outcome in self._outcomes)
         has_reports = "acknowledged" in self._outcomes and REPORTED in batch
-        if header.compression or (has_task and (has_outcome or has_reports)):
+        if header.compression or (has_names and (has_outcome or has_reports)):
             return super()._is_worth_decoding(header, batch)
         self._reached_ms = min(self._reached_ms, header.max_timestamp_ms)
         return False
@@ -205,7 +207,7 @@ class Ended(SearchedLog):
         if end.has_next_attempt:
             return False
         wanted = self._wanted
-        return wanted.task in {None, record.task} and wanted.has_time(end.time_ms) and wanted.has_state(self._word(end))
+        return wanted.has_time(end.time_ms) and wanted.has_record(record) and wanted.has_state(self._word(end))
 
     def _word(self, end: StoredEnd) -> FoundState:
         """The state of a job if this is its last record."""
@@ -215,12 +217,14 @@ class Ended(SearchedLog):
         record = end.record
         assert record is not None
         arguments = [] if message is None else arguments_of(message)
-        if not self._wanted.has_words(end.id, record.uuid, record.task, arguments):
+        if not self._wanted.has_words(end.id, record.uuid, record.task, [*arguments, summary_of(record.error or "")]):
             return None
-        if not self.served.results.belongs_to(end, message):
+        if not self._wanted.has_message(message) or not self.served.results.belongs_to(end, message):
             return None
 
         held_as = state_of(self.served, end.id)
+        if held_as is None and self._wanted.skips_records:
+            return None
         if held_as is not None and not self._is_old_dead_job(record.outcome, held_as, message):
             return None
         queue, topic = self._names()

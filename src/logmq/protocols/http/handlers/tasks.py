@@ -1,31 +1,35 @@
-"""All queues of an application together: its tasks and workers, and searching, retrying and cancelling jobs."""
+"""All queues of an application together: its tasks, failures and workers, and searching and changing jobs."""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
+from contextlib import suppress
 
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.groups.offsets import check_group_name
-from logmq.errors import UnknownGroup, UnknownQueue
+from logmq.broker.queues.tools.failures import task_history
+from logmq.broker.queues.tools.selection import JobSelection
+from logmq.errors import InvalidJobRequest, RequestError, UnknownGroup, UnknownQueue
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.security.access import Operation, ResourceType
 from logmq.turns import in_turns
-from logmq.wire.http.queues import JobCount
 from logmq.wire.http.tasks import (
-    CANCELLED_BY_DEFAULT,
-    RETRIED_BY_DEFAULT,
     ApplicationQuery,
+    ChangedJobs,
+    FailureList,
+    FailuresQuery,
     FoundJobs,
     JobSearchQuery,
     TaskLine,
     TaskList,
+    TaskQuery,
     TaskTimes,
     TaskToCancel,
     TaskToRetry,
@@ -34,7 +38,7 @@ from logmq.wire.http.tasks import (
     queue_name,
 )
 from logmq.wire.job_state import as_task_word
-from logmq.wire.jobs import JOB_BUCKETS_S, JobFilter, QueueReport, TaskCounters, WorkerReport
+from logmq.wire.jobs import JOB_BUCKETS_S, QueueReport, TaskCounters, WorkerReport
 
 _TASK_TO_RETRY = msgspec.json.Decoder(TaskToRetry)
 _TASK_TO_CANCEL = msgspec.json.Decoder(TaskToCancel)
@@ -43,11 +47,18 @@ _QUANTILE = 0.95
 
 async def list_tasks(request: Request) -> Response:
     """List the tasks of an application with their outcomes, recent rates, durations and waiting times."""
+    query = query_of(request, ApplicationQuery)
+    is_counting = False
+    if topics := await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.DESCRIBE):
+        with suppress(RequestError):  # a coordinator of an earlier release counts only since its start
+            is_counting = not await context_of(request).broker.queues.failures.count_stored(query.group, topics)
+
     by_task: defaultdict[str, dict[str, TaskCounters]] = defaultdict(dict)
     for report in await _reports(request, counts_latest=True):
         for task, counters in report.tasks.items():
             by_task[task][queue_name(report.group, report.topic)] = counters
-    return answer_json(TaskList([_task_line(task, by_task[task]) async for task in in_turns(sorted(by_task))]))
+    lines = [_task_line(task, by_task[task]) async for task in in_turns(sorted(by_task))]
+    return answer_json(TaskList(lines, is_counting))
 
 
 def _task_line(task: str, by_queue: dict[str, TaskCounters]) -> TaskLine:
@@ -95,6 +106,26 @@ def _quantile_s(counts: list[int]) -> float:
     return lower_s
 
 
+async def describe_history(request: Request) -> Response:
+    """Get the outcomes and durations of one task, or of all, by minute, by half hour and by release."""
+    query = query_of(request, TaskQuery)
+    context = context_of(request)
+    topics = await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.DESCRIBE)
+    if not topics:
+        return answer_json(await task_history([], query.task, context.clock.now_ms()))
+    return answer_json(await context.broker.queues.failures.history(query.group, topics, query.task))
+
+
+async def list_failures(request: Request) -> Response:
+    """List the failed jobs of an application, grouped by task, type of exception and place in the code."""
+    query = query_of(request, FailuresQuery)
+    topics = await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.READ)
+    if not topics:
+        return answer_json(FailureList([], 0, 0, []))
+    reports = context_of(request).broker.queues.failures
+    return answer_json(await reports.failures(query.group, topics, query.task, query.release, query.since_ms))
+
+
 async def list_workers(request: Request) -> Response:
     """List the workers of an application that hold jobs or wait for one, each with its queues."""
     by_name: defaultdict[str, dict[str, WorkerReport]] = defaultdict(dict)
@@ -118,34 +149,55 @@ async def search_jobs(request: Request) -> Response:
         return answer_json(FoundJobs([], None))
 
     states = [] if query.state is None else [as_task_word(query.state)]
-    wanted = JobFilter(query.task, states, query.search.casefold().split(), query.since_ms, query.until_ms)
     search = context_of(request).broker.queues.search
-    return answer_json(await search.page(query.group, topics, wanted, query.after, query.limit))
+    return answer_json(await search.page(query.group, topics, _selection(query, states), query.after, query.limit))
+
+
+def _selection(given: JobSearchQuery | TaskToRetry | TaskToCancel, states: list[str]) -> JobSelection:
+    return JobSelection(
+        given.task,
+        states,
+        given.search.casefold().split(),
+        given.since_ms,
+        given.until_ms,
+        release=given.release,
+        failure=given.failure,
+        schedule=given.schedule,
+    )
 
 
 async def retry_task(request: Request) -> Response:
-    """Make the jobs of a task ready now. A failed job starts again with its first attempt."""
-    body = await json_of(request, _TASK_TO_RETRY)
-    topics, states = await _chosen(request, body, body.states or RETRIED_BY_DEFAULT)
-    search = context_of(request).broker.queues.search
-    return answer_json(JobCount(await search.retry(body.group, topics, body.task, states)))
+    """Make the jobs that match ready now, or count them. A failed job starts again with its first attempt."""
+    return await _change(request, await json_of(request, _TASK_TO_RETRY))
 
 
 async def cancel_task(request: Request) -> Response:
-    """Drop the jobs of a task. A running job is told, and is dropped when its attempt ends."""
-    body = await json_of(request, _TASK_TO_CANCEL)
-    topics, states = await _chosen(request, body, body.states or CANCELLED_BY_DEFAULT)
+    """Drop the jobs that match, or count them. A running job is told, and is dropped when its attempt ends."""
+    return await _change(request, await json_of(request, _TASK_TO_CANCEL))
+
+
+async def _change(request: Request, body: TaskToRetry | TaskToCancel) -> Response:
+    about(request, _audited(body))
+    topics = await _topics(request, body.group, body.queue, Operation.READ, Operation.READ)
+    if not (body.filters() or body.dry_run or body.preview):
+        raise InvalidJobRequest("name a task or another filter, or pass the `preview` of a dry run")
+    if not topics:
+        return answer_json(ChangedJobs(0))
+
     search = context_of(request).broker.queues.search
-    return answer_json(JobCount(await search.cancel(body.group, topics, body.task, states)))
+    wanted = _selection(body, body.chosen_states())
+    if body.dry_run:
+        return answer_json(await search.preview(body.group, topics, wanted))
+    count = await search.change(body.group, topics, wanted, body.preview, is_retry=isinstance(body, TaskToRetry))
+    return answer_json(ChangedJobs(count))
 
 
-async def _chosen(
-    request: Request, body: TaskToRetry | TaskToCancel, names: Sequence[str]
-) -> tuple[list[str], list[str]]:
-    """The topics and the states of a change, which also goes into the audit log."""
-    states = sorted(set(map(as_task_word, names)))
-    about(request, f"{check_group_name(body.group)}/{body.queue or '*'} task {body.task} {','.join(states)}")
-    return await _topics(request, body.group, body.queue, Operation.READ, Operation.READ), states
+def _audited(body: TaskToRetry | TaskToCancel) -> str:
+    """The target of a change in the audit log. The words of a search are left out, since they may be personal data."""
+    parts = [f"{check_group_name(body.group)}/{body.queue or '*'}"]
+    parts += ["search" if name == "search" else f"{name} {value}" for name, value in body.filters().items()]
+    parts.append(",".join(body.chosen_states()))
+    return " ".join([*parts, "(dry run)"] if body.dry_run else parts)
 
 
 async def _reports(request: Request, *, counts_latest: bool = False) -> list[QueueReport]:

@@ -1,0 +1,104 @@
+/** Retries or cancels the jobs that match a filter, after counting them. Jobs that come later are left alone. */
+
+import { useSignal } from "@preact/signals";
+import { getGroup } from "../../api/broker";
+import type { JobAction } from "../../api/queues";
+import { changeJobs, countJobs, type JobFilter, type TaskState } from "../../api/tasks";
+import { plural, timestamp } from "../../logic/format";
+import { useResource } from "../../resource";
+import { FormDialog } from "../../ui/form-dialog";
+import { Facts, Problem } from "../../ui/page";
+
+const OFFERED: Record<JobAction, TaskState[]> = { retry: ["failed", "delayed", "waiting"], cancel: ["ready", "delayed", "waiting", "running", "failed"] };
+const USUAL: Record<JobAction, TaskState[]> = { retry: ["failed"], cancel: ["ready", "delayed", "waiting"] };
+
+const labelOf = (state: TaskState) => state.charAt(0).toUpperCase() + state.slice(1);
+
+/** Of the jobs that a queue holds, only the failed ones have a release or a failure. */
+const stateOf = ({ state, release, failure }: JobFilter) => state || (release || failure ? "failed" : "");
+
+/** Whether an action applies to any of the jobs that a filter can find. */
+export const applies = (action: JobAction, filter: JobFilter) => stateOf(filter) === "" || OFFERED[action].includes(stateOf(filter) as TaskState);
+
+export const useMayChange = (group: string) => useResource(group, (signal) => getGroup(group, signal)).data.value?.operations.includes("read") ?? false;
+
+interface Props {
+  filter: JobFilter;
+  /** Stands for the id of the filter's failure. */
+  failureName?: string;
+  action: JobAction;
+  onDone: () => void;
+  onClose: () => void;
+}
+
+export function ChangeJobs({ filter, failureName, action, onDone, onClose }: Props) {
+  const onlyState = stateOf(filter) as TaskState | "";
+  const states = useSignal(onlyState ? [onlyState] : USUAL[action]);
+  const toggle = (state: TaskState) => (states.value = states.value.includes(state) ? states.value.filter((each) => each !== state) : [...states.value, state]);
+
+  // A count is only ever used with the states for which it was made.
+  const chosen = states.value;
+  const { data, error, reload } = useResource(chosen.join(), async (signal) => ({ chosen, ...(await countJobs(filter, action, chosen, signal)) }));
+  const counted = data.value?.chosen === chosen ? data.value : null;
+
+  const submit = async () => {
+    try {
+      return await changeJobs(filter, action, chosen, counted!.preview!);
+    } catch (failure) {
+      reload();
+      throw failure;
+    }
+  };
+
+  const verb = action === "retry" ? "Retry" : "Cancel";
+  const jobs = counted === null ? "jobs" : plural(counted.count, "job");
+  return (
+    <FormDialog
+      title={`${verb} ${jobs}?`}
+      action={`${verb} ${jobs}`}
+      dismiss="Close"
+      danger={action === "cancel"}
+      disabled={!counted?.count}
+      submit={submit}
+      done={(changed) => (action === "cancel" ? `Cancelled ${plural(changed, "job")}` : `Made ${plural(changed, "job")} ready`)}
+      onDone={onDone}
+      onClose={onClose}
+    >
+      <Facts facts={factsOf(filter, failureName ?? filter.failure, onlyState)} />
+      {onlyState === "" && (
+        <fieldset class="task-states">
+          <legend class="unseen">States</legend>
+          {OFFERED[action].map((state) => (
+            <label key={state}>
+              <input type="checkbox" checked={chosen.includes(state)} onChange={() => toggle(state)} /> {labelOf(state)}
+            </label>
+          ))}
+        </fieldset>
+      )}
+      {error.value !== null ? <Problem error={error.value} onRetry={reload} /> : <p role="status">{effectOf(action, counted?.count)}</p>}
+    </FormDialog>
+  );
+}
+
+function factsOf(filter: JobFilter, failure: string, state: string): [string, string][] {
+  const time = (time_ms: number | null) => (time_ms === null ? "" : timestamp(time_ms).slice(0, -4));
+  const facts: [string, string][] = [
+    ["Task", filter.task || "any"],
+    ["Queue", filter.queue || "any"],
+    ["State", state],
+    ["Failure", failure],
+    ["Release", filter.release || (state === "failed" ? "any" : "")],
+    ["Schedule", filter.schedule],
+    ["Words", filter.search],
+    ["From", time(filter.since_ms)],
+    ["Until", time(filter.until_ms)],
+  ];
+  return facts.filter(([, value]) => value !== "");
+}
+
+function effectOf(action: JobAction, count: number | undefined): string {
+  if (count === undefined) return "Counting…";
+  if (count === 0) return "The queues hold no such job.";
+  const effect = action === "retry" ? "They become ready now, and failed ones start again with their first attempt." : "They will not run, and running ones are told to stop.";
+  return `${effect} Jobs that arrive or fail after this count are left alone.`;
+}

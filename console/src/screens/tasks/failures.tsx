@@ -1,0 +1,157 @@
+/** The failed jobs of an application, grouped by their causes, with the buttons that retry and cancel them. */
+
+import { useSignal } from "@preact/signals";
+import type { ComponentChildren } from "preact";
+import { brokerNow } from "../../api/clock";
+import type { JobAction } from "../../api/queues";
+import { NO_FILTER, type FailureGroup, type FailureList, type Scope } from "../../api/tasks";
+import { ago, count, plural, timestamp } from "../../logic/format";
+import { partsOfError } from "../../logic/jobs";
+import { Button } from "../../ui/controls";
+import { Dialog } from "../../ui/dialog";
+import { Grid, type Column } from "../../ui/grid";
+import { Facts, Notice } from "../../ui/page";
+import { ChangeJobs } from "./change-jobs";
+import { keyOf } from "./found-jobs";
+import { tasksLink } from "./links";
+import { OTHER_TASKS } from "./task-table";
+
+const SHOWN_FIRST = 5;
+
+interface Props {
+  scope: Scope;
+  task: string;
+  release: string;
+  failures: FailureList;
+  mayChange: boolean;
+  onChange: () => void;
+}
+
+export function Failures({ scope, task, release, failures, mayChange, onChange }: Props) {
+  const { groups, total, job_count } = failures;
+  const showsAll = useSignal(false);
+  const openId = useSignal<string | null>(null);
+  const changing = useSignal<{ action: JobAction; group?: FailureGroup | undefined } | null>(null);
+  const open = groups.find(({ id }) => id === openId.value);
+
+  const filtersOf = (group?: FailureGroup) => ({ task: group?.task && group.task !== OTHER_TASKS ? group.task : task, release, state: "failed", failure: group?.id ?? "" });
+  const buttons = (group?: FailureGroup) => (
+    <>
+      <a class="button" href={tasksLink("jobs", scope, filtersOf(group))}>
+        List jobs
+      </a>
+      {mayChange && (group ? [group] : groups).some(({ retryable }) => retryable > 0) && (
+        <>
+          <Button onClick={() => (changing.value = { action: "cancel", group })}>{group ? "Cancel jobs…" : "Cancel all…"}</Button>
+          <Button look={group || release ? "primary" : "plain"} onClick={() => (changing.value = { action: "retry", group })}>
+            {group ? "Retry jobs…" : "Retry all…"}
+          </Button>
+        </>
+      )}
+    </>
+  );
+  const close = () => {
+    changing.value = null;
+    openId.value = null;
+  };
+
+  const change = changing.value;
+  return (
+    <section class="task-section" aria-label="Failed jobs">
+      <header>
+        <h2>
+          {job_count === 0 ? "No failed jobs" : plural(job_count, "failed job")}
+          {release && ` in release ${release}`}
+        </h2>
+        {release && <a href={tasksLink("", scope, { task })}>Show all releases</a>}
+        {job_count > 0 && <div class="actions">{buttons()}</div>}
+      </header>
+      {job_count > 0 && (
+        <Grid
+          name="failures"
+          label="Failures"
+          columns={COLUMNS}
+          rows={showsAll.value ? groups : groups.slice(0, SHOWN_FIRST)}
+          keyOf={(group) => group.id}
+          onOpen={(group) => (openId.value = group.id)}
+          rowHeight={54}
+          narrowRowHeight={64}
+        />
+      )}
+      {!showsAll.value && total > SHOWN_FIRST && (
+        <Button look="quiet" onClick={() => (showsAll.value = true)}>
+          Show {groups.length - SHOWN_FIRST} smaller groups
+        </Button>
+      )}
+      {showsAll.value && total > groups.length && <p class="field-note">{`These are the largest of ${count(total)} groups. Choose a task or a release to see others.`}</p>}
+      {open && !change && <GroupDialog scope={scope} group={open} actions={buttons(open)} onClose={close} />}
+      {change && (
+        <ChangeJobs
+          filter={{ ...NO_FILTER, ...scope, ...filtersOf(change.group) }}
+          failureName={change.group ? nameOf(change.group) : ""}
+          action={change.action}
+          onDone={onChange}
+          onClose={close}
+        />
+      )}
+    </section>
+  );
+}
+
+const nameOf = ({ exception, place }: FailureGroup) => (exception || "No reason given") + (place === null ? "" : ` at ${place}`);
+
+const releasesOf = ({ releases }: FailureGroup) =>
+  releases.length === 1 ? (releases[0]!.release ?? "") : releases.map((one) => `${one.release ?? "unknown"} (${count(one.count)})`).join(", ");
+
+const when = (time_ms: number) => <time title={timestamp(time_ms)}>{ago(time_ms, brokerNow())}</time>;
+
+const COLUMNS: Column<FailureGroup>[] = [
+  {
+    title: "Failure",
+    name: "name",
+    cell: (group) => (
+      <div class="two-lines">
+        <span class="name">{partsOfError(group.example?.error ?? group.exception).summary || "No reason given"}</span>
+        <span class="quiet">{[group.task, group.place].filter(Boolean).join(" · ")}</span>
+      </div>
+    ),
+  },
+  { title: "Release", name: "releases", cell: (group) => <span title={releasesOf(group)}>{releasesOf(group) || "–"}</span> },
+  { title: "First", name: "first", end: true, cell: (group) => when(group.first_ms) },
+  { title: "Last", name: "last", end: true, cell: (group) => when(group.last_ms) },
+  { title: "Jobs", name: "failed", end: true, cell: (group) => <span>{count(group.count)}</span> },
+];
+
+function GroupDialog({ scope, group, actions, onClose }: { scope: Scope; group: FailureGroup; actions: ComponentChildren; onClose: () => void }) {
+  const { example } = group;
+  const error = partsOfError(example?.error ?? "");
+  const call = example && (
+    <a href={tasksLink("jobs", scope, { state: "failed", failure: group.id, job: keyOf(example) })}>
+      {example.task ?? `job ${example.id}`}({example.arguments ?? "…"})
+    </a>
+  );
+  const facts: [string, ComponentChildren][] = [
+    ["Jobs", count(group.count)],
+    ["Task", group.task],
+    ["Queue", group.queues.join(", ")],
+    ["Release", releasesOf(group)],
+    ["Failed", `${timestamp(group.first_ms).slice(0, -4)} to ${timestamp(group.last_ms).slice(0, -4)}`],
+    ["Group", <span class="mono">{group.id}</span>],
+    ["Latest job", call],
+  ];
+  return (
+    <Dialog title={nameOf(group)} look="wide" actions={actions} onClose={onClose}>
+      <div class="message job">
+        <Facts facts={facts.filter(([, value]) => value)} />
+        {group.retryable < group.count && (
+          <Notice>{`Already acknowledged or dropped, as Celery's failed tasks are: ${plural(group.count - group.retryable, "job")}. To run those again, send them again.`}</Notice>
+        )}
+        {example?.error && (
+          <pre class="failure-error" tabIndex={0}>
+            {error.traceback.startsWith("Traceback") ? error.traceback : example.error}
+          </pre>
+        )}
+      </div>
+    </Dialog>
+  );
+}

@@ -1,0 +1,34 @@
+"""What `Client.list_failures` returns."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+
+from logmq.api.job_reports import FoundJob
+
+
+@dataclass(frozen=True, slots=True)
+class FailureGroup:
+    """The failed jobs of a task that have the same type of exception and the same place in the code.
+
+    Pass `id` as `failure` to `search_jobs`, `retry_jobs` or `cancel_jobs`. It stays the same across releases.
+    """
+
+    id: str
+    task: str | None
+    exception: str
+    """Such as `KeyError`. For an error that is no exception, its first line without numbers."""
+    place: str | None
+    """The innermost frame of your own code, such as `billing.py:42 in charge`; `None` without a traceback."""
+    count: int
+    retryable: int
+    """How many of the jobs can be retried. Those of Celery cannot."""
+    first: datetime
+    last: datetime
+    """When the first and the last of them failed."""
+    releases: dict[str | None, int]
+    """The number of jobs by the release of their worker; `None` if it had none, or their records have expired."""
+    queues: list[str]
+    example: FoundJob | None
+    """The job that failed last, with its traceback."""

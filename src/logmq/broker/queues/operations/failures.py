@@ -1,0 +1,52 @@
+"""The failures and the activity of an application, across its queues."""
+
+from __future__ import annotations
+
+from logmq.broker.queues.coordination.coordinator import QueueCoordinator
+from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.operations.search import existing_queues
+from logmq.broker.queues.tools.admin import bring_up_to_date, count_latest
+from logmq.broker.queues.tools.failures import list_failures, task_history
+from logmq.broker.tables.coordinators import Coordinators
+from logmq.broker.tables.routing import routed
+from logmq.wire.http.tasks import FailureList, TaskHistory
+
+
+class FailureReports:
+    """Works for every group of a cluster, on any broker. Not thread-safe. Callers check the client's rights.
+
+    The methods raise NotCoordinator, CoordinatorLoading and Unavailable.
+    """
+
+    def __init__(self, coordinators: Coordinators[QueueCoordinator], context: QueueContext) -> None:
+        self.coordinators = coordinators
+        self._clock = context.clock
+
+    @routed("queues.failures")
+    async def failures(
+        self, group: str, topics: list[str], task: str | None, release: str | None, since_ms: int
+    ) -> FailureList:
+        """The failed jobs of a group's queues for `topics`, grouped by their causes."""
+        queues = existing_queues(self.coordinators.of(group), group, topics)
+        for served in queues:
+            await bring_up_to_date(served, reads_ahead=False)
+            await served.results.update_failures()
+        found = await list_failures(queues, task, release, since_ms)
+
+        for served in queues:
+            served.queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
+        return found
+
+    @routed("queues.count_stored")
+    async def count_stored(self, group: str, topics: list[str]) -> bool:
+        """Count the records from before these queues were loaded, for a moment. Returns whether all are counted."""
+        queues = existing_queues(self.coordinators.of(group), group, topics)
+        await count_latest(queues)
+        return not any(served.results.summaries.is_counting for served in queues)
+
+    @routed("queues.task_history")
+    async def history(self, group: str, topics: list[str], task: str | None) -> TaskHistory:
+        """How the attempts in these queues have ended in the last 24 hours."""
+        queues = existing_queues(self.coordinators.of(group), group, topics)
+        await count_latest(queues)
+        return await task_history(queues, task, self._clock.now_ms())

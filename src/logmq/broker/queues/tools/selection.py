@@ -1,0 +1,71 @@
+"""Which jobs a search finds, with the criteria that brokers of earlier releases do not know."""
+
+from __future__ import annotations
+
+from msgspec.structs import astuple
+
+from logmq.records.records import BatchRecord
+from logmq.wire.failure_causes import cause_of
+from logmq.wire.http.schedules import NAME_HEADER
+from logmq.wire.job_records import JobRecord
+from logmq.wire.jobs import JobFilter, JobState
+
+
+class JobSelection(JobFilter, frozen=True, array_like=True):
+    """An earlier broker would ignore these fields and select too many jobs, so they are sent in a call of their own."""
+
+    release: str | None = None
+    """That of the worker that made the last attempt of a job that has ended."""
+    failure: str | None = None
+    """The `Cause.id` of a failed job."""
+    schedule: str | None = None
+    failed_by_ms: int | None = None
+    """Leaves out the jobs that have failed after this time."""
+
+    @classmethod
+    def of(cls, wanted: JobFilter) -> JobSelection:
+        """The same jobs."""
+        return cls(*astuple(wanted))
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether a `JobFilter` says the same."""
+        return (self.release, self.failure, self.schedule, self.failed_by_ms) == (None, None, None, None)
+
+    @property
+    def needs_failures(self) -> bool:
+        """Whether it depends on why or when dead jobs have failed."""
+        return JobState.DEAD in self.job_states() and (self._needs_end or self.failed_by_ms is not None)
+
+    @property
+    def _needs_end(self) -> bool:
+        return self.release is not None or self.failure is not None
+
+    def job_states(self) -> set[JobState]:
+        """See `JobFilter.job_states`."""
+        states = super().job_states()
+        return states & {JobState.DEAD} if self._needs_end else states
+
+    def outcomes(self) -> set[str]:
+        """See `JobFilter.outcomes`. A dead job that was enqueued before `since_ms` is found by its record."""
+        if self.skips_records:
+            return {"failed"} if self.since_ms and self.has_state("failed") else set()
+        return super().outcomes() if self.failure is None else super().outcomes() & {"failed"}
+
+    def has_failure(self, cause_id: str, release: str | None, time_ms: int) -> bool:
+        """Whether it finds a job that has failed in this way."""
+        is_in_time = self.failed_by_ms is None or time_ms <= self.failed_by_ms
+        return is_in_time and self.failure in {None, cause_id} and self.release in {None, release}
+
+    def has_record(self, record: JobRecord) -> bool:
+        """Whether it finds a job that has ended with this record."""
+        if self.task not in {None, record.task} or self.release not in {None, record.release}:
+            return False
+        cause_id = "" if self.failure is None else cause_of(record.task, record.error or "").id
+        return self.has_failure(cause_id, record.release, record.finished_ms)
+
+    def has_message(self, message: BatchRecord | None) -> bool:
+        """Whether it finds a job with this message."""
+        if self.schedule is None:
+            return True
+        return message is not None and (NAME_HEADER, self.schedule.encode()) in message.headers

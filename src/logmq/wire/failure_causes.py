@@ -1,0 +1,65 @@
+"""What the error of a failed job says about its cause: the type of the exception, and the place in the code.
+
+An error is a summary, which a Python traceback may follow (api/jobs/reasons.py). Failures have the same cause if they
+agree in the task, the exception, and the file, function and statement of the application's innermost frame. Line
+numbers and directories do not count, since they change from one release to the next.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import NamedTuple
+from zlib import crc32
+
+_TEXT_LENGTH_MAX = 120
+_TRACEBACK = re.compile(r'\n(?:[ +]*(?:Exception Group )?Traceback \(most|[ |]+File ")')
+_FRAME = re.compile(r'File "([^"\n]*)", line ([0-9]{1,9}), in ([^\n]*)(?:\n[ |]{4,}(?![ |]|File ")([^\n]*))?')
+_EXCEPTION = re.compile(r"[A-Za-z_][\w.<>]*(?=: |$)")
+_VARIABLE = re.compile(r"\S*[0-9]\S*")
+_LIBRARY = re.compile(r"^<frozen |/(?:site-packages|dist-packages|lib/python3[^/]*|Lib|logmq)/")
+
+
+class Cause(NamedTuple):
+    """Why a job has failed. Failures with the same `id` make a group."""
+
+    id: str
+    task: str | None
+    exception: str
+    """For an error that is no exception, its first line without numbers and ids."""
+    place: str | None
+    """Such as `billing.py:42 in charge`; None without a traceback."""
+
+
+def summary_of(error: str) -> str:
+    """An error without its traceback."""
+    traceback = _TRACEBACK.search(error)
+    return error if traceback is None else error[: traceback.start()]
+
+
+def cause_of(task: str | None, error: str) -> Cause:
+    """The cause of a failure with this error."""
+    first_line = error.partition("\n")[0][:_TEXT_LENGTH_MAX]
+    named = _EXCEPTION.match(first_line)
+    exception = _VARIABLE.sub("…", first_line) if named is None else named[0]
+
+    frames = _FRAME.findall(error)
+    if not frames:
+        return Cause(_id_of(task, exception), task, exception, None)
+    package = (task or "").partition(".")[0]
+    path, line, function, statement = next((one for one in reversed(frames) if _is_own(one[0], package)), frames[-1])
+    file = path.replace("\\", "/").rpartition("/")[2]
+    place = f"{file}:{line} in {function}"[:_TEXT_LENGTH_MAX]
+    return Cause(_id_of(task, exception, file, function, statement), task, exception, place)
+
+
+@lru_cache(maxsize=1_000)
+def _is_own(path: str, package: str) -> bool:
+    """Whether a file belongs to the application, which may be installed like a library."""
+    path = path.replace("\\", "/")
+    return f"-packages/{package}/" in path or _LIBRARY.search(path) is None
+
+
+def _id_of(*parts: str | None) -> str:
+    text = "\n".join([part or "" for part in parts])
+    return f"{crc32(text.encode()):08x}"

@@ -1,0 +1,302 @@
+"""Failed jobs are grouped by their causes, the counts survive a restart, and a change takes only what was counted."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
+
+from logmq.broker.queues.records import activity, failed_jobs, results, summaries
+from logmq.broker.queues.tools import admin
+from logmq.broker.queues.tools.selection import JobSelection
+from logmq.errors import InvalidJobRequest, Unavailable
+from logmq.wire.failure_causes import cause_of
+from logmq.wire.http.tasks import FailureGroup
+from logmq.wire.job_records import new_uuid
+from logmq.wire.jobs import OTHER_TASKS, Outcome, WorkerProfile
+
+HOUR_S = 3600
+
+
+def traceback_of(summary: str, *frames: tuple[str, int, str]) -> str:
+    entries = [f'  File "{path}", line {line}, in {function}\n    call()\n' for path, line, function in frames]
+    return f"{summary}\nTraceback (most recent call last):\n{''.join(entries)}{summary}"
+
+
+KEY_ERROR = traceback_of("KeyError: 'currency'", ("/app/shop/mail.py", 7, "mail"))
+TIMEOUT = traceback_of("TimeoutError: no answer", ("/app/shop/smtp.py", 30, "connect"))
+
+
+async def set_up(rig: Rig, **settings: object) -> None:
+    await rig.create()
+    await rig.configure(queue_job_records="true", **settings)
+    await rig.broker.queues.open(GROUP, TOPIC)
+
+
+async def enqueue(rig: Rig, *arguments: object, task: str = "shop.mail") -> None:
+    """One job for each argument, a second after those before."""
+    await asyncio.sleep(1)
+    calls = [{"task": task, "id": new_uuid(rig.clock.now_ms()), "kwargs": {"to": one}} for one in arguments]
+    await rig.send(*[json.dumps(call).encode() for call in calls])
+
+
+async def run(rig: Rig, count: int, error: str | None = None, release: str = "", task: str = "shop.mail") -> None:
+    """Enqueue jobs, and let them succeed or fail for good."""
+    await enqueue(rig, *range(count), task=task)
+    await end(rig, count, error, release)
+
+
+async def end(rig: Rig, count: int, error: str | None, release: str = "") -> None:
+    jobs = await rig.take(count, profile=WorkerProfile(release))
+    await rig.ack(*jobs, outcome=Outcome.DONE if error is None else Outcome.REJECT, reason=error or "")
+
+
+async def groups(rig: Rig, release: str | None = None, since_ms: int = 0) -> list[FailureGroup]:
+    return (await rig.broker.queues.failures.failures(GROUP, [TOPIC], None, release, since_ms)).groups
+
+
+async def counts(rig: Rig, **filters: object) -> list[tuple[str, dict[str | None, int]]]:
+    """The exception of each group, and its jobs by release."""
+    found = await groups(rig, **filters)
+    return [(group.exception, {one.release: one.count for one in group.releases}) for group in found]
+
+
+async def outcomes(rig: Rig) -> dict[str, dict[str, int]]:
+    (report,) = await rig.broker.queues.reports(GROUP, counts_latest=True)
+    return {task: counters.outcomes for task, counters in report.tasks.items()}
+
+
+async def preview(rig: Rig, wanted: JobSelection) -> tuple[int, str]:
+    answer = await rig.broker.queues.search.preview(GROUP, [TOPIC], wanted)
+    return answer.count, answer.preview
+
+
+async def change(rig: Rig, wanted: JobSelection, seen: str | None = None, *, is_retry: bool = True) -> int:
+    return await rig.broker.queues.search.change(GROUP, [TOPIC], wanted, seen, is_retry=is_retry)
+
+
+def skip(rig: Rig, seconds: int) -> None:
+    rig.clock._start_ms += 1000 * seconds
+
+
+def test_a_cause_is_the_applications_innermost_frame_in_any_release() -> None:
+    library = ("/venv/lib/python3.13/site-packages/httpx/_client.py", 900, "send")
+    first = cause_of("shop.mail", traceback_of("httpx.Timeout: 1", ("/srv/41/mail.py", 7, "mail"), library))
+    moved = cause_of("shop.mail", traceback_of("httpx.Timeout: 2", ("C:\\42\\mail.py", 9, "mail"), library))
+    installed = ("/venv/lib/python3.13/site-packages/shop/mail.py", 7, "mail")
+
+    assert first[1:] == ("shop.mail", "httpx.Timeout", "mail.py:7 in mail")
+    assert first.id == moved.id == cause_of("shop.mail", traceback_of("httpx.Timeout", installed, library)).id
+    assert cause_of("shop.mail", traceback_of("OSError", library)).place == "_client.py:900 in send"
+    others = [KEY_ERROR, KEY_ERROR.replace("call()", "other()"), KEY_ERROR.replace("KeyError", "OSError"), TIMEOUT]
+    assert len({cause_of("shop.mail", error).id for error in others} | {cause_of("shop.bill", KEY_ERROR).id}) == 5
+
+
+def test_errors_without_a_traceback_are_grouped_without_their_numbers() -> None:
+    cause = cause_of("t", "the lock of worker web-1:47 expired after 30000 ms")
+    assert cause == cause_of("t", "the lock of worker web-2:11 expired after 5000 ms")
+    assert cause[2:] == ("the lock of worker … expired after … ms", None)
+
+
+@on_both_engines
+async def test_failures_and_counts_survive_a_crash(rig: Rig) -> None:
+    await set_up(rig)
+    await run(rig, 2, TIMEOUT, "v1")
+    await run(rig, 3, None, "v1")
+    await run(rig, 4, KEY_ERROR, "v2")
+    await asyncio.sleep(2)
+    await rig.restart(crash=True)
+    assert await outcomes(rig) == {"shop.mail": {"failed": 6, "done": 3}}
+
+    await run(rig, 1, TIMEOUT, "v2")
+    assert await counts(rig) == [("KeyError", {"v2": 4}), ("TimeoutError", {"v1": 2, "v2": 1})]
+    assert await counts(rig, release="v1") == [("TimeoutError", {"v1": 2})]
+    assert await counts(rig, since_ms=rig.clock.now_ms() - 500) == [("TimeoutError", {"v2": 1})]
+    assert await outcomes(rig) == {"shop.mail": {"failed": 7, "done": 3}}
+
+    _, timeouts = await groups(rig)
+    assert (timeouts.place, timeouts.retryable, timeouts.example.id) == ("smtp.py:30 in connect", 3, "0-9")
+    assert (timeouts.example.error, timeouts.example.arguments) == (TIMEOUT, "to=0")
+    assert timeouts.last_ms - timeouts.first_ms > 4000
+
+
+@on_one_broker
+async def test_a_move_that_is_repeated_counts_once(rig: SingleRig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """First the queue repeats it after a crash, and then both copies are in the topic."""
+    await set_up(rig)
+    with monkeypatch.context() as patch:
+        patch.setattr(results.Results, "_forget", lambda *_: (_ for _ in ()).throw(Unavailable("a crash")))
+        await run(rig, 3, KEY_ERROR)
+        await asyncio.sleep(0.5)
+        await rig.restart(crash=True)
+
+    assert await outcomes(rig) == {"shop.mail": {"failed": 3}}
+    await asyncio.sleep(2)
+    await rig.restart()
+    assert len(await rig.read(results.results_topic(GROUP, TOPIC))) == 6
+    assert await outcomes(rig) == {"shop.mail": {"failed": 3}}
+    assert await counts(rig) == [("KeyError", {None: 3})]
+
+
+@on_one_broker
+async def test_counting_goes_on_with_each_question(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    await set_up(rig)
+    for _ in range(3):
+        await run(rig, 50)
+    await asyncio.sleep(1)
+    await rig.restart()
+    monkeypatch.setattr(admin, "JOB_SEARCH_TIME_S", 0)
+    monkeypatch.setattr(summaries, "READ_SIZE", 1)
+
+    histories = [await rig.broker.queues.failures.history(GROUP, [TOPIC], None) for _ in range(3)]
+    first, *_, last = [(sum(one.hour.done), one.is_counting) for one in histories]
+    assert first in {(50, True), (100, True)}  # a read may return more than was asked for
+    assert last == (150, False)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@on_one_broker
+async def test_dead_letters_stand_in_for_expired_records(rig: Rig, restarts: bool) -> None:
+    await set_up(rig, queue_result_retention_ms="60s")
+    await run(rig, 2, KEY_ERROR, "v1")
+    await asyncio.sleep(70)
+    if restarts:
+        await rig.restart()
+
+    (group,) = await groups(rig)
+    assert (group.task, group.place, group.count, group.example.error) == (
+        "shop.mail",
+        "mail.py:7 in mail",
+        2,
+        KEY_ERROR,
+    )
+    assert await change(rig, JobSelection(states=["failed"], failure=group.id)) == 2
+    assert await groups(rig) == []
+
+
+@on_one_broker
+async def test_a_job_without_a_dead_letter_counts_as_long_as_its_record(rig: Rig) -> None:
+    await set_up(rig, queue_result_retention_ms="60s", errors_deadletterqueue_topic_name="none")
+    await run(rig, 2, KEY_ERROR)
+    await asyncio.sleep(1)
+
+    assert [(group.count, group.retryable) for group in await groups(rig)] == [(2, 0)]
+    assert (await preview(rig, JobSelection(states=["failed"], since_ms=1)))[0] == 0
+    await asyncio.sleep(60)
+    assert await groups(rig) == []
+
+
+@on_both_engines
+async def test_only_the_counted_failures_of_a_release_are_retried(rig: Rig) -> None:
+    await set_up(rig)
+    await run(rig, 2, KEY_ERROR, "v1")
+    await run(rig, 3, KEY_ERROR, "v2")
+    await enqueue(rig, "enqueued before the count")
+    wanted = JobSelection(states=["failed"], release="v2")
+    count, seen = await preview(rig, wanted)
+    await asyncio.sleep(1)
+    await end(rig, 1, KEY_ERROR, "v2")
+    await run(rig, 1, KEY_ERROR, "v2")
+    await asyncio.sleep(2)
+    await rig.restart()
+
+    assert count == await change(rig, wanted, seen) == 3
+    assert await counts(rig) == [("KeyError", {"v1": 2, "v2": 2})]
+
+    await end(rig, 3, TIMEOUT, "v2")  # the same jobs, which have failed again since the count
+    assert await change(rig, wanted, seen) == 0
+    await rig.restart()
+    assert await counts(rig) == [("KeyError", {"v1": 2, "v2": 2}), ("TimeoutError", {"v2": 3})]
+
+
+@on_one_broker
+async def test_a_change_takes_what_the_search_shows_and_never_more_than_was_counted(rig: Rig) -> None:
+    await set_up(rig)
+    await enqueue(rig, "ada running", "ada", "bob")
+    (running,) = await rig.take(lock_ms=600_000)
+    wanted = JobSelection("shop.mail", ["ready"], ["ada"])
+    count, seen = await preview(rig, wanted)
+    assert count == 1
+
+    await rig.ack(running, outcome=Outcome.RETURN)
+    with pytest.raises(InvalidJobRequest, match="2 jobs match now, but only 1 were counted"):
+        await change(rig, wanted, seen, is_retry=False)
+
+    _, seen = await preview(rig, wanted)
+    await enqueue(rig, "ada later")
+    assert await change(rig, wanted, seen, is_retry=False) == 2
+    assert (await rig.report()).ready == 2
+
+
+@on_one_broker
+async def test_a_change_finds_an_old_job_by_the_time_of_its_failure(rig: Rig) -> None:
+    await set_up(rig)
+    await run(rig, 1, KEY_ERROR)
+    await enqueue(rig, "old")
+    await asyncio.sleep(30)
+    wanted = JobSelection(states=["failed"], since_ms=rig.clock.now_ms())
+    await end(rig, 1, KEY_ERROR)
+
+    count, seen = await preview(rig, wanted)
+    assert count == await change(rig, wanted, seen) == 1
+
+
+@on_one_broker
+async def test_a_search_matches_the_error_but_not_its_traceback(rig: Rig) -> None:
+    await set_up(rig)
+    await run(rig, 1, KEY_ERROR)
+    await run(rig, 1, TIMEOUT)
+    await enqueue(rig, 1, 2)
+    delayed, done = await rig.take(2)
+    await rig.ack(delayed, outcome=Outcome.RETRY, reason=KEY_ERROR, duration_ms=600_000)
+    await rig.ack(done, outcome=Outcome.RETRY, reason=KEY_ERROR, duration_ms=0)
+    await end(rig, 1, None)
+    await asyncio.sleep(1)
+
+    async def states(*words: str) -> list[str]:
+        page = await rig.broker.queues.search.page(GROUP, [TOPIC], JobSelection(words=words), "", 50)
+        return [job.state for job in page.jobs]
+
+    assert await states("currency", "mail") == ["done", "delayed", "failed"]
+    assert await states("smtp.py") == []
+
+
+@pytest.mark.slow
+@on_one_broker
+async def test_history_has_the_releases_and_ends_after_a_day(rig: Rig) -> None:
+    await set_up(rig)
+    await run(rig, 2, None, "v1")
+    await run(rig, 1, None, "v1", task="shop.bill")
+    skip(rig, 2 * HOUR_S)
+    await enqueue(rig, 1)
+    jobs = await rig.take(profile=WorkerProfile("v2"))
+    await asyncio.sleep(3)
+    await rig.ack(*jobs, outcome=Outcome.REJECT)
+
+    history = await rig.broker.queues.failures.history(GROUP, [TOPIC], "shop.mail")
+    assert [(one.release, one.done, one.failed) for one in history.releases] == [("v2", 0, 1), ("v1", 2, 0)]
+    assert (sum(history.hour.done), history.hour.failed[-1], sum(history.day.done)) == (0, 1, 2)
+    assert history.hour.mean_ms[-1] == history.hour.max_ms[-1] == pytest.approx(3000, abs=100)
+    skip(rig, 23 * HOUR_S)
+    assert await outcomes(rig) == {"shop.mail": {"failed": 1}, "shop.bill": {}}
+
+
+@on_one_broker
+async def test_kinds_and_cells_are_limited_and_unused_kinds_make_room(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(failed_jobs, "QUEUE_FAILURE_KINDS_MAX", 2)
+    monkeypatch.setattr(activity, "QUEUE_ACTIVITY_CELLS_MAX", 2)
+    await set_up(rig)
+    for release in "abcd":
+        await run(rig, 1, KEY_ERROR, release)
+    assert {group.task: group.count for group in await groups(rig)} == {"shop.mail": 2, OTHER_TASKS: 2}
+    assert await outcomes(rig) == {"shop.mail": {"failed": 2}, OTHER_TASKS: {"failed": 2}}
+
+    await change(rig, JobSelection("shop.mail", ["failed"]), is_retry=False)
+    await asyncio.sleep(61)
+    await run(rig, 1)
+    await run(rig, 1, KEY_ERROR, "e")
+    assert await counts(rig) == [("KeyError", {"e": 1})]

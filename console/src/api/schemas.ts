@@ -591,6 +591,9 @@ export interface components {
             queues: string[];
             running: number;
             since_ms: number | null;
+            slots: number | null;
+            tasks: string[] | null;
+            release: string | null;
         };
         FoundJobs: {
             jobs: components["schemas"]["FoundJob"][];

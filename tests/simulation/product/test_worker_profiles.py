@@ -141,6 +141,17 @@ async def test_a_parked_job_keeps_its_keys(simulation: Simulation, restarts: boo
 
 
 @on_one_broker
+async def test_key_order_that_is_turned_on_later_includes_parked_jobs(simulation: Simulation) -> None:
+    old, new = versions(simulation)
+    await new.tasks["new"].using(key="ada").enqueue("first")
+    await old.work()
+    await new.tasks["old"].using(key="ada").enqueue("second")
+    await old.queue.configure(key_order=True)
+    await old.work()
+    assert old.started == []
+
+
+@on_one_broker
 async def test_a_parked_job_can_be_cancelled_and_can_expire(simulation: Simulation) -> None:
     old, new = versions(simulation)
     cancelled = await new.tasks["new"].enqueue()
@@ -265,6 +276,9 @@ async def test_a_busy_worker_serves_all_its_queues_even_after_a_restart(simulati
     await asyncio.sleep(10)
     assert await reason_of(waiting) == "it is ready, but all workers that can run it are busy"
     assert app.started == [0]
+    (worker,) = await app.mq.list_workers()
+    assert (worker.name, worker.queues, worker.running) == ("web-1", ("default", "mail"), 1)
+    assert (worker.slots, worker.tasks, worker.release) == (1, ("task",), "2.4.1")
 
     await waiting.result(timeout=100)
     assert [(await job.status()).ended.release for job in (busy, waiting)] == ["2.4.1"] * 2

@@ -9,11 +9,15 @@ import { Grid, type Column } from "../../ui/grid";
 import { Empty, Problem, Waiting } from "../../ui/page";
 
 const REFRESH_MS = 2000;
+const UNKNOWN = <span class="quiet">–</span>;
 
 const COLUMNS: Column<WorkerRow>[] = [
   { title: "Worker", name: "name", cell: (row) => <span class="name">{row.name}</span> },
   { title: "Queues", name: "queues", cell: (row) => row.queues.join(", ") },
   { title: "Running", name: "running", end: true, cell: (row) => <Figure value={row.running} show={count} /> },
+  { title: "Slots", name: "slots", end: true, cell: ({ slots }) => (slots ? count(slots) : UNKNOWN) },
+  { title: "Release", name: "release", cell: ({ release }) => release ?? UNKNOWN },
+  { title: "Tasks", name: "tasks", cell: ({ tasks }) => (tasks ? <span title={tasks.join("\n")}>{`${count(tasks.length)}: ${tasks.join(", ")}`}</span> : UNKNOWN) },
   { title: "Longest job", name: "since", end: true, cell: ({ since_ms }) => (since_ms === null ? <span class="quiet">idle</span> : duration(brokerNow() - since_ms)) },
 ];
 
@@ -24,7 +28,7 @@ export function WorkerTable({ scope }: { scope: Scope }) {
   if (data.value.length === 0) {
     return (
       <Empty icon="user" title="No workers">
-        <p>A worker is listed here while it holds a job or waits for one.</p>
+        <p>A worker is listed here while it is connected, or holds a job.</p>
       </Empty>
     );
   }

@@ -105,7 +105,7 @@ class TaskAdmin:
         with suppress(UnknownGroup):
             request = calls.LIST_WORKERS(calls.ApplicationQuery(self._group, self._queue))
             found = await self._call("list workers", request)
-            return [WorkerInfo(one.name, one.running, time_or_none(one.since_ms)) for one in found.workers]
+            return list(map(_worker_info, found.workers))
         return []
 
     async def failures(self, given: FailureArguments) -> list[FailureGroup]:
@@ -214,6 +214,18 @@ def _failure_group(group: calls.FailureGroup) -> FailureGroup:
         releases={one.release: one.count for one in group.releases},
         queues=group.queues,
         example=None if group.example is None else _found_job(group.example),
+    )
+
+
+def _worker_info(worker: calls.WorkerLine) -> WorkerInfo:
+    return WorkerInfo(
+        name=worker.name,
+        running=worker.running,
+        since=time_or_none(worker.since_ms),
+        queues=tuple(worker.queues),
+        slots=worker.slots,
+        tasks=None if worker.tasks is None else tuple(worker.tasks),
+        release=worker.release,
     )
 
 

@@ -218,10 +218,19 @@ def failures(
 @server_option
 @format_option
 def workers(group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
-    """List the workers that hold jobs or wait for one."""
+    """List the workers with their queues, slots, tasks and releases.
+
+    The table counts the tasks of each worker, and the JSON format has their names.
+    """
     found = _call(server, calls.LIST_WORKERS(calls.ApplicationQuery(group, queue))).workers
-    rows: list[list[Cell]] = [[one.name, ",".join(one.queues), one.running, local_time(one.since_ms)] for one in found]
-    _print(output, found, ["WORKER", "QUEUES", "RUNNING", "SINCE"], rows, "there are no workers")
+    titles = ["WORKER", "QUEUES", "RUNNING", "SINCE", "SLOTS", "TASKS", "RELEASE"]
+    _print(output, found, titles, list(map(_worker_row, found)), "there are no workers")
+
+
+def _worker_row(worker: calls.WorkerLine) -> list[Cell]:
+    task_count = "-" if worker.tasks is None else len(worker.tasks)
+    profile: list[Cell] = [worker.slots or "-", task_count, worker.release or "-"]
+    return [worker.name, ",".join(worker.queues), worker.running, local_time(worker.since_ms), *profile]
 
 
 @task.command()

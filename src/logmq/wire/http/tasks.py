@@ -135,12 +135,19 @@ class TaskHistory(Struct, frozen=True):
 
 
 class WorkerLine(Struct, frozen=True):
-    """A worker that holds jobs of these queues or waits at them. `since_ms` is when its oldest running job started."""
+    """A worker that serves these queues. `since_ms` is when it took the oldest of its `running` jobs.
+
+    `slots` is how many jobs it runs at once; `running` also counts prefetched ones. `slots`, `tasks` and `release` are
+    null unless the worker has named them. One without `tasks` is sent every job.
+    """
 
     name: str
     queues: list[str]
     running: int
     since_ms: int | None
+    slots: int | None
+    tasks: list[str] | None
+    release: str | None
 
 
 class WorkerList(Struct, frozen=True):

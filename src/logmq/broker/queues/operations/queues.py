@@ -212,27 +212,32 @@ class Queues:
 
     # -- looking at queues ---------------------------------------------------------------------------------------------
 
-    async def reports(self, group: str, topic: str | None = None, *, counts_latest: bool = False) -> list[QueueReport]:
+    async def reports(
+        self, group: str, topic: str | None = None, *, counts_latest: bool = False, lists_tasks: bool = False
+    ) -> list[QueueReport]:
         """The queues of a group in the order of their topics, or only the one for `topic`; empty if there is none.
 
         With `counts_latest`, the outcomes and durations by task are those of `Activity`, up to this moment.
+        With `lists_tasks`, the reports have the tasks of each worker.
         """
         try:
             await self.preconditions.check_exists(group)
         except UnknownGroup:
             return []
-        reports = await self._reports(group, topic, counts_latest)
+        reports = await self._reports(group, topic, counts_latest, lists_tasks)
         return [one for one in reports if topic in {None, one.topic}]  # for older brokers
 
     @routed("queues.reports")
-    async def _reports(self, group: str, topic: str | None = None, counts_latest: bool = False) -> list[QueueReport]:
+    async def _reports(
+        self, group: str, topic: str | None = None, counts_latest: bool = False, lists_tasks: bool = False
+    ) -> list[QueueReport]:
         if counts_latest:
             await count_latest(self.coordinators.of(group).of_group(group, topic))
         reports = []
         async for one in in_turns(self.coordinators.of(group).of_group(group, topic), _REPORTS_PER_TURN):
             with suppress(UnknownTopic):
                 await bring_up_to_date(one)
-                report = queue_report(one)
+                report = queue_report(one, lists_tasks=lists_tasks)
                 if counts_latest:
                     report = replace(report, tasks=await one.results.summaries.activity.report())
                 reports.append(report)

@@ -238,7 +238,19 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
     ("POST", f"{_QUEUE}/jobs/cancel"): Example(body={"ids": ["0-1"]}, answer={"count": 1}),
     ("GET", "/tasks"): Example(answer={"tasks": [_TASK]}),
     ("GET", "/workers"): Example(
-        answer={"workers": [{"name": "web-1:4711", "queues": ["default"], "running": 1, "since_ms": 1767225600020}]}
+        answer={
+            "workers": [
+                {
+                    "name": "web-1:4711",
+                    "queues": ["default"],
+                    "running": 1,
+                    "since_ms": 1767225600020,
+                    "slots": 4,
+                    "tasks": ["shop.send_receipt"],
+                    "release": "2.4.1",
+                }
+            ]
+        }
     ),
     ("GET", "/jobs"): Example(
         query="task=shop.send_mail&search=ann@example.com",

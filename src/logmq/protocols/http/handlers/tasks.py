@@ -127,9 +127,9 @@ async def list_failures(request: Request) -> Response:
 
 
 async def list_workers(request: Request) -> Response:
-    """List the workers of an application that hold jobs or wait for one, each with its queues."""
+    """List the workers of an application with their queues, tasks, slots and releases."""
     by_name: defaultdict[str, dict[str, WorkerReport]] = defaultdict(dict)
-    for report in await _reports(request):
+    for report in await _reports(request, lists_tasks=True):
         for worker in report.workers:
             by_name[worker.name][queue_name(report.group, report.topic)] = worker
     return answer_json(WorkerList([_worker_line(name, by_name[name]) async for name in in_turns(sorted(by_name))]))
@@ -138,7 +138,16 @@ async def list_workers(request: Request) -> Response:
 def _worker_line(name: str, by_queue: dict[str, WorkerReport]) -> WorkerLine:
     reports = by_queue.values()
     since_ms = min([one.since_ms for one in reports if one.since_ms is not None], default=None)
-    return WorkerLine(name, list(by_queue), sum([one.running for one in reports]), since_ms)
+    profile = next(iter(reports)).profile
+    return WorkerLine(
+        name=name,
+        queues=list(by_queue),
+        running=sum([one.running for one in reports]),
+        since_ms=since_ms,
+        slots=profile.slots,
+        tasks=None if profile.tasks is None else sorted(profile.tasks),
+        release=profile.release or None,
+    )
 
 
 async def search_jobs(request: Request) -> Response:
@@ -200,13 +209,14 @@ def _audited(body: TaskToRetry | TaskToCancel) -> str:
     return " ".join([*parts, "(dry run)"] if body.dry_run else parts)
 
 
-async def _reports(request: Request, *, counts_latest: bool = False) -> list[QueueReport]:
+async def _reports(request: Request, *, counts_latest: bool = False, lists_tasks: bool = False) -> list[QueueReport]:
     query = query_of(request, ApplicationQuery)
     topics = set(await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.DESCRIBE))
     if not topics:
         return []
     only = None if len(topics) > 1 else next(iter(topics))
-    reports = await context_of(request).broker.queues.reports(query.group, only, counts_latest=counts_latest)
+    queues = context_of(request).broker.queues
+    reports = await queues.reports(query.group, only, counts_latest=counts_latest, lists_tasks=lists_tasks)
     return [one for one in reports if one.topic in topics]
 
 

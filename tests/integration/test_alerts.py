@@ -8,10 +8,12 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+import celery
 import httpx
 import pytest
 import yaml
 from tests.integration.celery.conftest import close_clients  # noqa: F401
+from tests.integration.celery.project import WAIT_S, Project
 from tests.support.exposition import Exposition
 from tests.support.waiting import until
 
@@ -166,3 +168,32 @@ def test_a_deployment_is_healthy(mq, fired_by):
         mq.work(timeout=0)
 
     assert fired_by(step) == set()
+
+
+def test_celery_waits_for_a_chord_without_an_alert(mq, tmp_path):
+    """With most result backends, `chord_unlock` retries until the parts are done. A task with errors is noticed."""
+    (results := tmp_path / "results").mkdir()
+    held = tmp_path / "held"
+
+    def fired_while(task: str) -> set[str]:
+        """Time is compressed: a scrape follows whenever the task has been retried twice more."""
+        scrapes = Scrapes(mq)
+        for _ in range(12):
+            wanted = retried(task) + 2
+            until(lambda wanted=wanted: retried(task) >= wanted, WAIT_S)
+            scrapes.add()
+        return scrapes.fired(tmp_path)
+
+    def retried(task: str) -> int:
+        return sum(one.retried for one in mq.list_tasks(group="shop") if one.name == task)
+
+    with Project(f"logmq://{mq.address}/shop", result_backend=f"file://{results}") as project:
+        project.worker(pool="prefork").ready()
+        chord = celery.chord([project.task("hold").s(str(held), report=False)], project.task("echo").s())
+        result = chord.apply_async(countdown=0, interval=0.1)
+        assert fired_while("celery.chord_unlock") == set()
+        held.with_suffix(".go").touch()
+        result.get(WAIT_S, interval=0.02)
+
+        project.task("keep_failing").delay()
+        assert fired_while("keep_failing") == {"LogMQTaskFails"}

@@ -29,16 +29,18 @@ export function partsOfError(error: string): { summary: string; traceback: strin
 /** A running job that was cancelled stays running until its worker has stopped it. */
 export const isBeingCancelled = (job: Job) => job.state === "running" && job.outcome === "cancelled";
 
+/** The API calls a failed job `dead`. */
+export const stateWord = <State extends string>(state: State) => (state === "dead" ? "failed" : (state as Exclude<State, "dead">));
+
 /** A delayed job that waits for other jobs is called waiting, and a finished one is known by its outcome. */
 export function shownState({ state, waits_for, ended, outcome }: Pick<Job, "state" | "waits_for" | "ended" | "outcome">) {
   if (waits_for) return "waiting";
-  return (state === "finished" && (ended?.outcome ?? outcome)) || state;
+  return (state === "finished" && (ended?.outcome ?? outcome)) || stateWord(state);
 }
 
 /** The state in the words of tasks, as a search has it. Only in the group `tasks` does `done` need a result. */
 export function taskState(group: string, job: Job): ShownState {
   const state = job.outcome === "cancelled" ? job.outcome : shownState(job);
-  if (state === "dead") return "failed";
   const lacksResult = state === "done" && group === "tasks" && job.outcome !== "done";
   return lacksResult || state === "duplicate" ? "finished" : state;
 }

@@ -36,7 +36,7 @@ test("the jobs of a queue are shown as text, retried and cancelled, and its sett
   await expect.poll(() => view.rows("Jobs").count()).toBe(14);
   await page.getByRole("link", { name: /^Workers/ }).click();
   await page.getByRole("heading", { name: MARKUP }).waitFor();
-  await page.getByRole("link", { name: /^Dead/ }).click();
+  await page.getByRole("link", { name: /^Failed/ }).click();
   await view.rows("Jobs").getByText(MARKUP, { exact: true }).click();
   expect(await page.getByRole("dialog").locator(".failure pre").textContent()).toBe(`  in ${MARKUP}`);
   await page.getByRole("dialog").getByRole("button", { name: /^Retry job/ }).click();
@@ -48,7 +48,7 @@ test("the jobs of a queue are shown as text, retried and cancelled, and its sett
   }
   await click(view, "Cancel all…");
   await click(view, "Cancel 7 jobs");
-  await page.getByText("No job is dead.").waitFor();
+  await page.getByText("No job is failed.").waitFor();
   expect(await broker.call("GET", queue)).toMatchObject({ ready: 115, delayed: 13, running: 5, dead: 0 });
 
   await page.getByLabel("More actions").click();
@@ -60,7 +60,7 @@ test("the jobs of a queue are shown as text, retried and cancelled, and its sett
   expect(await page.evaluate(() => "hacked" in globalThis)).toBe(false);
 });
 
-test("the overview leads to dead jobs, a search narrows what is retried, and a link opens one job", async () => {
+test("the overview leads to failed jobs, a search narrows what is retried, and a link opens one job", async () => {
   const queue = await queueOn("invoices");
   const view = await openConsole({ url: broker.url });
   const { page } = view;
@@ -72,7 +72,7 @@ test("the overview leads to dead jobs, a search narrows what is retried, and a l
   await page.getByRole("searchbox").fill("MAILBOX IS FULL");
   await click(view, "Retry 2 jobs…");
   await click(view, "Retry 2 jobs");
-  await page.getByText("No dead job contains this text.").waitFor();
+  await page.getByText("No failed job contains this text.").waitFor();
   expect(await broker.call("GET", queue)).toMatchObject({ dead: 5 });
 
   await broker.call("POST", `${queue}/jobs/cancel`, { ids: ["0-0"] });
@@ -153,7 +153,7 @@ test("a double click retries one job, and found jobs that have finished since ar
   await page.getByRole("dialog").getByText("“mailbox”").waitFor();
   await broker.call("POST", `${queue}/jobs/cancel`, { ids: ["0-3"] });
   await click(view, "Retry 4 jobs");
-  await page.getByText("Made 3 jobs ready; 1 job was no longer dead").waitFor();
+  await page.getByText("Made 3 jobs ready; 1 job was no longer failed").waitFor();
   expect(await broker.call("GET", queue)).toMatchObject({ dead: 2 });
 });
 
@@ -241,7 +241,7 @@ with logmq.Client(address) as client:
     client.topic("celery.queue.celery").send(encode(Call("shop.tasks.render", ["x" * 500_000], {"page": 2**53 + 1}, "5f3a")))
 `;
 
-test("tasks of Celery and Django are shown by name and arguments, also when they are pickled, large or dead", async () => {
+test("tasks of Celery and Django are shown by name and arguments, also when they are pickled, large or failed", async () => {
   execFileSync(PYTHON, ["-c", SEND_TASKS, `127.0.0.1:${broker.port}`, MARKUP]);
   const queue = "/groups/celery/queues/celery.queue.celery";
   const taken = await broker.call<{ jobs: { receipt: string }[] }>("POST", `${queue}/take?count=2`);

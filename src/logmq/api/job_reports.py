@@ -91,7 +91,7 @@ class JobRecord:
 class JobInfo(Generic[T_co]):
     """A job. `attempts` includes a running one, and `error` says why the last one failed.
 
-    `time` is when the job became ready, is due, started or died, depending on its `state`. `worker` holds it if it is
+    `time` is when the job became ready, is due, started or failed, depending on its `state`. `worker` holds it if it is
     running. `message` is `None` if it can no longer be read.
 
     `outcome` is `"done"` if the job has a `result`, and `"cancelled"` if it was cancelled, even while it still runs.
@@ -102,7 +102,7 @@ class JobInfo(Generic[T_co]):
     once the job starts again. `waits_for` says for which other jobs a delayed job waits. `wait_reason` is a sentence
     that says why a ready or delayed job has not started; lists of jobs leave it out.
 
-    The job of a task has its `task` and its `uuid`. `ended` is the record of a job that is finished or dead, if its
+    The job of a task has its `task` and its `uuid`. `ended` is the record of a job that is finished or failed, if its
     queue keeps records.
     """
 
@@ -180,7 +180,7 @@ class QueueSettings:
     """The settings of a group, which apply to all its queues. `Queue.configure` changes them."""
 
     max_attempts: int
-    """How many attempts a job gets before it becomes a dead letter."""
+    """How many attempts a job gets before it has failed."""
     backoff: timedelta
     """The wait after the first failed attempt. It doubles with each further one."""
     max_backoff: timedelta
@@ -194,7 +194,7 @@ class QueueSettings:
     dedup_window: timedelta
     """For how long a `dedup_id` keeps later messages with the same id out of the queue."""
     dead_letter_topic: str
-    """The name of a topic, `"*"` for one that the broker creates for each queue, or `"none"` to discard dead jobs."""
+    """The name of a topic, `"*"` for one that the broker creates for each queue, or `"none"` to discard failed jobs."""
     hold_retention: bool
     """Whether retention and compaction wait for unfinished jobs."""
     start: str

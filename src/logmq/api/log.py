@@ -214,8 +214,8 @@ class Log(ABC):
         - `name` is how workers find the task. The default is the function's module and name.
         - `queue` is `"default"` unless you name another one. A worker can be limited to some queues.
         - `other_queues` are those that you choose with `using(queue=...)`, so that workers serve them too.
-        - `max_attempts` is how often a job may fail before it becomes a dead letter; 10 by default.
-        - `retry_on` is an exception class, or a tuple of them. Any other exception makes the job a dead letter at once.
+        - `max_attempts` is how many attempts a job gets before it has failed; 10 by default.
+        - `retry_on` is an exception class, or a tuple of them. Any other exception fails the job at once.
         - `backoff` is the wait after the first failure, by default the group's. It doubles with each further one.
         - `time_limit` fails an attempt after this many seconds. The default is the worker's.
         - `expires` drops a job that has not started so many seconds after it was due.

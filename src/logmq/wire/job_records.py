@@ -115,3 +115,8 @@ def _json_call(value: bytes | None) -> tuple[str, object] | None:
     except (ValueError, msgspec.DecodeError, RecursionError):
         return None
     return call.task, call.id
+
+
+def is_snooze(record: JobRecord) -> bool:
+    """Whether a task of Celery has asked to run again without an error, as `chord_unlock` does while it waits."""
+    return record.outcome == "retried" and not record.error

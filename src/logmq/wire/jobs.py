@@ -444,6 +444,8 @@ class TaskCounters(Struct, array_like=True):
     """The rates at which attempts have ended, and failed, in the last five minutes."""
     running_max_s: float = 0.0
     waiting_max_s: float = 0.0
+    snooze_count: int = 0
+    """Those of the `retried` attempts that have not failed."""
 
 
 _OUTCOMES = {

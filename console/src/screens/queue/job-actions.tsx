@@ -4,7 +4,7 @@ import { useRef, useState } from "preact/hooks";
 import { changeJobs, changeRemainingJobs, newIdempotencyKey, type JobAction, type QueueName } from "../../api/queues";
 import type { Job, JobState } from "../../api/types";
 import { plural } from "../../logic/format";
-import { isBeingCancelled } from "../../logic/jobs";
+import { isBeingCancelled, stateWord } from "../../logic/jobs";
 import { FormDialog } from "../../ui/form-dialog";
 
 /** What can be done with many jobs at once. */
@@ -46,7 +46,7 @@ interface ConfirmProps extends Question {
 
 export function Confirm({ action, state, ids, search, queue, onDone, onClose }: ConfirmProps) {
   const isOne = ids?.length === 1;
-  const what = ids === null ? `all ${state} jobs` : isOne ? `job ${ids[0]}` : plural(ids.length, "job");
+  const what = ids === null ? `all ${stateWord(state)} jobs` : isOne ? `job ${ids[0]}` : plural(ids.length, "job");
   const verb = verbOf(action, state);
   // After a lost response, the button repeats the same request, and keeps its label.
   const [key] = useState(newIdempotencyKey);
@@ -61,7 +61,7 @@ export function Confirm({ action, state, ids, search, queue, onDone, onClose }: 
     const jobs = isOne && changed === 1 ? what : plural(changed, "job");
     const skipped = (ids?.length ?? changed) - changed;
     const done = action === "cancel" ? `Cancelled ${jobs}` : `Made ${jobs} ready`;
-    return skipped > 0 ? `${done}; ${plural(skipped, "job was", "jobs were")} no longer ${state}` : done;
+    return skipped > 0 ? `${done}; ${plural(skipped, "job was", "jobs were")} no longer ${stateWord(state)}` : done;
   };
   return (
     <FormDialog

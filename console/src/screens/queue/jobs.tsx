@@ -8,7 +8,7 @@ import { brokerNow } from "../../api/clock";
 import { changeJobs, newIdempotencyKey, type JobAction } from "../../api/queues";
 import type { Job, JobState, Queue } from "../../api/types";
 import { ago, compact, count, plural, timestamp } from "../../logic/format";
-import { isBeingCancelled, isTaskQueue, namesJob, partsOfError } from "../../logic/jobs";
+import { isBeingCancelled, isTaskQueue, namesJob, partsOfError, stateWord } from "../../logic/jobs";
 import { useRested } from "../../resource";
 import { remember } from "../../router";
 import { Button, SearchBox } from "../../ui/controls";
@@ -29,7 +29,7 @@ const MEANINGS: Record<JobState, string> = {
   ready: "Ready jobs wait for a worker, or for an earlier job with the same key.",
   delayed: "Delayed jobs wait for their due time, their next attempt or other jobs.",
   running: "Workers hold the running jobs. If a lock expires, its job is retried.",
-  dead: "Dead jobs were rejected or have failed their last attempt.",
+  dead: "Failed jobs were rejected or have no attempts left.",
 };
 
 interface JobsProps {
@@ -93,7 +93,7 @@ function AllJobs(props: ListProps) {
       {error !== null && <Problem error={error} onRetry={reload} />}
       {jobs === null && error === null && <Waiting />}
       {jobs?.length === 0 && !previous && (
-        <Empty icon="queues" title={`No job is ${state}.`}>
+        <Empty icon="queues" title={`No job is ${stateWord(state)}.`}>
           <p>{MEANINGS[state]}</p>
         </Empty>
       )}
@@ -147,7 +147,7 @@ function FoundJobs(props: ListProps) {
         <Notice tone="warn">The search may have covered only the first {count(READY_LISTED)} ready jobs. You can open a later one by its id.</Notice>
       )}
       {jobs.length === 0 && after === null && !isPartial && (
-        <Empty icon="search" title={`No ${state} job contains this text.`}>
+        <Empty icon="search" title={`No ${stateWord(state)} job contains this text.`}>
           <p>The search looks at ids, keys, values, headers and errors.</p>
         </Empty>
       )}
@@ -174,7 +174,7 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
     failure.value = null;
     if (action === "cancel" || ids?.length !== 1) return void (asking.value = { action, state, ids, search });
     try {
-      say((await changeJobs(queue, action, { ids }, newIdempotencyKey())) ? `Job ${ids[0]} is ready` : `Job ${ids[0]} is no longer ${state}`);
+      say((await changeJobs(queue, action, { ids }, newIdempotencyKey())) ? `Job ${ids[0]} is ready` : `Job ${ids[0]} is no longer ${stateWord(state)}`);
       onChanged(ids);
     } catch (refusal) {
       failure.value = words(refusal);

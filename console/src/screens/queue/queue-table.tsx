@@ -13,7 +13,7 @@ import { Figure } from "../../ui/figure";
 import { Grid, type Column, type Sorting } from "../../ui/grid";
 import { Badge } from "../../ui/page";
 
-export const STATES: Record<JobState, string> = { ready: "Ready", delayed: "Delayed", running: "Running", dead: "Dead" };
+export const STATES: Record<JobState, string> = { ready: "Ready", delayed: "Delayed", running: "Running", dead: "Failed" };
 export const JOB_STATES = Object.keys(STATES) as JobState[];
 
 /** Without a tab, the page opens at the ready jobs. */

@@ -7,7 +7,6 @@ const TONES: Partial<Record<ShownState, Tone>> = {
   delayed: "warn",
   waiting: "warn",
   running: "accent",
-  dead: "bad",
   finished: "good",
   done: "good",
   retried: "warn",

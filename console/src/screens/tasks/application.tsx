@@ -4,7 +4,7 @@ import { getQueues } from "../../api/queues";
 import type { Scope } from "../../api/tasks";
 import type { QueueRow } from "../../api/types";
 import { compact } from "../../logic/format";
-import { isTaskQueue, queueName, TASK_GROUP } from "../../logic/jobs";
+import { isTaskQueue, queueName, stateWord, TASK_GROUP } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { go } from "../../router";
 import { Select } from "../../ui/controls";
@@ -56,16 +56,14 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
   );
 }
 
-const wordOf = (state: string) => (state === "dead" ? "failed" : state);
-
 /** The unfinished jobs in each state, as links to them. */
 function Counts({ scope, queues }: { scope: Scope; queues: QueueRow[] }) {
   const chosen = queues.filter((row) => scope.queue === "" || queueName(row) === scope.queue);
   return (
     <>
       {JOB_STATES.map((state) => (
-        <a key={state} href={tasksLink("jobs", scope, { state: wordOf(state) })}>
-          {compact(chosen.reduce((sum, row) => sum + row[state], 0))} {wordOf(state)}
+        <a key={state} href={tasksLink("jobs", scope, { state: stateWord(state) })}>
+          {compact(chosen.reduce((sum, row) => sum + row[state], 0))} {stateWord(state)}
         </a>
       ))}
     </>

@@ -183,7 +183,7 @@ API_ROUTES: Sequence[ApiRoute] = (
     ApiRoute(queue_calls.FIND_JOB, queues.find_job, "Find a job by its uuid", "Queues",
         rights=needs("describe group", remark="searches only the queues with read topic"), problems=(404,),
         quota="fetch"),
-    ApiRoute(queue_calls.RETRY_JOBS, queues.retry_jobs, "Run delayed or dead jobs now", "Queues", rights=_WORK,
+    ApiRoute(queue_calls.RETRY_JOBS, queues.retry_jobs, "Run delayed or failed jobs now", "Queues", rights=_WORK,
         action="jobs.retry", problems=(404, 409)),
     ApiRoute(queue_calls.CANCEL_JOBS, queues.cancel_jobs, "Cancel jobs", "Queues", rights=_WORK,
         action="jobs.cancel", problems=(403, 404, 409)),

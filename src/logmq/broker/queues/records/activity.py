@@ -19,6 +19,7 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.storing.stored_ends import StoredEnd
 from logmq.limits import QUEUE_ACTIVITY_CELLS_MAX
 from logmq.turns import in_turns
+from logmq.wire.job_records import is_snooze
 from logmq.wire.jobs import JOB_BUCKETS_S, OTHER_TASKS, TaskCounters
 
 MINUTE_MS = 60_000
@@ -62,7 +63,7 @@ class Cell(Struct, gc=False):
         outcomes[record.outcome] = outcomes.get(record.outcome, 0) + 1
         if end.is_reported:
             outcomes["acknowledged"] = outcomes.get("acknowledged", 0) - 1
-            self.snooze_count += record.outcome == "retried" and not record.error
+            self.snooze_count += is_snooze(record)
         if record.started_ms is not None:
             running_ms = max(0, record.finished_ms - record.started_ms)
             self.running_counts[bisect_left(JOB_BUCKETS_S, running_ms / 1000)] += 1

@@ -11,6 +11,7 @@ from msgspec import Struct
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.storing.stored_ends import StoredEnd
 from logmq.limits import BROKER_TASK_NAMES_MAX, QUEUE_TASK_NAMES_MAX
+from logmq.wire.job_records import is_snooze
 from logmq.wire.jobs import JOB_BUCKETS_S, OTHER_TASKS, TaskCounters
 
 _SLOT_MS = 10_000
@@ -52,6 +53,7 @@ class TaskCounts:
             name = self.name_of(record.task)
             counters = self._by_task[name]
             counters.outcomes[record.outcome] = counters.outcomes.get(record.outcome, 0) + 1
+            counters.snooze_count += is_snooze(record)
             if end.is_reported:  # its acknowledgement may have been counted before a restart
                 counters.outcomes["acknowledged"] = max(0, counters.outcomes.get("acknowledged", 0) - 1)
             if record.started_ms is not None:
@@ -64,7 +66,7 @@ class TaskCounts:
                 if not slots or slots[-1].number != slot_number:
                     slots.append(_Slot(slot_number))
                 slots[-1].attempts += not end.is_reported  # as it has been acknowledged before
-                slots[-1].failures += record.outcome in _FAILURES
+                slots[-1].failures += record.outcome in _FAILURES and not is_snooze(record)
             if end.waited_ms is not None:
                 waiting_s = end.waited_ms / 1000
                 counters.waiting_counts[bisect_left(JOB_BUCKETS_S, waiting_s)] += 1
@@ -107,5 +109,6 @@ class TaskCounts:
                 failures_per_minute=failure_count / minutes,
                 running_max_s=counters.running_max_s,
                 waiting_max_s=counters.waiting_max_s,
+                snooze_count=counters.snooze_count,
             )
         return report

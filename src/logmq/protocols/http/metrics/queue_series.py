@@ -85,7 +85,7 @@ def _add_queue(lines: Lines, labels: str, report: QueueReport, now_ms: int) -> N
 def _add_task(lines: Lines, labels: str, counters: TaskCounters) -> None:
     """All outcomes are there from the start, since Prometheus sees no increase in the first value of a series."""
     for outcome in get_args(RecordOutcome):
-        count = counters.outcomes.get(outcome, 0)
+        count = counters.outcomes.get(outcome, 0) - (counters.snooze_count if outcome == "retried" else 0)
         if outcome == "acknowledged":  # this count also falls, which that of a counter must not
             lines.of(_TASK_ACKNOWLEDGED).append(f"{_TASK_ACKNOWLEDGED}{{{labels}}} {count}\n")
         else:

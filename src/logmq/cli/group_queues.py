@@ -34,7 +34,7 @@ from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_jobs, needing_http
 from logmq.client.older_brokers import refused_as_too_old
 from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownTopic
-from logmq.wire.celery_messages import CELERY_HEADER
+from logmq.wire.celery_messages import CELERY_HEADER, arguments_in
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
 from logmq.wire.http.queues import (
@@ -380,6 +380,7 @@ def _json_text(value: object) -> str:
 
 
 def _print_jobs(found: Sequence[JobAnswer], *, with_tasks: bool) -> None:
+    show_value = _arguments_or_value_of if with_tasks else _value_of
     columns: dict[str, list[Cell]] = {
         "ID": [job.id for job in found],
         "STATE": [_in_table(job.state) for job in found],
@@ -388,7 +389,7 @@ def _print_jobs(found: Sequence[JobAnswer], *, with_tasks: bool) -> None:
         "TIME": [local_time(job.time_ms) for job in found],
         "WORKER": [job.worker or "-" for job in found],
         "TASK": [one_line(_task_of(job.record), _TASK_SIZE) for job in found],
-        "VALUE": [one_line(_value_of(job.record), _PREVIEW_SIZE) for job in found],
+        "VALUE": [one_line(show_value(job.record), _PREVIEW_SIZE) for job in found],
         "ERROR": [first_line(job.error) for job in found],
     }
     if not with_tasks:  # scripts rely on the position of VALUE
@@ -414,6 +415,13 @@ def _task_of(record: RecordAnswer | None) -> str:
         if isinstance(fields["task"], str) and fields["task"].isprintable():
             return fields["task"]
     return "-"
+
+
+def _arguments_or_value_of(record: RecordAnswer | None) -> str:
+    """A body of Celery may be pickled, and may have what the description of its arguments hides."""
+    headers = [] if record is None else [(one.name, bytes_of(one.value)) for one in record.headers]
+    arguments = arguments_in(headers)
+    return _value_of(record) if arguments is None else ", ".join(arguments)
 
 
 def _value_of(record: RecordAnswer | None) -> str:

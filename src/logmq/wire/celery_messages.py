@@ -69,11 +69,11 @@ def arguments_in(headers: _Headers) -> list[str] | None:
     return _items_of(arguments.argsrepr) + named
 
 
-def hides_arguments(headers: _Headers, body: bytes) -> bool:
-    """Whether the body of a message may have something that the descriptions of its arguments leave out on purpose.
+def hides_arguments(headers: _Headers, body: bytes, *, if_unknown: bool) -> bool:
+    """Whether the body of a message has something that the descriptions of its arguments leave out on purpose.
 
     Nothing says whether an application has replaced Celery's own descriptions, so they are compared with the body. That
-    cannot be done with a pickled or compressed one, which therefore counts as secret.
+    cannot be done with a pickled or compressed one, for which this returns `if_unknown`.
     """
     if (described := _from_envelope(headers, _ARGUMENTS_DECODER)) is None:
         return False
@@ -83,7 +83,7 @@ def hides_arguments(headers: _Headers, body: bytes) -> bool:
         args, kwargs, *_ = msgspec.json.decode(body, type=list)
         return not (_describes(described.argsrepr, args) and _describes(described.kwargsrepr, kwargs))
     except (ValueError, msgspec.DecodeError, RecursionError):
-        return True
+        return if_unknown
 
 
 def _describes(description: str, arguments: object) -> bool:

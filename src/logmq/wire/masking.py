@@ -32,10 +32,13 @@ _decode_call = msgspec.json.Decoder(_Call).decode
 _decode_exactly = msgspec.json.Decoder(float_hook=Raw).decode
 
 
-def masked(message: BatchRecord) -> BatchRecord:
-    """The message with `MASK` in place of its secrets. Returns the same object if it has none."""
+def masked(message: BatchRecord, *, in_doubt: bool = True) -> BatchRecord:
+    """The message with `MASK` in place of its secrets. Returns the same object if it has none.
+
+    `in_doubt` says whether to mask a body of Celery that cannot be checked for secrets.
+    """
     value = message.value or b""
-    if hides_arguments(message.headers, value):
+    if hides_arguments(message.headers, value, if_unknown=in_doubt):
         return replace(message, value=msgspec.json.encode(MASK))
     if not (paths := _secrets_in(value)):
         return message

@@ -14,6 +14,7 @@ import httpx
 import msgspec
 import pytest
 from pydantic import BaseModel, Field, RootModel, SecretBytes, SecretStr, field_serializer, field_validator
+from tests.integration import broker as processes
 from tests.integration.broker import environment
 from tests.unit.cli.logmq_command import logmq as command
 
@@ -312,6 +313,18 @@ def test_what_celerys_description_hides_is_in_no_view(broker, app, capsys):
     assert PASSWORD.encode() in broker.queue(*CELERY_QUEUE[:2]).job("0-0").message.value
 
 
+def test_programs_still_get_a_pickled_body_but_people_do_not(broker, app, capsys):
+    app.send_task("log_in", ["ada", PASSWORD], argsrepr="('ada', '***')", serializer="pickle")
+    broker.queue(*CELERY_QUEUE[:2]).create()
+    (job,) = get(broker, "/groups/shop/queues/shop.queue.celery/jobs", state="ready").json()["jobs"]
+    assert "masked" not in job
+
+    assert found_by(broker, PASSWORD, *CELERY_QUEUE) == [0, 0]
+    shown = processes.logmq("task", "job", job["uuid"], "--group", "shop", "--server", broker.address)[1]
+    assert "'ada', '***'" in shown
+    assert PASSWORD not in shown
+
+
 def test_only_celery_calls_that_hide_something_are_masked(broker, app):
     long = "x" * 2000
     ordinary: list[dict[str, Any]] = [
@@ -337,5 +350,5 @@ def test_only_celery_calls_that_hide_something_are_masked(broker, app):
         app.send_task("log_in", **options)
 
     broker.queue(*CELERY_QUEUE[:2]).create()
-    jobs = get(broker, "/groups/shop/queues/shop.queue.celery/jobs", state="ready").json()["jobs"]
+    jobs = get(broker, "/groups/shop/queues/shop.queue.celery/jobs", state="ready", secrets="false").json()["jobs"]
     assert [job.get("masked", False) for job in jobs] == [False] * len(ordinary) + [True] * len(hiding)

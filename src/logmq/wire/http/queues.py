@@ -12,7 +12,7 @@ from logmq.wire.http.records import DecodingQuery, RecordAnswer, Values
 from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import JobState, QueueCounts
 
-_Secrets = Annotated[bool, Meta(description="do not mask the secret arguments in `record`")]
+_Secrets = Annotated[bool, Meta(description="true unmasks `record`; false also masks Celery's pickled bodies")]
 
 
 class QueuesQuery(Query, frozen=True):
@@ -127,7 +127,7 @@ class JobQuery(DecodingQuery, frozen=True):
         Meta(ge=0, le=HTTP_READ_TIME_MAX_MS, description="long poll: how long to wait until it is finished or dead"),
     ] = 0
     history: Annotated[bool, Meta(description="add the records of all its attempts")] = False
-    secrets: _Secrets = False
+    secrets: _Secrets | None = None
 
 
 class FindJobQuery(JobQuery, frozen=True):
@@ -144,7 +144,7 @@ class JobsQuery(DecodingQuery, frozen=True):
     limit: Annotated[int, Meta(ge=1, le=JOBS_LISTED_MAX, description="jobs in one page")] = 100
     values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
     search: Annotated[str, Meta(description="a case-insensitive substring of the id, message or error")] = ""
-    secrets: _Secrets = False
+    secrets: _Secrets | None = None
 
 
 class JobAnswer(Struct, frozen=True, omit_defaults=True):

@@ -271,13 +271,14 @@ def _parent_answer(parent: ParentReport) -> ParentAnswer:
 
 
 async def _job_answers(
-    context: HttpContext, topic: str, jobs: Sequence[JobReport], view: RecordView, *, with_secrets: bool
+    context: HttpContext, topic: str, jobs: Sequence[JobReport], view: RecordView, *, with_secrets: bool | None
 ) -> list[JobAnswer]:
     """Jobs with their messages, if they still have them."""
     stored = {job.id: job.record for job in jobs if job.record is not None}
-    shown = (
-        stored if with_secrets else {id: masked(stored[id]) async for id in in_turns(list(stored), _MASKED_PER_TURN)}
-    )
+    shown = stored
+    if not with_secrets:
+        in_doubt = with_secrets is False  # programs that do not ask still get the pickled bodies of Celery
+        shown = {id: masked(stored[id], in_doubt=in_doubt) async for id in in_turns(list(stored), _MASKED_PER_TURN)}
 
     records: dict[JobId, RecordAnswer] = {}
     for partition, of_partition in groupby(shown, lambda id: id.partition):

@@ -20,8 +20,8 @@ _RELEASES_LISTED = 8
 
 def print_group(group: FailureGroup) -> None:
     """Print one group, and an empty line."""
-    heading = f"{group.id}  {counted_jobs(group.count)} of {group.task or 'no task'}"
-    click.secho(one_line(heading, _WIDTH), bold=True)
+    jobs = f"{counted_jobs(group.count)} of {group.task or 'no task'}"
+    click.secho(f"{group.id}  {one_line(jobs, _WIDTH - _LABEL_WIDTH)}", bold=True)
 
     example = group.example
     error = summary_of(example.error) if example is not None and example.error else group.exception

@@ -7,6 +7,7 @@ Rich is never imported.
 from __future__ import annotations
 
 import json
+import shutil
 import sys
 import time
 from collections.abc import Collection, Sequence
@@ -52,6 +53,14 @@ def print_table(headers: Sequence[str], rows: Collection[Sequence[Cell]], *, exa
     else:
         for line in plain_lines(headers, rows, numeric):
             click.echo(line)
+
+
+def is_too_wide(headers: Sequence[str], rows: Collection[Sequence[Cell]]) -> bool:
+    """Whether a table goes to a terminal that would have to fold its cells."""
+    if not sys.stdout.isatty():
+        return False
+    lines = plain_lines(headers, rows, [False] * len(headers))
+    return max(map(len, lines)) > shutil.get_terminal_size().columns
 
 
 def plain_lines(headers: Sequence[str], rows: Collection[Sequence[Cell]], numeric: Sequence[bool]) -> list[str]:

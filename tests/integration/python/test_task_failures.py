@@ -7,6 +7,7 @@ import json
 import sys
 from datetime import timedelta
 
+import click
 import pytest
 from tests.unit.cli.logmq_command import logmq as command
 
@@ -89,6 +90,16 @@ def test_the_shell_shows_groups_and_releases_in_80_columns(shell):
     assert "listed 1 of 2 groups" in shell("failures", "--limit=1")
     assert "stopped after 2 jobs" in shell("jobs", "KeyError", "--limit=2")
     assert "stopped" not in shell("jobs", "KeyError")
+
+
+def test_a_narrow_terminal_gets_whole_names_and_uuids(shop, shell, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    listed, found = click.unstyle(shell("list")), click.unstyle(shell("jobs", "bank"))
+
+    assert listed.splitlines()[1].split()[:4] == ["shop.charge", "2", "0", "4"]
+    assert found.startswith(f"{shop[1].search_jobs('bank')[0].uuid}  failed")
+    assert max(map(len, (listed + found).splitlines())) <= 80
 
 
 def test_the_shell_asks_with_a_count_and_leaves_later_failures_alone(shop, shell, monkeypatch):

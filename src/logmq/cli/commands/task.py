@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -30,7 +31,7 @@ from logmq.cli.options import (
     format_option,
     yes_option,
 )
-from logmq.cli.terminal import Cell, print_json, print_table
+from logmq.cli.terminal import Cell, is_too_wide, print_json, print_table
 from logmq.client.address import Address
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.listings import needing_http
@@ -68,6 +69,8 @@ _Change: TypeAlias = calls.TaskToRetry | calls.TaskToCancel
 
 _ARGUMENTS_SIZE = 60
 _PARENTS_SHOWN = 10
+_MAIN_COLUMNS = {"TASK", "DONE", "RETRIED", "FAILED", "PER MINUTE", "DURATION"}
+"""Those of `task list` that a narrow terminal shows."""
 
 _group_option = click.option(
     "group",
@@ -145,7 +148,11 @@ def list_tasks(group: str, queue: str | None, server: Address, output: OutputFor
         request = calls.LIST_TASKS(calls.ApplicationQuery(group, queue))
         tasks = over_http(server, lambda link: fully_counted(link.call, request)).tasks
     headers = ["TASK", "QUEUES", "DONE", "RETRIED", "FAILED", "CANCELLED", "EXPIRED", "PER MINUTE", "DURATION", "WAIT"]
-    _print(output, tasks, headers, list(map(_task_row, tasks)), "no job of a task has ended in the last 24 hours")
+    rows = list(map(_task_row, tasks))
+    if is_too_wide(headers, rows):
+        rows = [[cell for header, cell in zip(headers, row, strict=True) if header in _MAIN_COLUMNS] for row in rows]
+        headers = [header for header in headers if header in _MAIN_COLUMNS]
+    _print(output, tasks, headers, rows, "no job of a task has ended in the last 24 hours")
     if not tasks and output is not OutputFormat.JSON:
         _name_other_applications(server, group)
 
@@ -268,7 +275,11 @@ def jobs(
     if any(job.waits_for for job in found):
         headers.append("WAITS FOR")
         rows = [[*row, job.waits_for or "-"] for row, job in zip(rows, found, strict=True)]
-    _print(output, found, headers, rows, "no job matches")
+    if output is not OutputFormat.JSON and found and is_too_wide(headers, rows):
+        for one in found:
+            _print_found(one)
+    else:
+        _print(output, found, headers, rows, "no job matches")
     if page.next is not None:
         click.echo(f"stopped after {counted_jobs(limit)}; there may be more, so raise --limit to see them", err=True)
 
@@ -279,6 +290,14 @@ def _time_ms(position: str | None) -> int | None:
             f"{position!r} is not a time; use an age such as 15m, or a time such as 2026-01-31T08:00"
         )
     return None if position is None else int(position[1:])
+
+
+def _print_found(job: calls.FoundJob) -> None:
+    """For a narrow terminal, where a table would fold the uuid so that it could not be copied."""
+    click.secho(f"{job.uuid or job.id}  {job.state}  {local_time(job.time_ms)}  {job.queue}", bold=True)
+    details = [f"{job.task or ''}({job.arguments or ''})", job.error and first_line(job.error)]
+    for line in filter(None, [*details, job.waits_for and f"waits for {job.waits_for}"]):
+        click.echo(f"  {one_line(line, shutil.get_terminal_size().columns - 2)}")
 
 
 def _job_row(job: calls.FoundJob) -> list[Cell]:

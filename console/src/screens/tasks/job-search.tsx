@@ -115,7 +115,7 @@ function Filters({ scope, fields, onChange }: { scope: Scope; fields: Fields; on
   );
   return (
     <div class="toolbar filters">
-      <SearchBox label="Search jobs" hint="Words of the arguments or the error" value={fields.search} onInput={(search) => onChange({ search })} />
+      <SearchBox label="Search jobs" hint="Argument or error" value={fields.search} onInput={(search) => onChange({ search })} />
       {input("task", "Task", "Any task", listId)}
       <datalist id={listId}>{tasks.map(({ task }) => task !== OTHER_TASKS && <option key={task} value={task} />)}</datalist>
       <Select label="State" value={fields.state} options={[["", "Any state"], ...STATES.map((state) => [state, state] as const)]} onChange={(state) => onChange({ state })} />

@@ -30,12 +30,14 @@ class LogMQConfig(AppConfig):
 
 
 def _check_client(**_: object) -> list[checks.CheckMessage]:
-    """Unless the project has imported `mq`, a mistake is only a warning: its setting LOGMQ may mean something else."""
-    is_used = _CLIENT in sys.modules
-    if not is_used and not isinstance(getattr(settings, "LOGMQ", None), Mapping):
+    if _CLIENT not in sys.modules and not isinstance(getattr(settings, "LOGMQ", None), Mapping):
         return []
     try:
-        import_module(_CLIENT).check_project()
+        client = import_module(_CLIENT)
+    except ImproperlyConfigured:  # a project that does not import `mq` may mean something else by this setting
+        return []
+    try:
+        client.check_project()
     except ImproperlyConfigured as error:
-        return [checks.Error(str(error), id="logmq.E002") if is_used else checks.Warning(str(error), id="logmq.W001")]
+        return [checks.Error(str(error), id="logmq.E002")]
     return []

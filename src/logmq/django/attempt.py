@@ -36,6 +36,7 @@ from logmq.api.task_queue.deployments import can_snooze, next_delay_s
 from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.work.calls import reporting
 from logmq.api.work.child import JobRunner
+from logmq.api.work.django.connections import ending_its_transactions
 from logmq.api.work.interrupts import JobInterrupted, Reaction
 from logmq.api.work.stacks import Stack, task_stack, thread_stack, with_stack
 from logmq.api.work.threads import ThreadExecutor, TimeoutHooks
@@ -218,7 +219,8 @@ class _Attempt:
                 host.on_timeout(self._job, TimeoutHooks(self._caller.take_held_up_s, self._time_out))
             else:
                 host.interrupts.react = self._react
-            value = self._call()
+            with ending_its_transactions():  # before a success is stored
+                value = self._call()
         except KeyboardInterrupt:
             raise
         except BaseException as error:  # as in Django's own backend, SystemExit only fails the task

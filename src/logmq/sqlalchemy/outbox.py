@@ -43,6 +43,8 @@ J = TypeVar("J")
 
 _log = logger("logmq.outbox")
 
+_outboxes: WeakSet[Outbox] = WeakSet()
+
 
 class Outbox:
     """A table through which tasks are enqueued, and events are sent, if and only if a database transaction commits.
@@ -84,12 +86,22 @@ class Outbox:
         self._log = log
         self._engine = sync_engine
         self._table = define_table(checked(table_name, str, "table_name"), checked(metadata, sa.MetaData, "metadata"))
+        self._check_table_is_free()
         self._row_class = type("OutboxRow", (), {})
         orm.registry().map_imperatively(self._row_class, self._table)
         self._hidden = HiddenRows(sync_engine)
         replace_pool_after_fork(sync_engine)
         self._siblings = _Siblings.of(log._tasks, self._table)
         self._siblings.use(self)
+
+    def _check_table_is_free(self) -> None:
+        """A worker moves all rows to its own broker. In tests, each application may have a new one."""
+        for other in () if test_brokers else list(_outboxes):
+            is_same_table = other._table is self._table and other._engine.url == self._engine.url
+            if is_same_table and _broker_of(other._log) != _broker_of(self._log):
+                problem = f"the table {self._table.name} is already the outbox for another broker"
+                raise ValueError(f"{problem}; give this one another table_name")
+        _outboxes.add(self)
 
     @overload
     def enqueue(
@@ -217,6 +229,11 @@ class _Siblings:
     def _in_use(self) -> list[Outbox]:
         """In a test, the others belong to the applications of earlier tests."""
         return [self._latest] if test_brokers else list(self._outboxes)
+
+
+def _broker_of(log: Log | AsyncLog) -> object:
+    connector = getattr(log, "_connector", None)
+    return log if connector is None else str(connector)
 
 
 def _check_target(session: _Target) -> None:

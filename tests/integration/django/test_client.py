@@ -78,8 +78,9 @@ def test_the_tests_of_a_project_on_postgresql(python: str, database: dict[str, A
 
 @pytest.mark.slow
 def test_the_setting_is_checked_although_nothing_imports_the_client(tmp_path: Path) -> None:
-    output = check([sys.executable, "-m", "django", "check"], tmp_path, variables_for(PROJECT, OUTBOX="other"))
-    assert "(logmq.W001) LOGMQ: OUTBOX must be a name in DATABASES" in output
+    variables = variables_for(PROJECT, OUTBOX="other")
+    _, output = run([sys.executable, "-m", "django", "check"], cwd=tmp_path, variables=variables)
+    assert "(logmq.E002) LOGMQ: OUTBOX must be a name in DATABASES" in output
 
 
 @pytest.mark.slow
@@ -174,14 +175,35 @@ def test_children_share_no_connection(
 @pytest.mark.parametrize("flags", [[], ["--processes", "1"]], ids=["threads", "processes"])
 def test_jobs_outlast_a_lost_connection(database: dict[str, Any], tmp_path: Path, flags: list[str]) -> None:
     """Without health checks, it takes a failed query to notice the loss, as in a request."""
-    command = [sys.executable, *WORKER, *flags]
-    with working(command, tmp_path, database | {"CONN_MAX_AGE": None}) as mq:
-        for task in ("session_of_process", "async_session_of_process"):
-            first, second = results_of(mq, task, [(), ()])
-            assert first == second
-            with connected_to(database) as connection:
-                connection.execute("SELECT pg_terminate_backend(%s, 60000)", first[:1])
+    with working([sys.executable, *WORKER, *flags], tmp_path, database | {"CONN_MAX_AGE": None}) as mq:
+        lost = end_session(mq, database, "session_of_process")
+        with pytest.raises(logmq.TaskFailed, match="OperationalError"):
+            results_of(mq, "session_of_process", [()])
+        assert results_of(mq, "session_of_process", [()]) != [lost]
 
-            with pytest.raises(logmq.TaskFailed, match="OperationalError"):
-                results_of(mq, task, [()])
-            assert results_of(mq, task, [()]) != [first]
+
+@needs_postgresql
+@pytest.mark.parametrize("flags", [[], ["--processes", "1"]], ids=["threads", "processes"])
+def test_async_jobs_keep_their_connection_until_it_is_lost(
+    database: dict[str, Any], tmp_path: Path, flags: list[str]
+) -> None:
+    """CONN_MAX_AGE is 0, but the rest of the program may be using the same connection."""
+    with working([sys.executable, *WORKER, *flags], tmp_path, database) as mq:
+        lost = end_session(mq, database, "async_session_of_process")
+        assert results_of(mq, "async_session_of_process", [()]) != [lost]
+
+
+def end_session(mq: logmq.Client, database: dict[str, Any], task: str) -> list[int]:
+    """End the session that two jobs have shared, and return their result."""
+    first, second = results_of(mq, task, [(), ()])
+    assert first == second
+    with connected_to(database) as connection:
+        connection.execute("SELECT pg_terminate_backend(%s, 60000)", first[:1])
+    return first
+
+
+@needs_postgresql
+def test_jobs_keep_the_connection_of_their_lifespan(database: dict[str, Any], tmp_path: Path) -> None:
+    flags = ["--processes", "1", "--lifespan", "library.tasks:lifespan"]
+    with working([sys.executable, "-m", "logmq", "worker", "program:mq", *flags], tmp_path, database) as mq:
+        assert results_of(mq, "read_prepared", [(), ()]) == [7, 7]

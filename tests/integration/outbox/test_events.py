@@ -111,3 +111,13 @@ def test_outboxes_can_share_their_metadata(sqlite_shop, tmp_path, monkeypatch, i
     if not is_test:
         monkeypatch.setattr("logmq.sqlalchemy.outbox.test_brokers", set())
     assert sorted(shop.work()) == shipped
+
+
+def test_clients_of_different_brokers_cannot_share_a_table(monkeypatch):
+    monkeypatch.setattr("logmq.sqlalchemy.outbox.test_brokers", set())
+    engine, metadata = sa.create_engine("sqlite://"), sa.MetaData()
+    clients = [logmq.Client("first.invalid:1"), logmq.AsyncClient("first.invalid:1")]
+    for mq in clients:
+        Outbox(mq, engine, metadata)
+    with pytest.raises(ValueError, match="give this one another table_name"):
+        Outbox(logmq.Client("second.invalid:1"), engine, metadata)

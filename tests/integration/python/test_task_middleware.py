@@ -150,6 +150,12 @@ def test_a_provided_argument_comes_only_from_middleware_or_a_direct_call(log):
     assert "no middleware has provided" in job.status().error
 
 
+@pytest.mark.parametrize("use", [str, bool, lambda value: value == "guest", lambda value: value.user])
+def test_the_placeholder_cannot_be_used_as_a_value(use):
+    with pytest.raises((TypeError, AttributeError), match="no middleware or decorator has provided"):
+        use(logmq.PROVIDED)
+
+
 @pytest.mark.parametrize("provides", [True, False])
 def test_a_decorator_can_provide_an_argument(log, provides):
     """If it does not, the task must not go on with the placeholder as its value."""

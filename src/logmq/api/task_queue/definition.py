@@ -102,6 +102,7 @@ class TaskDefinition(Definition[P, R_co]):
         self._sending = _Sending(priority=self._options.priority)
         self._conditions = self._options.conditions
         self._original = self
+        self._has_compared_arguments = False
         update_wrapper(self, function, updated=())
         if not is_remote:
             log._tasks.add(self)

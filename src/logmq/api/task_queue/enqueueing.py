@@ -114,9 +114,14 @@ def _visible_call(call: BoundTask[Any], message: TaskMessage) -> TaskCall:
 
 
 def _warn_of_changes(one: BoundTask[Any], call: TaskCall) -> None:
-    """The arguments were encoded before the middleware, so even a change within one of them is lost."""
+    """The arguments were encoded before the middleware, so even a change within one of them is lost.
+
+    It takes a second encoding to notice that, so only one call of each task is checked.
+    """
     call._warn_of_changes()
-    if call._shown:
+    task = one._task._original
+    if call._shown and not task._has_compared_arguments:
+        task._has_compared_arguments = True
         with suppress(TypeError):
             if one._task._signature.call_of(one._args, one._kwargs) == one._call:
                 return

@@ -44,6 +44,12 @@ class _Provided:
     def _refuse(self, *_: object) -> NoReturn:
         raise TypeError(_NOT_PROVIDED)
 
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, str | bytes | int | float):  # tools that read signatures compare it with other markers
+            self._refuse()
+        return other is self
+
+    __hash__ = object.__hash__
     __bool__ = __format__ = __str__ = _refuse
 
 

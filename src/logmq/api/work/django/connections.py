@@ -26,6 +26,19 @@ from logmq.api.work.django import lending
 # -- blocking jobs -----------------------------------------------------------------------------------------------------
 
 
+class _ThreadState(threading.local):
+    """Each thread makes its own before its first job."""
+
+    def __init__(self) -> None:
+        self.set_up = [one.connection for one in db.connections.all(initialized_only=True)]
+        """The driver's connections that a lifespan has opened. Jobs may rely on their settings, tables or locks."""
+        self.caches = {}
+        """Django keeps them in context variables, so each job would connect anew, or share them with other threads."""
+        for alias in caches:
+            with suppress(Exception):  # a job that uses this cache gets the error
+                self.caches[alias] = caches.create_connection(alias)
+
+
 class ThreadConnections:
     """Those of the threads of one worker. Thread-safe."""
 
@@ -33,33 +46,25 @@ class ThreadConnections:
         self._loan = loan
         self._idle: dict[threading.Thread, list[Any]] = {}
         """The database connections of the threads that are between two jobs."""
-        self._own = threading.local()
+        self._own = _ThreadState()
 
     @contextmanager
     def job(self) -> Iterator[None]:
         """Close the connections that are broken or older than CONN_MAX_AGE, before and after the block."""
         thread = threading.current_thread()
         self._idle.pop(thread, None)
+        own = self._own
         db.reset_queries()
-        _close_old()
-        self._use_own_caches()
+        _close_old(own.set_up)
+        for alias, cache in own.caches.items():
+            caches[alias] = cache
         try:
-            with nullcontext() if self._loan is None else self._loan.job(), _ending_its_transactions():
+            with nullcontext() if self._loan is None else self._loan.job(), ending_its_transactions():
                 yield
         finally:
-            _close_old()
+            _close_old(own.set_up)
             self._idle[thread] = db.connections.all(initialized_only=True)
             close_caches()
-
-    def _use_own_caches(self) -> None:
-        """Django keeps them in context variables, so each job would connect anew, or share them with other threads."""
-        if not hasattr(self._own, "caches"):
-            self._own.caches = {}
-            for alias in caches:
-                with suppress(Exception):  # a job that uses this cache gets the error
-                    self._own.caches[alias] = caches.create_connection(alias)
-        for alias, cache in self._own.caches.items():
-            caches[alias] = cache
 
     def close(self) -> None:
         """With CONN_MAX_AGE they would outlive their threads, and a test's database could not be dropped."""
@@ -72,7 +77,7 @@ class ThreadConnections:
 
 
 @contextmanager
-def _ending_its_transactions() -> Iterator[None]:
+def ending_its_transactions() -> Iterator[None]:
     """If a job left a transaction open, all later jobs of its thread would write into that, and never commit."""
     depths = {one.alias: len(one.atomic_blocks) for one in db.connections.all(initialized_only=True)}
     try:
@@ -95,10 +100,19 @@ def _outside_transactions() -> list[Any]:
     return [one for one in db.connections.all(initialized_only=True) if not one.in_atomic_block]
 
 
-def _close_old() -> None:
+def _close_old(spared: list[object]) -> None:
     for connection in _outside_transactions():
+        if connection.connection in spared:
+            _close_if_lost(connection)
+            continue
         with suppress(db.Error):  # some drivers refuse to close a connection that is lost
             connection.close_if_unusable_or_obsolete()
+
+
+def _close_if_lost(connection: Any) -> None:
+    with suppress(db.Error):
+        if connection.connection is not None and not connection.is_usable():
+            connection.close()
 
 
 def close_all() -> None:
@@ -109,9 +123,8 @@ def close_all() -> None:
 
 # -- async jobs --------------------------------------------------------------------------------------------------------
 
-_async_jobs: set[object] = set()
-_due_checks: set[bool] = set()
-"""The arguments of the calls of `_check_shared_thread` that have not begun."""
+_is_check_due = threading.Event()
+"""Set while a call of `_check_shared_thread` has yet to begin."""
 _checks: set[asyncio.Task[None]] = set()
 
 
@@ -138,43 +151,25 @@ async def _on_own_thread(loan: lending.Loan) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def _on_shared_thread() -> AsyncIterator[None]:
-    """Look after the one thread on which `sync_to_async` runs the queries of all async jobs.
+    """Have the one thread on which `sync_to_async` runs all queries replace its lost connections.
 
-    No job waits for that thread here, since another one may keep it busy. It takes its calls in order.
+    Those that work stay open, since other jobs and the rest of the program may have cursors on them. No job waits for
+    that thread here, since another one may keep it busy. It takes its calls in order.
     """
-    job = object()
-    if not _async_jobs:
-        _check_soon()
-    _async_jobs.add(job)
-    try:
-        await asyncio.sleep(0)  # so that a check comes before the job's first query
-        yield
-    finally:
-        _async_jobs.discard(job)
-        _check_soon()
-
-
-def _check_soon() -> None:
-    is_idle = not _async_jobs
-    if is_idle not in _due_checks:
-        _due_checks.add(is_idle)
-        check = asyncio.ensure_future(sync_to_async(_check_shared_thread)(is_idle))
+    if not _is_check_due.is_set():
+        _is_check_due.set()
+        check = asyncio.ensure_future(sync_to_async(_check_shared_thread)())
         _checks.add(check)
         check.add_done_callback(_checks.discard)
-        check.add_done_callback(lambda _: _due_checks.discard(is_idle))  # it may have been cancelled
+        check.add_done_callback(lambda _: _is_check_due.clear())  # it may have been cancelled
+    await asyncio.sleep(0)  # so that the check comes before the job's first query
+    yield
 
 
-def _check_shared_thread(is_idle: bool) -> None:
-    """While other jobs run, a connection that works stays open, since they may have cursors on it."""
-    _due_checks.discard(is_idle)
-    if is_idle:
-        db.reset_queries()
-        _close_old()
-        return
+def _check_shared_thread() -> None:
+    _is_check_due.clear()
     for connection in _outside_transactions():
-        if connection.errors_occurred and connection.connection is not None and not connection.is_usable():
-            with suppress(db.Error):
-                connection.close()
+        _close_if_lost(connection)
 
 
 # -- forks -------------------------------------------------------------------------------------------------------------
@@ -205,5 +200,4 @@ def abandon_inherited() -> None:
 
     close_caches()
     SyncToAsync.single_thread_executor = ThreadPoolExecutor(1)  # the old one would wait for a thread that is gone
-    _async_jobs.clear()
-    _due_checks.clear()
+    _is_check_due.clear()

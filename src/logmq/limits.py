@@ -224,7 +224,13 @@ QUEUE_ACTIVITY_CELLS_MAX = 50_000
 """Counts of one task, release and interval that a queue keeps, at 500 bytes each. A busy task needs about 110."""
 
 QUEUE_FAILURE_KINDS_MAX = 2_000
-"""Pairs of a cause and a release that a queue tells apart among its failed jobs. Further ones share a group."""
+"""Pairs of a cause and a release that a queue tells apart among its failed jobs. Further ones share a group.
+
+It keeps as many more for tasks and releases without their causes, and as many again for releases alone.
+"""
+
+TASK_FAILURE_KINDS_MAX = 100
+"""The same for one release of one task, whose errors may have a different text for each job."""
 
 FAILURE_GROUPS_LISTED_MAX = 100
 """Groups of failed jobs in one response. Each takes a lookup for its example."""

@@ -35,11 +35,21 @@ def escape_record(record: logging.LogRecord) -> bool:
         if not hasattr(record, _UNESCAPED) and (escaped := visible_entry(text := record.getMessage())) != text:
             vars(record).update({_UNESCAPED: text, "msg": escaped, "args": ()})
     with suppress(Exception):
-        if record.exc_info:
+        if record.exc_info and not _has_own_formatter(logging.getLogger(record.name)):
             parts = traceback.format_exception(*record.exc_info)
             if (escaped := visible_traceback(parts)) != "".join(parts):
                 record.exc_text = escaped.removesuffix("\n")  # formatters prefer this to `exc_info`
     return True
+
+
+def _has_own_formatter(logger: logging.Logger | None) -> bool:
+    """Whether a handler of the program writes tracebacks in its own way, for example to leave data out."""
+    while logger is not None:
+        kinds = [type(handler.formatter) for handler in logger.handlers if handler.formatter is not None]
+        if any(kind.formatException is not logging.Formatter.formatException for kind in kinds):
+            return True
+        logger = logger.parent if logger.propagate else None
+    return False
 
 
 class TextFormatter(logging.Formatter):

@@ -337,7 +337,7 @@ class AsyncLog:
             await worker.run_async(twin, work, self._session)
 
     async def list_tasks(self, *, queue: str | None = None, group: str | None = None) -> list[TaskInfo]:
-        """Return the tasks that have had jobs, with their outcomes and times in the last 24 hours, and their rates.
+        """Return the tasks that have had jobs, with their outcomes, rates and times.
 
         `queue` is the name of one queue, such as `"default"`. `group` is that of the client's application, unless you
         name another application, or the group of Django's or Celery's tasks.

@@ -153,7 +153,7 @@ class FoundJob:
 
 @dataclass(frozen=True, slots=True)
 class TaskInfo:
-    """What has happened to the jobs of a task in the last 24 hours, as far as their records are kept.
+    """What has happened to the jobs of a task since the broker started, and by their records in the day before.
 
     `retried` counts the failed attempts that were followed by another, and `failed` the jobs that were given up.
     `per_minute` is the rate of attempts in the last five minutes. `mean_wait` is the time from when a job was due until

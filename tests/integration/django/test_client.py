@@ -204,6 +204,6 @@ def end_session(mq: logmq.Client, database: dict[str, Any], task: str) -> list[i
 
 @needs_postgresql
 def test_jobs_keep_the_connection_of_their_lifespan(database: dict[str, Any], tmp_path: Path) -> None:
-    flags = ["--processes", "1", "--lifespan", "library.tasks:lifespan"]
-    with working([sys.executable, "-m", "logmq", "worker", "program:mq", *flags], tmp_path, database) as mq:
+    flags = ["--processes", "1", "--lifespan", "prepared:lifespan"]
+    with working([sys.executable, "-m", "logmq", "worker", "prepared:mq", *flags], tmp_path, database) as mq:
         assert results_of(mq, "read_prepared", [(), ()]) == [7, 7]

@@ -62,6 +62,17 @@ def test_an_ordinary_record_is_left_to_the_formatter(caplog):
     assert logging.Formatter().formatException(record.exc_info) in caplog.text
 
 
+def test_a_formatter_that_leaves_tracebacks_out_is_respected(caplog, monkeypatch):
+    class Redacting(logging.Formatter):
+        def formatException(self, _):
+            return "redacted"
+
+    for handler in logging.getLogger().handlers:
+        monkeypatch.setattr(handler, "formatter", Redacting())
+    logger("logmq.jobs").error("a job has failed", exc_info=ValueError("first line\ncard 4111"))
+    assert caplog.text == "a job has failed\nredacted\n"
+
+
 def test_the_formats_of_the_broker(caplog):
     for log in (logging.getLogger("library"), logger("logmq.server")):
         log.error("group %s is gone", HOSTILE, exc_info=ValueError(HOSTILE), extra={"client": "\x1b[2J"})
@@ -83,11 +94,11 @@ def greet(name: str):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flags", [[], ["--processes=1"]])
+@pytest.mark.parametrize("flags", [[], ["--log-level=info"], ["--log-level=info", "--processes=1"]])
 def test_the_log_of_the_worker_command(logmq_own_broker, tmp_path, flags):
     (tmp_path / "app.py").write_text(APP)
     logmq_own_broker.remote_task("greet").enqueue(HOSTILE)
-    worker = [sys.executable, "-m", "logmq", "worker", "app:mq", "--timeout=0", "--log-level=info", *flags]
+    worker = [sys.executable, "-m", "logmq", "worker", "app:mq", "--timeout=0", *flags]
 
     _, output = run(worker, cwd=tmp_path, variables={"LOGMQ_SERVER": logmq_own_broker.address})
     assert_harmless(output)

@@ -46,6 +46,8 @@ class LogSetup(NamedTuple):
         else:
             package.propagate = False
         package.addHandler(handler)
+        if logging.lastResort is not None:
+            logging.lastResort.addFilter(escape_record)
         if (self.level or self.format) and not logging.getLogger().handlers:
             _include_application(handler)
 

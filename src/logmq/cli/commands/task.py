@@ -142,7 +142,7 @@ def task() -> None:
 def list_tasks(group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
     """List the tasks with their outcomes, rates and times.
 
-    The counts cover the last 24 hours, as far as records are kept.
+    The counts begin up to a day before the broker started, as far as it has records.
     """
     with needing_records(), needing_http():
         request = calls.LIST_TASKS(calls.ApplicationQuery(group, queue))
@@ -152,7 +152,7 @@ def list_tasks(group: str, queue: str | None, server: Address, output: OutputFor
     if is_too_wide(headers, rows):
         rows = [[cell for header, cell in zip(headers, row, strict=True) if header in _MAIN_COLUMNS] for row in rows]
         headers = [header for header in headers if header in _MAIN_COLUMNS]
-    _print(output, tasks, headers, rows, "no job of a task has ended in the last 24 hours")
+    _print(output, tasks, headers, rows, "no job of a task has ended yet")
     if not tasks and output is not OutputFormat.JSON:
         _name_other_applications(server, group)
 

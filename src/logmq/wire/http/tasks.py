@@ -61,7 +61,7 @@ class TaskTimes(Struct, frozen=True):
 
 
 class TaskLine(Struct, frozen=True):
-    """What has happened to the jobs of a task in the last 24 hours, as far as their records are kept.
+    """What has happened to the jobs of a task since its queues were loaded, and by their records in the day before.
 
     `retried` counts the failed attempts that were followed by another, and `failed` the jobs that were given up.
     `per_minute` is the rate of attempts in the last five minutes, and `failures_per_minute` that of the failed ones.

@@ -8,10 +8,11 @@ import json
 import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
 
+from logmq.broker.queues.operations.search import JobSearch
 from logmq.broker.queues.records import activity, failed_jobs, results, summaries
 from logmq.broker.queues.tools import admin
 from logmq.broker.queues.tools.selection import JobSelection
-from logmq.errors import InvalidJobRequest, Unavailable
+from logmq.errors import InvalidJobRequest, RequestError, Unavailable
 from logmq.wire.failure_causes import cause_of
 from logmq.wire.http.tasks import FailureGroup
 from logmq.wire.job_records import new_uuid
@@ -280,7 +281,8 @@ async def test_history_has_the_releases_and_ends_after_a_day(rig: Rig) -> None:
     assert (sum(history.hour.done), history.hour.failed[-1], sum(history.day.done)) == (0, 1, 2)
     assert history.hour.mean_ms[-1] == history.hour.max_ms[-1] == pytest.approx(3000, abs=100)
     skip(rig, 23 * HOUR_S)
-    assert await outcomes(rig) == {"shop.mail": {"failed": 1}, "shop.bill": {}}
+    history = await rig.broker.queues.failures.history(GROUP, [TOPIC], None)
+    assert [one.release for one in history.releases] == ["v2"]
 
 
 @on_one_broker
@@ -292,11 +294,50 @@ async def test_kinds_and_cells_are_limited_and_unused_kinds_make_room(
     await set_up(rig)
     for release in "abcd":
         await run(rig, 1, KEY_ERROR, release)
-    assert {group.task: group.count for group in await groups(rig)} == {"shop.mail": 2, OTHER_TASKS: 2}
-    assert await outcomes(rig) == {"shop.mail": {"failed": 2}, OTHER_TASKS: {"failed": 2}}
+    assert sorted(await counts(rig)) == [
+        ("KeyError", {"a": 1, "b": 1}),
+        ("too many different errors", {"c": 1, "d": 1}),
+    ]
+    history = await rig.broker.queues.failures.history(GROUP, [TOPIC], OTHER_TASKS)
+    assert sum(history.hour.failed) == 2
 
     await change(rig, JobSelection("shop.mail", ["failed"]), is_retry=False)
     await asyncio.sleep(61)
     await run(rig, 1)
     await run(rig, 1, KEY_ERROR, "e")
     assert await counts(rig) == [("KeyError", {"e": 1})]
+
+
+@on_one_broker
+async def test_a_task_with_ever_new_errors_hides_no_other_failure(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failed_jobs, "QUEUE_FAILURE_KINDS_MAX", 4)
+    monkeypatch.setattr(failed_jobs, "TASK_FAILURE_KINDS_MAX", 2)
+    await set_up(rig)
+    for name in "abcdef":
+        await run(rig, 1, f"no mailbox for {name}", "v1")
+    await run(rig, 3, KEY_ERROR, "v2", task="shop.bill")
+
+    assert await counts(rig, release="v2") == [("KeyError", {"v2": 3})]
+    assert (await preview(rig, JobSelection("shop.mail", ["failed"], release="v1")))[0] == 6
+
+
+@on_one_broker
+async def test_jobs_are_counted_although_their_coordinator_has_no_previews(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def of_earlier_release(*_: object) -> int:
+        raise RequestError("this broker does not know the call")
+
+    await set_up(rig)
+    await enqueue(rig, 1, 2)
+    monkeypatch.setattr(JobSearch, "_time_ms", of_earlier_release)
+    assert await preview(rig, JobSelection("shop.mail", ["ready"])) == (2, None)
+
+
+@on_one_broker
+async def test_counts_do_not_fall_when_records_expire(rig: Rig) -> None:
+    await set_up(rig, queue_result_retention_ms=2000)
+    await run(rig, 2)
+    skip(rig, 120)
+    await run(rig, 1)
+    assert await outcomes(rig) == {"shop.mail": {"done": 3}}

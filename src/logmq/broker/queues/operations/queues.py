@@ -239,7 +239,7 @@ class Queues:
                 await bring_up_to_date(one)
                 report = queue_report(one, lists_tasks=lists_tasks)
                 if counts_latest:
-                    report = replace(report, tasks=await one.results.summaries.activity.report())
+                    report = replace(report, tasks=one.results.summaries.activity.report())
                 reports.append(report)
         return reports
 

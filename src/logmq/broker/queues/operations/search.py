@@ -37,7 +37,7 @@ from logmq.broker.queues.tools.search_records import Ended
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
-from logmq.errors import InvalidJobRequest, UnknownQueue, UnknownTopic
+from logmq.errors import InvalidJobRequest, RequestError, UnknownQueue, UnknownTopic
 from logmq.limits import JOB_SEARCH_EXAMINED_MAX, JOB_SEARCH_LOGS_MAX, JOB_SEARCH_TIME_S, JOB_SEARCHES_MAX
 from logmq.turns import in_turns
 from logmq.wire.http.tasks import ChangedJobs, FoundJob, FoundJobs
@@ -105,7 +105,12 @@ class JobSearch:
     async def preview(self, group: str, topics: Sequence[str], wanted: JobSelection) -> ChangedJobs:
         """Count the jobs that `change` would change, and return the preview for it."""
         self._require_upgraded()
-        time_ms = await self._time_ms(group)
+        try:
+            time_ms = await self._time_ms(group)
+        except RequestError:  # a coordinator of an earlier release can count the jobs, but has no previews
+            wanted = replace(wanted, skips_records=True)
+            counts = [len(jobs) for topic in topics async for jobs in self._pages(group, topic, wanted, "")]
+            return ChangedJobs(sum(counts))
         wanted = replace(wanted, skips_records=True, failed_by_ms=time_ms)
         first_pages = [await self._page(group, [topic], wanted, "", 0, False) for topic in topics]
         cursor = "".join([page.next or "" for page in first_pages])

@@ -1,4 +1,4 @@
-"""How the attempts of each task and release have ended in the last 24 hours, by time.
+"""How the attempts of each task and release have ended in the last 24 hours, by time; and in all.
 
 Each record is counted in one cell: that of its minute during the last hour, and later that of its half hour.
 """
@@ -6,7 +6,7 @@ Each record is counted in one cell: that of its minute during the last hour, and
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Iterable
 from typing import NamedTuple
 
@@ -88,15 +88,16 @@ class Activity:
     """The cells of one queue. Not thread-safe."""
 
     def __init__(self, queue: Queue, counts: TaskCounts) -> None:
-        self._queue = queue
         self._clock = queue.context.clock
         self._counts = counts
         self._cells: dict[Slot, Cell] = {}
+        self._totals: defaultdict[str, Cell] = defaultdict(Cell)
+        """By task. Scripts subtract one reading from the next, so these never fall."""
         self._reader_count = 0
 
     def start_ms(self) -> int:
         """The time up to which records no longer count."""
-        return self._clock.now_ms() - min(DAY_MS, self._queue.settings.result_retention_ms)
+        return self._clock.now_ms() - DAY_MS
 
     def count(self, ends: Iterable[StoredEnd]) -> None:
         """Count attempts and jobs that have ended. Those that are not calls of tasks are left out."""
@@ -105,7 +106,9 @@ class Activity:
             if (record := end.record) is None or record.task is None:
                 continue
             start_ms = end.time_ms - end.time_ms % (MINUTE_MS if end.time_ms > hour_ago_ms else HALF_HOUR_MS)
-            self._cell_at(Slot(self._counts.name_of(record.task), record.release, start_ms)).count(end)
+            task = self._counts.name_of(record.task)
+            self._cell_at(Slot(task, record.release, start_ms)).count(end)
+            self._totals[task].count(end)
 
     def _cell_at(self, slot: Slot) -> Cell:
         if (cell := self._cells.get(slot)) is not None:
@@ -139,19 +142,15 @@ class Activity:
         finally:
             self._reader_count -= 1
 
-    async def report(self) -> dict[str, TaskCounters]:
-        """As `TaskCounts.report`, but with the outcomes and the durations of the last 24 hours."""
-        totals: dict[str, Cell] = {}
-        async for slot, cell in self.cells():
-            totals.setdefault(slot.task, Cell()).add(cell)
-
+    def report(self) -> dict[str, TaskCounters]:
+        """As `TaskCounts.report`, but the outcomes and the durations include the day before the queue was loaded."""
         report = {}
         for task, counters in self._counts.report().items():
-            total = totals.get(task, Cell())
+            total = self._totals[task]
             report[task] = replace(
                 counters,
                 outcomes=dict(+Counter(total.outcomes)),
-                running_counts=total.running_counts,
+                running_counts=list(total.running_counts),
                 running_s=total.running_ms / 1000,
                 running_max_s=total.running_max_ms / 1000,
             )

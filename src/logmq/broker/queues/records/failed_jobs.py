@@ -7,6 +7,7 @@ records have expired. A job can also fail without becoming dead, as Celery's do.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator, Iterable
 from itertools import count, islice
 from typing import NamedTuple
@@ -16,7 +17,7 @@ from logmq.broker.queues.letters.dead_letters import DeadLetters, reason_in
 from logmq.broker.queues.state.changes import Failed
 from logmq.broker.queues.state.job_list import NEVER, Entry, JobList
 from logmq.broker.queues.storing.stored_ends import StoredEnd
-from logmq.limits import QUEUE_FAILURE_KINDS_MAX
+from logmq.limits import QUEUE_FAILURE_KINDS_MAX, TASK_FAILURE_KINDS_MAX
 from logmq.turns import in_turns
 from logmq.wire.failure_causes import Cause, cause_of
 from logmq.wire.job_records import identity_of
@@ -32,7 +33,7 @@ class Kind(NamedTuple):
     release: str | None
 
 
-_OTHER_KINDS = Kind(cause_of(OTHER_TASKS, "too many different errors"), None)
+_OTHER_ERRORS = "too many different errors"
 
 
 class Tally(NamedTuple):
@@ -61,6 +62,8 @@ class FailedJobs:
         """By partition. A job's value is the time of its failure, and its attempts are the number of its kind."""
         self._numbers: dict[Kind, int] = {}
         self._kinds: dict[int, Kind] = {}
+        self._kind_counts = Counter[tuple[str | None, str | None]]()
+        """By task and release."""
         queue.owner.after(Failed, self._forget_earlier_failures)
 
     def get(self, id: JobId) -> tuple[Kind, int] | None:
@@ -84,15 +87,27 @@ class FailedJobs:
         self.add(end for end in ends if (known := self.get(end.id)) is None or known[1] <= end.time_ms)
 
     def _put(self, lists: dict[int, JobList], id: JobId, kind: Kind, time_ms: int) -> None:
-        if kind not in self._numbers and len(self._numbers) >= QUEUE_FAILURE_KINDS_MAX:
-            kind = _OTHER_KINDS
+        kind = self._within_limits(kind)
         if (number := self._numbers.get(kind)) is None:
+            self._kind_counts[kind.cause.task, kind.release] += 1
             number = self._numbers[kind] = next(one for one in count() if one not in self._kinds)
             self._kinds[number] = kind
         if (jobs := lists.get(id.partition)) is None:
             jobs = lists[id.partition] = JobList()
         jobs.pop_one(id.offset)
         jobs.put(id.offset, time_ms, number)
+
+    def _within_limits(self, kind: Kind) -> Kind:
+        """The kind under which a failure is kept. Its cause is given up first, and its release last."""
+        task, release = kind.cause.task, kind.release
+        has_own_share = self._kind_counts[task, release] < TASK_FAILURE_KINDS_MAX
+        if kind in self._numbers or (has_own_share and len(self._numbers) < QUEUE_FAILURE_KINDS_MAX):
+            return kind
+        for share, name in enumerate((task, OTHER_TASKS), 2):
+            broader = Kind(cause_of(name, _OTHER_ERRORS), release)
+            if broader in self._numbers or len(self._numbers) < share * QUEUE_FAILURE_KINDS_MAX:
+                return broader
+        return Kind(cause_of(OTHER_TASKS, _OTHER_ERRORS), None)
 
     def _forget_earlier_failures(self, change: Failed) -> None:
         if (jobs := self._dead.get(change.partition)) is not None:
@@ -164,6 +179,7 @@ class FailedJobs:
                 used.update([number for _, _, number in entries])
         for number in self._kinds.keys() - used:
             del self._numbers[self._kinds.pop(number)]
+        self._kind_counts = Counter((kind.cause.task, kind.release) for kind in self._numbers)
 
     # -- counting ------------------------------------------------------------------------------------------------------
 

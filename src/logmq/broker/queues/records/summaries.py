@@ -116,7 +116,7 @@ class Summaries:
     async def count_until(self, deadline_s: float) -> None:
         """Go on counting the earlier records, until they are all counted or a monotonic time has come."""
         async with self._counting_lock:
-            await self._read(self._counting, self.activity.start_ms(), deadline_s)
+            await self._read(self._counting, max(self.activity.start_ms(), self.expired_ms()), deadline_s)
         if self._counting.is_done:
             self._next_move = set()
             self._seen = [set(), set()]

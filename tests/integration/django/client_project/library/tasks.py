@@ -1,5 +1,4 @@
 import os
-from contextlib import contextmanager
 
 from asgiref.sync import sync_to_async
 from django.core.cache import caches
@@ -52,20 +51,6 @@ def echo(text: str) -> list[str]:
 def cache_identity() -> int:
     caches["default"].uses = getattr(caches["default"], "uses", 0) + 1
     return caches["default"].uses
-
-
-@contextmanager
-def lifespan():
-    with connection.cursor() as cursor:
-        cursor.execute("CREATE TEMPORARY TABLE prepared AS SELECT 7")
-    yield
-
-
-@mq.task
-def read_prepared() -> int:
-    with connection.cursor() as cursor:
-        cursor.execute("SELECT * FROM prepared")
-        return cursor.fetchone()[0]
 
 
 def _session_id() -> int:

@@ -11,10 +11,15 @@ def worker_state() -> Any:
     return sys.modules.get("celery.worker.state")
 
 
+def running_request() -> Any:
+    """The request of the task that a worker is running on this thread, or None."""
+    task = getattr(sys.modules.get("celery"), "current_task", None)
+    return task.request if task and not (task.request.called_directly or task.request.is_eager) else None
+
+
 def is_in_task() -> bool:
     """Whether a worker is running a task on this thread."""
-    task = getattr(sys.modules.get("celery"), "current_task", None)
-    return bool(task and not (task.request.called_directly or task.request.is_eager))
+    return running_request() is not None
 
 
 def is_terminating() -> bool:

@@ -22,7 +22,7 @@ from logmq.celery.consuming import JobTaker
 from logmq.celery.durable import DurableQueues
 from logmq.celery.errors import ConnectionFailed, translating_errors
 from logmq.celery.expiry import QueueExpiry
-from logmq.celery.messages import Outgoing
+from logmq.celery.messages import Outgoing, with_secrets_hidden
 from logmq.celery.publishing import Publisher
 from logmq.celery.reporting import Report
 from logmq.celery.revocations import Verdict, tell_worker
@@ -200,7 +200,8 @@ class Channel(base.StdChannel):
         """Put a message together for `basic_publish`."""
         properties = {} if properties is None else properties
         properties["priority"] = priority
-        envelope = {"content_type": content_type, "content_encoding": content_encoding, "headers": headers or {}}
+        headers = with_secrets_hidden(headers or {})
+        envelope = {"content_type": content_type, "content_encoding": content_encoding, "headers": headers}
         return Outgoing(body, {**envelope, "properties": properties})
 
     @translating_errors

@@ -15,7 +15,9 @@ from typing import Any
 import kombu
 from kombu.utils import json
 
+from logmq.celery.celery_state import running_request
 from logmq.limits import JOB_PRIORITY_MAX
+from logmq.wire.celery_messages import describes
 
 _ENVELOPE = "celery"
 _TRANSIENT = 1
@@ -52,6 +54,18 @@ class Outgoing:
         """The time until the ETA of a task. Unlike a due time, it does not depend on the broker's clock."""
         delay = _time_to_eta(self.envelope["headers"])
         return min(delay, _DELAY_MAX) if delay > timedelta(0) else None
+
+
+def with_secrets_hidden(headers: dict[str, Any]) -> dict[str, Any]:
+    """Celery describes the arguments of a retry anew, which would reveal what the first descriptions have hidden."""
+    request = running_request()
+    if request is None or (headers.get("id"), headers.get("task")) != (request.id, request.get("task")):
+        return headers
+    kept = {}
+    for name, arguments in (("argsrepr", list(request.args or ())), ("kwargsrepr", request.kwargs)):
+        if isinstance(description := request.get(name), str) and not describes(description, arguments):
+            kept[name] = description
+    return headers | kept
 
 
 def priority_of(properties: Mapping[str, Any]) -> int:

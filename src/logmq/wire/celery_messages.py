@@ -81,12 +81,12 @@ def hides_arguments(headers: _Headers, body: bytes, *, if_unknown: bool) -> bool
         return True
     try:
         args, kwargs, *_ = msgspec.json.decode(body, type=list)
-        return not (_describes(described.argsrepr, args) and _describes(described.kwargsrepr, kwargs))
+        return not (describes(described.argsrepr, args) and describes(described.kwargsrepr, kwargs))
     except (ValueError, msgspec.DecodeError, RecursionError):
         return if_unknown
 
 
-def _describes(description: str, arguments: object) -> bool:
+def describes(description: str, arguments: object) -> bool:
     """Whether a description has all strings and numbers of the arguments, up to where Celery has cut it off."""
     rest = description[:_REPR_LENGTH_MAX]
     depth = _DESCRIBED_DEPTH if "..." in rest else _REPR_LENGTH_MAX

@@ -108,7 +108,7 @@ def hold(self, path, line="started", report=True):
 
 
 @shared_task(name="flaky", bind=True)
-def flaky(self):
+def flaky(self, password=None):
     if self.request.retries < 2:
         raise self.retry(countdown=0.05)
     return self.request.retries

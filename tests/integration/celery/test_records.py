@@ -115,3 +115,13 @@ def test_a_stopping_worker_reports_its_last_tasks(url: str, namespace: str, log:
         (tmp_path / "held.go").touch()
         worker.finish()
         until(lambda: outcomes(log, namespace) == {("hold", "done"): 1}, WAIT_S)
+
+
+@pytest.mark.slow
+def test_a_retry_keeps_hidden_what_the_first_call_has_hidden(url: str, namespace: str, log: logmq.Client) -> None:
+    with Project(url, result_backend=None) as project:
+        project.task("flaky").apply_async(kwargs={"password": "hunter2"}, kwargsrepr="{'password': '***'}")
+        project.worker(pool="solo")
+        until(lambda: outcomes(log, namespace)["flaky", "done"], WAIT_S)
+        assert [job.arguments for job in log.search_jobs(group=namespace)] == ["password='***'"] * 3
+        assert log.search_jobs("hunter2", group=namespace) == []

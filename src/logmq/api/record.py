@@ -9,7 +9,6 @@ from typing import Generic, NamedTuple, TypeVar
 from msgspec import Struct
 
 from logmq.pickles import loads_older_pickles
-from logmq.wire.masking import masked_repr
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -90,6 +89,8 @@ class Record(Struct, Generic[T_co], eq=False, gc=False):
         return hash((self.topic, self.partition, self.offset))
 
     def __repr__(self) -> str:
+        from logmq.wire.masking import masked_repr  # noqa: PLC0415 - it loads the settings
+
         place = f"topic={self.topic!r}, partition={self.partition}, offset={self.offset}"
         headers = f", headers={self.headers!r}" if self.raw_headers else ""
         return f"Record({place}, key={self.key!r}, value={masked_repr(_VALUE.__get__(self))}{headers})"

@@ -105,7 +105,7 @@ def test_an_old_worker_leaves_a_new_task_and_schedules_follow_the_code(own, logm
     job = logmq_own_broker.task(name="new", max_attempts=1)(lambda: seen.append(1)).enqueue()
     topic = own.topic("tasks.queue.default")
     own.work(timeout=0)
-    assert (job.status().state, job.status().attempts) == ("delayed", 0)
+    assert (job.status().state, job.status().attempts) == ("ready", 0)
     assert [one.name for one in topic.schedules()] == ["task:old"]
 
     logmq_own_broker.move_time(10)

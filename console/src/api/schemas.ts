@@ -549,6 +549,7 @@ export interface components {
             total: number;
             job_count: number;
             releases: components["schemas"]["ReleaseCount"][];
+            unreadable_queues: string[];
         };
         FailureGroup: {
             id: string;
@@ -562,6 +563,7 @@ export interface components {
             releases: components["schemas"]["ReleaseCount"][];
             queues: string[];
             example: components["schemas"]["FoundJob"] | null;
+            new_in: string | null;
         };
         ReleaseCount: {
             release: string | null;

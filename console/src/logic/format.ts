@@ -94,3 +94,10 @@ function digits(value: number): string {
   const size = Math.abs(value);
   return value.toFixed(size >= 99.95 ? 0 : size >= 9.995 ? 1 : 2).replace(/(\.\d*?)0+$/, "$1").replace(/\.$/, "");
 }
+
+/** Long labels lose their middle, unless two would then look the same. */
+export function shortLabels(labels: string[], lengthMax: number): string[] {
+  const kept = Math.floor((lengthMax - 1) / 2);
+  const short = labels.map((label) => (label.length > lengthMax ? `${label.slice(0, kept)}…${label.slice(-kept)}` : label));
+  return short.map((text, index) => (short.indexOf(text) === short.lastIndexOf(text) ? text : labels[index]!));
+}

@@ -3,7 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { areaPath, decades, linePath, nearest, spanOf, ticks, type Point, type Span } from "../logic/chart";
-import { clock, duration } from "../logic/format";
+import { clock, duration, shortLabels } from "../logic/format";
 
 export interface Line {
   name: string;
@@ -46,7 +46,7 @@ const BAR_SHARE = 0.72;
 /** One failure among thousands is still visible. */
 const BAR_HEIGHT_MIN = 1.5;
 const MARK_HEIGHT = 14;
-const MARK_LENGTH_MAX = 12;
+const MARK_LENGTH_MAX = 15;
 const MARK_LETTER_WIDTH = 7;
 
 export function Chart({ title, lines, times, format, least, unit, scale, bars, intervals, marks = [], note }: ChartProps) {
@@ -151,8 +151,9 @@ export function Chart({ title, lines, times, format, least, unit, scale, bars, i
 /** A label follows its line, unless that is too near the right edge. */
 function Marks({ marks, x, width }: { marks: Mark[]; x: (time: number) => number; width: number }) {
   const taken: [number, number][] = [];
-  return marks.map(({ time_ms, label }) => {
-    const text = label.length > MARK_LENGTH_MAX ? `${label.slice(0, MARK_LENGTH_MAX - 1)}…` : label;
+  const texts = shortLabels(marks.map(({ label }) => label), MARK_LENGTH_MAX);
+  return marks.map(({ time_ms, label }, index) => {
+    const text = texts[index]!;
     const at = x(time_ms);
     const length = (text.length + 1) * MARK_LETTER_WIDTH;
     const follows = at + length <= width;

@@ -105,3 +105,11 @@ test("the read-only user sees a failed job, and can change nothing", async () =>
     expect([path, response.status()]).toEqual([path, 403]);
   }
 });
+
+test("a user who may not read an application's queues is told so", async () => {
+  await broker.call("POST", "/topics/shop.queue.default/records", { value: { task: "shop.charge" } }, ROOT);
+  await broker.call("PUT", "/groups/shop/queues/shop.queue.default", undefined, ROOT);
+  const view = await loggedIn("oncall");
+  await view.goto("#/tasks?group=shop");
+  await view.page.getByText("You may not read these queues").waitFor();
+});

@@ -75,6 +75,8 @@ test("jobs are cancelled and retried by task, and users' text stays text", async
   await view.page.getByRole("link", { name: "Jobs", exact: true }).click();
 
   await click(view, "Cancel matches…");
+  await view.page.getByRole("button", { name: "Cancel 2 jobs" }).waitFor();
+  await view.page.getByRole("checkbox", { name: "Failed" }).uncheck();
   await click(view, "Cancel 1 job");
   await view.page.getByText("Cancelled 1 job").waitFor();
   await click(view, "Retry matches…");
@@ -123,6 +125,43 @@ test("a bad release is found, and only the failures that were counted are retrie
   await click(view, "Cancel 2 jobs");
   await view.page.getByRole("heading", { name: "1 failed job", exact: true }).waitFor();
   await expectUsable(view);
+});
+
+test("only the failures that are new in a release are retried", async () => {
+  await deploy(broker, "store", "v41", { good: 2, declined: 1, broken: 0 });
+  await deploy(broker, "store", "v42", { good: 1, declined: 1, broken: 3 });
+  const view = await openConsole({ url: broker.url });
+  await view.goto("#/tasks?group=store&release=v42");
+  await expect.poll(() => view.rows("Failures").allInnerTexts()).toEqual([expect.stringMatching(/for example: 'CHF'.*new in v42/s), expect.not.stringContaining("new in")]);
+  await expectUsable(view);
+
+  await click(view, "Retry new failures…");
+  await view.page.getByRole("dialog").getByText("failed because of its parent").waitFor();
+  await click(view, "Retry 3 jobs");
+  await view.page.getByRole("heading", { name: "1 failed job in release v42" }).waitFor();
+
+  await view.page.getByRole("link", { name: "List jobs" }).click();
+  await view.rows("Jobs").first().click();
+  await expect.poll(() => view.page.getByRole("dialog").innerText()).toMatch(/Release\s+v42/);
+});
+
+test("jobs with attempts left and jobs that never ran are pointed out", async () => {
+  const queue = "/groups/late/queues/late.queue.default";
+  const id = "01a2c035-9e00-7f06-ac52-762557235600";
+  const child = { value: { task: "child" }, headers: [{ name: "logmq-job-after", value: id }] };
+  await broker.call("POST", "/topics/late.queue.default/records", { records: [{ value: { task: "parent", id } }, { value: { task: "flaky" } }, child] });
+  const take = async () => (await broker.call<{ jobs: { receipt: string }[] }>("POST", `${queue}/take`)).jobs[0]!.receipt;
+  await broker.call("POST", `${queue}/reject`, { receipt: await take(), reason: "no" });
+  await broker.call("POST", `${queue}/retry`, { receipt: await take(), reason: "not yet", delay_ms: 600_000 });
+  await expect.poll(() => broker.call("GET", queue)).toMatchObject({ dead: 2 });
+  const view = await openConsole({ url: broker.url });
+  await view.goto("#/tasks?group=late&release=v1");
+
+  await click(view, "Retry those…");
+  await click(view, "Retry 1 job");
+  await view.page.getByText("Made 1 job ready").waitFor();
+  await view.page.getByRole("link", { name: "delayed jobs" }).click();
+  await view.rows("Jobs").getByText("not yet").waitFor();
 });
 
 test("workers are listed across queues, their group is not empty, and the queues fit a phone", async () => {

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { ago, bytes, compact, count, duration, latency, plural, timestamp } from "../../src/logic/format";
+import { ago, bytes, compact, count, duration, latency, plural, shortLabels, timestamp } from "../../src/logic/format";
 
 test("counts have thousands", () => {
   expect(count(1234567)).toBe("1,234,567");
@@ -58,4 +58,9 @@ test("the past and the future are told apart", () => {
 test("a time that no calendar has is shown as its number", () => {
   expect(timestamp(9e15)).toBe("9000000000000000");
   expect(timestamp(new Date(2026, 0, 2, 3, 4, 5, 6).getTime())).toBe("2026-01-02 03:04:05.006");
+});
+
+test("shortened labels stay different", () => {
+  expect(shortLabels(["2026.12.30-b7", "2026.12.30-f2", "v1"], 9)).toEqual(["2026…0-b7", "2026…0-f2", "v1"]);
+  expect(shortLabels(["shop-41-prod", "shop-42-prod"], 9)).toEqual(["shop-41-prod", "shop-42-prod"]);
 });

@@ -31,4 +31,6 @@ class FailureGroup:
     """The number of jobs by the release of their worker; `None` if it had none, or their records have expired."""
     queues: list[str]
     example: FoundJob | None
-    """The job that failed last, with its traceback."""
+    """The job that failed last, with its traceback. The others may have different messages."""
+    new_in: str | None
+    """The oldest release that has such failed jobs; `None` unless an older one is known, which has none."""

@@ -350,6 +350,7 @@ class Log(ABC):
         """Return the failed jobs, grouped by task, type of exception and place in the code: the 100 largest groups.
 
         The filters `task`, `release` and `since` are those of `search_jobs`, and the others are as in `list_tasks`.
+        It covers the queues whose topics you may read, and raises `NotAuthorized` if you may read none.
         """
         return self._administer(lambda admin: task_admin(self, admin, group, queue).failures(filters))
 
@@ -367,8 +368,8 @@ class Log(ABC):
         - `words` must all occur in a job's arguments, its error or the name of its task, in any case.
         - `task` is the full name of a task, and `state` one of those of `TaskStatus`, such as `"failed"`.
         - `since` and `until` are a `datetime`, or a `timedelta` for an age.
-        - `release` is that of the worker in which a job has ended, `failure` the `id` of one of `list_failures`, and
-          `schedule` the name of the schedule that has sent the job.
+        - `release` is that of the worker in which a job has ended, `failure` the `id` of one of `list_failures` or a
+          list of such ids, and `schedule` the name of the schedule that has sent the job.
         - `limit` is the most jobs to return; 100 by default. `queue` and `group` are as in `list_tasks`.
         """
         return self._administer(lambda admin: task_admin(self, admin, group, queue).search(words, filters))

@@ -229,6 +229,9 @@ def print_job(found: JobAnswer, shown_state: str | None) -> None:
         if found.state == "finished" and found.ended is not None:
             row = replace(row, attempts=found.ended.attempts)
     _print_jobs([row], with_tasks=is_for_a_person)
+    last_attempt = found.history[-1] if found.history else found.ended
+    if is_for_a_person and last_attempt is not None and last_attempt.release:
+        click.echo(f"\nrelease: {one_line(last_attempt.release, 250)}")
     if found.progress is not None:
         click.echo(visible_text(f"\nprogress: {_json_text(found.progress)}"))
     if found.outcome == "done":

@@ -14,6 +14,11 @@ from zlib import crc32
 
 _TEXT_LENGTH_MAX = 120
 _TRACEBACK = re.compile(r'\n(?:[ +]*(?:Exception Group )?Traceback \(most|[ |]+File ")')
+_STACK = re.compile(
+    r"[+|] (?:Exception Group )?Traceback \(most recent call last\):(?:\n +\|   .*)*"
+    r"|Traceback \(most recent call last\):\r?(?:\n  .*)*"
+)
+"""The frames under a title, in an exception group or outside one. The exception's message is not indented."""
 _FRAME = re.compile(r'File "([^"\n]*)", line ([0-9]{1,9}), in ([^\n]*)(?:\n[ |]{4,}(?![ |]|File ")([^\n]*))?')
 _EXCEPTION = re.compile(r"[A-Za-z_][\w.<>]*(?=: |$)")
 _VARIABLE = re.compile(r"\S*[0-9]\S*")
@@ -33,8 +38,16 @@ class Cause(NamedTuple):
 
 def summary_of(error: str) -> str:
     """An error without its traceback."""
+    if summary := _repeated_summary(error):
+        return summary
     traceback = _TRACEBACK.search(error)
     return error if traceback is None else error[: traceback.start()]
+
+
+def _repeated_summary(error: str) -> str:
+    """The summary if the traceback ends with it, and otherwise nothing. Its message may itself quote a traceback."""
+    starts = [found.start() for found in _TRACEBACK.finditer(error)]
+    return next((error[:start] for start in reversed(starts) if error.endswith(error[:start])), "")
 
 
 def cause_of(task: str | None, error: str) -> Cause:
@@ -43,7 +56,9 @@ def cause_of(task: str | None, error: str) -> Cause:
     named = _EXCEPTION.match(first_line)
     exception = _VARIABLE.sub("…", first_line) if named is None else named[0]
 
-    frames = _FRAME.findall(error)
+    summary = _repeated_summary(error)
+    traceback = error.removeprefix(summary).removesuffix(summary)
+    frames = [frame for stack in _STACK.findall(traceback) for frame in _FRAME.findall(stack)]
     if not frames:
         return Cause(_id_of(task, exception), task, exception, None)
     package = (task or "").partition(".")[0]

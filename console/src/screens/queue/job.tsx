@@ -80,6 +80,7 @@ function JobDetails({ queue, job, stateOf }: { queue: QueueName; job: JobWithTex
     [TIMES[job.state], !isOnlyWaiting && when(ended?.finished_ms ?? job.time_ms)],
     ["Duration", ended?.started_ms && span(ended.finished_ms - ended.started_ms)],
     ["Worker", job.worker ?? ended?.worker],
+    ["Release", job.state !== "running" && (job.history?.at(-1) ?? ended)?.release],
     ["Lock expires", when(job.lock_expires_ms)],
   ];
   const error = job.error ?? (ended?.outcome === "failed" ? ended.error : null);

@@ -28,11 +28,12 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
   const usual = applications.includes(TASK_GROUP) ? TASK_GROUP : (applications[0] ?? TASK_GROUP);
   const scope: Scope = { group: query.get("group") ?? usual, queue: query.get("queue") ?? "" };
   const queues = data.value.filter((row) => row.group === scope.group);
+  const chosen = queues.filter((row) => scope.queue === "" || queueName(row) === scope.queue);
   const groups = [...new Set([...applications, scope.group])];
   const names = [...new Set([...queues.map(queueName), scope.queue])].filter(Boolean);
 
   // The address has the filters of the search, which stay when another queue is chosen.
-  const choose = (chosen: Scope) => go(tasksLink(shown, chosen, Object.fromEntries(new URLSearchParams(location.hash.split("?")[1]))));
+  const choose = (other: Scope) => go(tasksLink(shown, other, Object.fromEntries(new URLSearchParams(location.hash.split("?")[1]))));
   const choices = (
     <>
       {groups.length > 1 && (
@@ -47,9 +48,9 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
   const task = shown === "" ? (query.get("task") ?? "") : "";
   const above = task === "" ? {} : { above: { title: "Tasks", href: tasksLink("", scope) } };
   return (
-    <Page title={task || TABS[shown]} {...above} facts={queues.length > 0 && task === "" && <Counts scope={scope} queues={queues} />} actions={choices}>
+    <Page title={task || TABS[shown]} {...above} facts={queues.length > 0 && task === "" && <Counts scope={scope} queues={chosen} />} actions={choices}>
       <Tabs label="Parts of the application" tabs={Object.entries(TABS).map(([each, title]) => ({ href: tasksLink(each, scope, each === "jobs" ? { task } : {}), title, current: each === shown }))} />
-      {shown === "" && <TaskOverview key={`${key} ${task}`} scope={scope} task={task} release={query.get("release") ?? ""} />}
+      {shown === "" && <TaskOverview key={`${key} ${task}`} scope={scope} task={task} release={query.get("release") ?? ""} hasDelayed={chosen.some((row) => row.delayed > row.waiting)} />}
       {shown === "jobs" && <JobSearch key={key} scope={scope} query={query} />}
       {shown === "workers" && <WorkerTable key={key} scope={scope} />}
     </Page>
@@ -58,12 +59,11 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
 
 /** The unfinished jobs in each state, as links to them. */
 function Counts({ scope, queues }: { scope: Scope; queues: QueueRow[] }) {
-  const chosen = queues.filter((row) => scope.queue === "" || queueName(row) === scope.queue);
   return (
     <>
       {JOB_STATES.map((state) => (
         <a key={state} href={tasksLink("jobs", scope, { state: stateWord(state) })}>
-          {compact(chosen.reduce((sum, row) => sum + row[state], 0))} {stateWord(state)}
+          {compact(queues.reduce((sum, row) => sum + row[state], 0))} {stateWord(state)}
         </a>
       ))}
     </>

@@ -17,6 +17,12 @@ const labelOf = (state: TaskState) => state.charAt(0).toUpperCase() + state.slic
 /** Of the jobs that a queue holds, only the failed ones have a release or a failure. */
 const stateOf = ({ state, release, failure }: JobFilter) => state || (release || failure ? "failed" : "");
 
+/** The states of the jobs that are shown. Delayed jobs are often not meant to run yet, so a retry prefers failed ones. */
+function firstStates(action: JobAction, shown: TaskState[]): TaskState[] {
+  const offered = OFFERED[action].filter((state) => shown.includes(state));
+  return offered.length === 0 || (action === "retry" && offered.includes("failed")) ? USUAL[action] : offered;
+}
+
 /** Whether an action applies to any of the jobs that a filter can find. */
 export const applies = (action: JobAction, filter: JobFilter) => stateOf(filter) === "" || OFFERED[action].includes(stateOf(filter) as TaskState);
 
@@ -26,14 +32,16 @@ interface Props {
   filter: JobFilter;
   /** Stands for the id of the filter's failure. */
   failureName?: string;
+  /** The states of the jobs that the search has found so far. */
+  shown?: TaskState[];
   action: JobAction;
   onDone: () => void;
   onClose: () => void;
 }
 
-export function ChangeJobs({ filter, failureName, action, onDone, onClose }: Props) {
+export function ChangeJobs({ filter, failureName, shown = [], action, onDone, onClose }: Props) {
   const onlyState = stateOf(filter) as TaskState | "";
-  const states = useSignal(onlyState ? [onlyState] : USUAL[action]);
+  const states = useSignal(onlyState ? [onlyState] : firstStates(action, shown));
   const toggle = (state: TaskState) => (states.value = states.value.includes(state) ? states.value.filter((each) => each !== state) : [...states.value, state]);
 
   // A count is only ever used with the states for which it was made.
@@ -76,6 +84,9 @@ export function ChangeJobs({ filter, failureName, action, onDone, onClose }: Pro
         </fieldset>
       )}
       {error.value !== null ? <Problem error={error.value} onRetry={reload} /> : <p role="status">{effectOf(action, counted?.count)}</p>}
+      {action === "retry" && (filter.release || filter.failure) && (
+        <p class="field-note">A job that has failed because of its parent has no release, and is in a group of its own. Retry that group after the parents.</p>
+      )}
     </FormDialog>
   );
 }

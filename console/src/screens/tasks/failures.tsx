@@ -10,7 +10,7 @@ import { partsOfError } from "../../logic/jobs";
 import { Button } from "../../ui/controls";
 import { Dialog } from "../../ui/dialog";
 import { Grid, type Column } from "../../ui/grid";
-import { Facts, Notice } from "../../ui/page";
+import { Badge, Facts, Notice } from "../../ui/page";
 import { ChangeJobs } from "./change-jobs";
 import { keyOf } from "./found-jobs";
 import { tasksLink } from "./links";
@@ -23,29 +23,51 @@ interface Props {
   task: string;
   release: string;
   failures: FailureList;
+  /** The groups of all releases, and those that have none. */
+  allGroups: FailureGroup[];
   mayChange: boolean;
   onChange: () => void;
 }
 
-export function Failures({ scope, task, release, failures, mayChange, onChange }: Props) {
+interface Change {
+  action: JobAction;
+  /** Empty for all that are shown. */
+  groups: FailureGroup[];
+  /** Empty for any. */
+  release: string;
+}
+
+export function Failures({ scope, task, release, failures, allGroups, mayChange, onChange }: Props) {
   const { groups, total, job_count } = failures;
   const showsAll = useSignal(false);
   const openId = useSignal<string | null>(null);
-  const changing = useSignal<{ action: JobAction; group?: FailureGroup | undefined } | null>(null);
+  const changing = useSignal<Change | null>(null);
   const open = groups.find(({ id }) => id === openId.value);
 
-  const filtersOf = (group?: FailureGroup) => ({ task: group?.task && group.task !== OTHER_TASKS ? group.task : task, release, state: "failed", failure: group?.id ?? "" });
+  const fresh = groups.filter(({ new_in, retryable }) => new_in === release && retryable > 0);
+  const unstarted = allGroups.filter(({ example, retryable }) => retryable > 0 && example && !example.attempts);
+  const ask = (action: JobAction, chosen: FailureGroup[], inRelease = release) => (changing.value = { action, groups: chosen, release: inRelease });
+
+  const filtersOf = (chosen: FailureGroup[]) => {
+    const ownTask = chosen.length === 1 && chosen[0]!.task !== OTHER_TASKS && chosen[0]!.task;
+    return { task: ownTask || task, release, state: "failed", failure: chosen.map(({ id }) => id).join() };
+  };
   const buttons = (group?: FailureGroup) => (
     <>
-      <a class="button" href={tasksLink("jobs", scope, filtersOf(group))}>
+      <a class="button" href={tasksLink("jobs", scope, filtersOf(group ? [group] : []))}>
         List jobs
       </a>
       {mayChange && (group ? [group] : groups).some(({ retryable }) => retryable > 0) && (
         <>
-          <Button onClick={() => (changing.value = { action: "cancel", group })}>{group ? "Cancel jobs…" : "Cancel all…"}</Button>
-          <Button look={group || release ? "primary" : "plain"} onClick={() => (changing.value = { action: "retry", group })}>
+          <Button onClick={() => ask("cancel", group ? [group] : [])}>{group ? "Cancel jobs…" : "Cancel all…"}</Button>
+          <Button look={group ? "primary" : "plain"} onClick={() => ask("retry", group ? [group] : [])}>
             {group ? "Retry jobs…" : "Retry all…"}
           </Button>
+          {!group && fresh.length > 0 && (
+            <Button look="primary" onClick={() => ask("retry", fresh)}>
+              Retry new failures…
+            </Button>
+          )}
         </>
       )}
     </>
@@ -84,11 +106,17 @@ export function Failures({ scope, task, release, failures, mayChange, onChange }
         </Button>
       )}
       {showsAll.value && total > groups.length && <p class="field-note">{`These are the largest of ${count(total)} groups. Choose a task or a release to see others.`}</p>}
+      {release && unstarted.length > 0 && (
+        <Notice>
+          Jobs that never ran, as when a parent has failed, have no release: {count(unstarted.reduce((sum, { retryable }) => sum + retryable, 0))}. Retry them after their parents.{" "}
+          {mayChange && <Button onClick={() => ask("retry", unstarted, "")}>Retry those…</Button>}
+        </Notice>
+      )}
       {open && !change && <GroupDialog scope={scope} group={open} actions={buttons(open)} onClose={close} />}
       {change && (
         <ChangeJobs
-          filter={{ ...NO_FILTER, ...scope, ...filtersOf(change.group) }}
-          failureName={change.group ? nameOf(change.group) : ""}
+          filter={{ ...NO_FILTER, ...scope, ...filtersOf(change.groups), release: change.release }}
+          failureName={change.groups.map(nameOf).join("; ")}
           action={change.action}
           onDone={onChange}
           onClose={close}
@@ -99,6 +127,12 @@ export function Failures({ scope, task, release, failures, mayChange, onChange }
 }
 
 const nameOf = ({ exception, place }: FailureGroup) => (exception || "No reason given") + (place === null ? "" : ` at ${place}`);
+
+/** The message of the group's latest job. The others may have different ones. */
+function exampleOf({ exception, example }: FailureGroup): string {
+  const { summary } = partsOfError(example?.error ?? "");
+  return summary.startsWith(`${exception}: `) ? summary.slice(exception.length + 2) : "";
+}
 
 const releasesOf = ({ releases }: FailureGroup) =>
   releases.length === 1 ? (releases[0]!.release ?? "") : releases.map((one) => `${one.release ?? "unknown"} (${count(one.count)})`).join(", ");
@@ -111,8 +145,12 @@ const COLUMNS: Column<FailureGroup>[] = [
     name: "name",
     cell: (group) => (
       <div class="two-lines">
-        <span class="name">{partsOfError(group.example?.error ?? group.exception).summary || "No reason given"}</span>
-        <span class="quiet">{[group.task, group.place].filter(Boolean).join(" · ")}</span>
+        <span>
+          <span class="name">{group.exception || "No reason given"}</span> {exampleOf(group) && <span class="quiet">for example: {exampleOf(group)}</span>}
+        </span>
+        <span class="quiet">
+          {group.new_in !== null && <Badge tone="bad">new in {group.new_in}</Badge>} {[group.task, group.place].filter(Boolean).join(" · ")}
+        </span>
       </div>
     ),
   },
@@ -135,6 +173,7 @@ function GroupDialog({ scope, group, actions, onClose }: { scope: Scope; group: 
     ["Task", group.task],
     ["Queue", group.queues.join(", ")],
     ["Release", releasesOf(group)],
+    ["New in", group.new_in],
     ["Failed", `${timestamp(group.first_ms).slice(0, -4)} to ${timestamp(group.last_ms).slice(0, -4)}`],
     ["Group", <span class="mono">{group.id}</span>],
     ["Latest job", call],

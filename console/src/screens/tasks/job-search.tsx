@@ -77,6 +77,9 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
           )}
         </div>
       )}
+      {fields.release !== "" && fields.state === "" && (
+        <Notice>Only jobs that have ended have a release. To find those with attempts left, clear the release and choose the state delayed.</Notice>
+      )}
       {error !== null && <Problem error={error} onRetry={resume} />}
       {jobs.length > 0 && (
         <Grid name="found" label="Jobs" columns={columnsOf(fields.search)} rows={jobs} keyOf={keyOf} onOpen={(job) => (open.value = keyOf(job))} rowHeight={54} narrowRowHeight={84} />
@@ -92,7 +95,7 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
         </div>
       )}
       {open.value !== null && <OpenJob key={open.value} group={scope.group} place={open.value} mayChange={mayChange} onChange={restart} onClose={() => (open.value = null)} />}
-      {changing.value && filter && <ChangeJobs filter={filter} action={changing.value} onDone={restart} onClose={() => (changing.value = null)} />}
+      {changing.value && filter && <ChangeJobs filter={filter} shown={jobs.map(({ state }) => state)} action={changing.value} onDone={restart} onClose={() => (changing.value = null)} />}
     </div>
   );
 }

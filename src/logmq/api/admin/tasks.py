@@ -37,7 +37,7 @@ class JobFilters(TypedDict, total=False):
     since: datetime | timedelta | None
     until: datetime | timedelta | None
     release: str | None
-    failure: str | None
+    failure: str | Sequence[str] | None
     schedule: str | None
 
 
@@ -152,7 +152,8 @@ class TaskAdmin:
     def _filters(self, given: JobFilters) -> dict[str, Any]:
         """As the fields of a request."""
         times = {f"{name}_ms": self._time_ms(given.get(name), name) for name in ("since", "until")}
-        return times | {name: _text(given, name) for name in ("release", "failure", "schedule")}
+        names = {name: _text(given, name) for name in ("release", "schedule")}
+        return times | names | {"failure": _failure_ids(given.get("failure"))}
 
     def _time_ms(self, time: object, name: str) -> int | None:
         if time is None:
@@ -175,6 +176,16 @@ def _check_names(given: Mapping[str, object], accepted: type, method: str) -> No
 
 def _text(given: Mapping[str, object], name: str) -> str | None:
     return None if given.get(name) is None else checked(given[name], str, name)
+
+
+def _failure_ids(failure: object) -> str | None:
+    if failure is None or isinstance(failure, str):
+        return failure
+    if not isinstance(failure, Sequence):
+        raise TypeError(f"failure must be the id of a group, or a list of them; not {type(failure).__name__}")
+    if not failure:
+        raise ValueError("failure must name at least one group")
+    return ",".join([checked(one, str, "a failure") for one in failure])
 
 
 def _check_states(states: Sequence[object], accepted: object) -> None:
@@ -214,6 +225,7 @@ def _failure_group(group: calls.FailureGroup) -> FailureGroup:
         releases={one.release: one.count for one in group.releases},
         queues=group.queues,
         example=None if group.example is None else _found_job(group.example),
+        new_in=group.new_in,
     )
 
 

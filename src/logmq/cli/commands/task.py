@@ -37,7 +37,7 @@ from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.listings import needing_http
 from logmq.client.older_brokers import needing_records
 from logmq.clock import monotonic
-from logmq.errors import InvalidJobId
+from logmq.errors import InvalidJobId, UnknownGroup
 from logmq.escaping import visible_line
 from logmq.records.job_headers import AFTER, UNIQUE
 from logmq.wire.http import tasks as calls
@@ -57,6 +57,7 @@ from logmq.wire.http.queues import (
     JobsToRetry,
     ParentAnswer,
     ParentsQuery,
+    QueueAnswer,
     QueuesQuery,
 )
 from logmq.wire.job_records import as_uuid
@@ -85,34 +86,45 @@ _uuid_argument = argument("uuid", metavar="UUID", help="The job's uuid, or its i
 _target_argument = argument(
     "target", required=False, metavar="[TASK|UUID]", help="The name of a task, or the uuid or id of one job."
 )
-_words_option = click.option(
-    "words", "--search", default="", metavar="WORDS", help="As the words of `logmq task jobs`."
-)
 _dry_run_option = click.option("--dry-run", is_flag=True, help="Only print how many jobs match.")
-_task_option = click.option("name", "--task", metavar="NAME", help="Only the jobs of the task with this full name.")
-_release_option = click.option("--release", metavar="NAME", help="Only the jobs that have ended in this release.")
-_since_option = click.option(
-    "--since", type=Position(), metavar="TIME", help="Only from this time on, such as 15m or 'today 8:00'."
-)
+
+
+def _only_value(context: click.Context, option: click.Parameter, values: Sequence[str]) -> str | None:
+    if len(values) > 1:
+        raise click.UsageError(f"{option.opts[0]} can be given only once", context)
+    return values[0] if values else None
+
+
+_single_option = partial(click.option, multiple=True, callback=_only_value)
+"""A filter that refuses to be repeated. A plain option would keep its last value, and drop the others unnoticed."""
+
+_TASK_HELP = "Only the jobs of the task with this full name."
+_SINCE_HELP = "Only from this time on, such as 15m or 'today 8:00'."
+_UNTIL_HELP = "Only before this time."
+
+_words_option = _single_option("words", "--search", metavar="WORDS", help="As the words of `logmq task jobs`.")
+_release_option = _single_option("--release", metavar="NAME", help="Only the jobs that have ended in this release.")
+_since_option = _single_option("--since", type=Position(), metavar="TIME", help=_SINCE_HELP)
+_until_option = _single_option("--until", type=Position(), metavar="TIME", help=_UNTIL_HELP)
 
 
 def _filter_options(command: F) -> F:
-    """What searches and changes have in common. `_filters` takes these arguments."""
+    """What searches and changes have in common, apart from the times. `_filters` takes these arguments."""
+    failure_help = "Only the jobs in this group of `logmq task failures`. Repeatable."
     options = [
         _release_option,
-        click.option("--failure", metavar="ID", help="Only the jobs in this group of `logmq task failures`."),
-        click.option("--schedule", metavar="NAME", help="Only the jobs that this schedule has sent."),
-        _since_option,
-        click.option("--until", type=Position(), metavar="TIME", help="Only before this time."),
+        click.option("failures", "--failure", metavar="ID", multiple=True, help=failure_help),
+        _single_option("--schedule", metavar="NAME", help="Only the jobs that this schedule has sent."),
     ]
     for option in reversed(options):
         command = option(command)
     return command
 
 
-def _filters(*, since: str | None, until: str | None, **names: str | None) -> dict[str, Any]:
+def _filters(*, since: str | None, until: str | None, failures: Sequence[str], **names: str | None) -> dict[str, Any]:
     """As the fields of a request."""
-    return {"since_ms": _time_ms(since), "until_ms": _time_ms(until), **names}
+    failure = ",".join(failures) if failures else None
+    return {"since_ms": _time_ms(since), "until_ms": _time_ms(until), "failure": failure, **names}
 
 
 def _listed(states: Sequence[str]) -> str:
@@ -177,7 +189,7 @@ def _duration(duration_ms: float) -> str:
 
 
 @task.command()
-@_task_option
+@_single_option("name", "--task", metavar="NAME", help=_TASK_HELP)
 @_release_option
 @_since_option
 @click.option("--limit", type=CountParameter(min=1), default=10, help="Maximum number of groups.")
@@ -197,26 +209,50 @@ def failures(
 ) -> None:
     """List the failed jobs by their causes, and compare releases.
 
-    A group has the jobs of one task that raised the same type of exception at the same place. The largest comes first.
+    A group has the jobs of one task that raised the same type of exception at the same place. The largest comes first,
+    or on a terminal last, where it stays in view.
     """
-    found = _call(server, calls.LIST_FAILURES(calls.FailuresQuery(group, queue, name, release, _time_ms(since) or 0)))
-    groups = found.groups[:limit]
+    query = calls.FailuresQuery(group, queue, name, release, _time_ms(since) or 0)
     if output is OutputFormat.JSON:
-        print_json(msgspec.to_builtins(groups))
-    elif not groups:
-        click.echo("no failed job matches" if name or release or since else "there are no failed jobs", err=True)
-        _name_other_applications(server, group)
+        found = _call(server, calls.LIST_FAILURES(query))
+        print_json(msgspec.to_builtins(found.groups[:limit]))
     else:
-        for one in groups:
-            task_failures.print_group(one)
-        if release is None:
-            history = _call(server, calls.TASK_HISTORY(calls.TaskQuery(group, queue, name)))
-            task_failures.print_releases(found, history)
-        task_failures.print_total(found)
-    if len(groups) < found.total:
-        click.echo(
-            f"listed {len(groups)} of {found.total:,} groups; raise --limit, or add --task or --release", err=True
-        )
+        found = _print_failures(server, query, limit)
+
+    if (listed_count := min(limit, len(found.groups))) < found.total:
+        listed = f"listed {listed_count} of {found.total:,} groups"
+        click.echo(f"{listed}; raise --limit, or add --task or --release", err=True)
+    if found.unreadable_queues:
+        names = visible_line(", ".join(found.unreadable_queues))
+        click.echo(f"you may not read these queues, so their failed jobs are missing: {names}", err=True)
+
+
+def _print_failures(server: Address, query: calls.FailuresQuery, limit: int) -> calls.FailureList:
+    """Print the groups that match, all releases, and what to do next. Returns the former."""
+    with needing_records(), needing_http():
+        request = calls.TASK_HISTORY(calls.TaskQuery(query.group, query.queue, query.task))
+        history = over_http(server, lambda link: fully_counted(link.call, request))
+    found = _call(server, calls.LIST_FAILURES(query))
+    whole = replace(query, release=None, since_ms=0)
+    everything = found if query == whole else _call(server, calls.LIST_FAILURES(whole))
+    queues = _queues_of(server, query)
+
+    task_failures.print_groups(found.groups[:limit])
+    task_failures.print_releases(everything, history)
+    task_failures.print_total(query, found)
+    task_failures.advise_on_failed(query, found)
+    task_failures.advise_on_unfinished(query, history, queues)
+    if not everything.job_count and not any(history.day.retried):
+        _name_other_applications(server, query.group)
+    return found
+
+
+def _queues_of(server: Address, query: calls.ApplicationQuery) -> list[QueueAnswer]:
+    try:
+        queues = call(server, LIST_QUEUES_OF_GROUP(group=query.group)).queues
+    except UnknownGroup:
+        return []
+    return [one for one in queues if query.queue in {None, calls.queue_name(one.group, one.topic)}]
 
 
 @task.command()
@@ -242,9 +278,11 @@ def _worker_row(worker: calls.WorkerLine) -> list[Cell]:
 
 @task.command()
 @argument("words", nargs=-1, metavar="[WORD]...", help="Words that must all occur in the arguments, task or error.")
-@_task_option
+@click.option("name", "--task", metavar="NAME", help=_TASK_HELP)
 @click.option("--state", type=_state_choice(calls.SearchedState), help="Only the jobs in this state.")
 @_filter_options
+@click.option("--since", type=Position(), metavar="TIME", help=_SINCE_HELP)
+@click.option("--until", type=Position(), metavar="TIME", help=_UNTIL_HELP)
 @click.option("--limit", type=CountParameter(min=1), default=20, help="Maximum number of jobs.")
 @_group_option
 @_queue_option
@@ -282,6 +320,9 @@ def jobs(
         _print(output, found, headers, rows, "no job matches")
     if page.next is not None:
         click.echo(f"stopped after {counted_jobs(limit)}; there may be more, so raise --limit to see them", err=True)
+    if query.release is not None and state is None:
+        click.echo("--release finds only the jobs that have ended; for those with attempts left:", err=True)
+        task_failures.suggest(query, "jobs", "--state", "delayed")
 
 
 def _time_ms(position: str | None) -> int | None:
@@ -420,6 +461,8 @@ def _merged_into(server: Address, group: str, topic: str, job: JobAnswer) -> Ori
 @_states_option(calls.RetriedState, calls.RETRIED_BY_DEFAULT)
 @_words_option
 @_filter_options
+@_since_option
+@_until_option
 @_dry_run_option
 @_group_option
 @_queue_option
@@ -433,9 +476,15 @@ def retry(server: Address, yes: bool, **options: Any) -> None:
     \b
         logmq task retry --release v42
     """
-    count = _change(server, calls.TaskToRetry(**_change_fields(**options)), yes)
-    if count is not None:
-        click.echo(f"{counted_jobs(count)} made ready", err=True)
+    change = calls.TaskToRetry(**_change_fields(**options))
+    count = _change(server, change, yes)
+    if count is None:
+        return
+
+    click.echo(f"{counted_jobs(count)} made ready", err=True)
+    if count and (change.release or change.failure):
+        query = calls.FailuresQuery(change.group)  # a child can be in another queue than its parent
+        task_failures.advise_on_unstarted(query, _call(server, calls.LIST_FAILURES(query)))
 
 
 @task.command()
@@ -443,6 +492,8 @@ def retry(server: Address, yes: bool, **options: Any) -> None:
 @_states_option(calls.CancelledState, calls.CANCELLED_BY_DEFAULT)
 @_words_option
 @_filter_options
+@_since_option
+@_until_option
 @_dry_run_option
 @_group_option
 @_queue_option
@@ -462,7 +513,7 @@ def _change_fields(
     *,
     target: str | None,
     states: Sequence[str],
-    words: str,
+    words: str | None,
     dry_run: bool,
     group: str,
     queue: str | None,
@@ -470,7 +521,7 @@ def _change_fields(
 ) -> dict[str, Any]:
     """Those of a request, whose `task` may also name a single job."""
     fields = {"task": target, "group": group, "queue": queue, "states": list(states) or None}
-    return fields | {"search": words, "dry_run": dry_run} | _filters(**others)
+    return fields | {"search": words or "", "dry_run": dry_run} | _filters(**others)
 
 
 def _change(server: Address, change: _Change, yes: bool) -> int | None:
@@ -504,9 +555,19 @@ def _confirm(change: _Change, count: int) -> None:
     if not sys.stdin.isatty():
         raise click.UsageError(f"cannot ask about {counted_jobs(count)} without a terminal; pass --yes to go ahead")
     verb = "Retry" if isinstance(change, calls.TaskToRetry) else "Permanently delete"
-    if count and not click.confirm(f"{verb} {counted_jobs(count)} ({', '.join(change.chosen_states())})?", err=True):
+    if count and not click.confirm(f"{verb} {counted_jobs(count)} ({_described(change)})?", err=True):
         click.echo("nothing was changed", err=True)
         raise SystemExit(ExitCode.REFUSED)
+
+
+def _described(change: _Change) -> str:
+    """The states and the filters of a change."""
+    parts = [", ".join(change.chosen_states())]
+    if change.queue is not None:
+        parts.append(f"queue {change.queue}")
+    for name, value in change.filters().items():
+        parts.append(f"{name.removesuffix('_ms')} {local_time(value) if isinstance(value, int) else value}")
+    return visible_line("; ".join(parts))
 
 
 def _send(server: Address, change: _Change) -> calls.ChangedJobs:

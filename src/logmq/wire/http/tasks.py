@@ -11,7 +11,7 @@ from typing import Annotated, Literal, TypeAlias, get_args
 
 from msgspec import Meta, Struct
 
-from logmq.limits import JOB_SEARCH_PAGE_MAX, JOB_SEARCH_TEXT_LENGTH_MAX
+from logmq.limits import FAILURE_GROUPS_LISTED_MAX, JOB_SEARCH_PAGE_MAX, JOB_SEARCH_TEXT_LENGTH_MAX
 from logmq.model import TASK_TOPIC_PREFIX
 from logmq.wire.http.call import Call, Query
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, JobRecord
@@ -42,7 +42,14 @@ _Words = Annotated[
     ),
 ]
 _Release = Annotated[str, Meta(min_length=1, max_length=250, description="only the jobs that ended in this release")]
-_Failure = Annotated[str, Meta(pattern="^[0-9a-f]{8}$", description="the `id` of a group of failed jobs")]
+_Failure = Annotated[
+    str,
+    Meta(
+        pattern="^[0-9a-f]{8}(,[0-9a-f]{8})*$",
+        max_length=9 * FAILURE_GROUPS_LISTED_MAX,
+        description="the `id` of a group of failed jobs, or several with commas between them",
+    ),
+]
 _Schedule = Annotated[str, Meta(min_length=1, max_length=249, description="only the jobs that this schedule sent")]
 
 
@@ -225,6 +232,7 @@ class FailureGroup(Struct, frozen=True):
 
     For an error that is no exception, `exception` is its first line without numbers, and `place` is null. `retryable`
     counts the jobs that their queues still hold, which Celery's are not. `example` is the job that failed last.
+    `new_in` is the oldest release that has such failed jobs, provided that an older one is known. No filter changes it.
     """
 
     id: str
@@ -238,15 +246,20 @@ class FailureGroup(Struct, frozen=True):
     releases: list[ReleaseCount]
     queues: list[str]
     example: FoundJob | None
+    new_in: str | None
 
 
 class FailureList(Struct, frozen=True):
-    """The largest groups first. `total` counts all groups, and `job_count` and `releases` the jobs in them."""
+    """The largest groups first. `total` counts all groups, and `job_count` and `releases` the jobs in them.
+
+    `unreadable_queues` were left out, since the client may describe their topics but not read them.
+    """
 
     groups: list[FailureGroup]
     total: int
     job_count: int
     releases: list[ReleaseCount]
+    unreadable_queues: list[str]
 
 
 class JobChange(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -8,12 +8,13 @@ import json
 import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
 
+from logmq.api.jobs.reasons import reason_text
 from logmq.broker.queues.operations.search import JobSearch
 from logmq.broker.queues.records import activity, failed_jobs, results, summaries
 from logmq.broker.queues.tools import admin
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import InvalidJobRequest, RequestError, Unavailable
-from logmq.wire.failure_causes import cause_of
+from logmq.wire.failure_causes import cause_of, summary_of
 from logmq.wire.http.tasks import FailureGroup
 from logmq.wire.job_records import new_uuid
 from logmq.wire.jobs import OTHER_TASKS, Outcome, WorkerProfile
@@ -95,6 +96,56 @@ def test_a_cause_is_the_applications_innermost_frame_in_any_release() -> None:
     assert len({cause_of("shop.mail", error).id for error in others} | {cause_of("shop.bill", KEY_ERROR).id}) == 5
 
 
+FORGED_FRAME = '\n  File "/app/evil.py", line 1, in forged\nForgedError: boom'
+
+
+@pytest.mark.parametrize(
+    ("message", "is_grouped"),
+    [
+        (f"x{FORGED_FRAME}", False),
+        (f"x{FORGED_FRAME}", True),
+        (f"x{FORGED_FRAME * 500}", False),
+        (f"x\nTraceback (most recent call last):{FORGED_FRAME}", False),
+    ],
+    ids=["frame", "group", "long", "traceback"],
+)
+def test_a_message_that_quotes_a_frame_does_not_change_the_place(message: str, is_grouped: bool) -> None:
+    def error_with(text: str) -> str:
+        try:
+            raise ExceptionGroup("several", [ValueError(text)]) if is_grouped else ValueError(text)
+        except Exception as error:
+            return reason_text(error)
+
+    assert cause_of("t", error_with(message)) == cause_of("t", error_with("plain"))
+    assert cause_of("t", error_with(message)).place.endswith(" in error_with")
+    assert is_grouped or "evil.py" in summary_of(error_with(message))
+
+
+@on_both_engines
+async def test_a_group_is_new_in_its_oldest_release_if_an_older_one_is_known(rig: Rig) -> None:
+    async def origins(**filters: object) -> dict[str, str | None]:
+        return {group.exception: group.new_in for group in await groups(rig, **filters)}
+
+    await set_up(rig)
+    await run(rig, 1, None, "v1")
+    await run(rig, 1, KEY_ERROR, "v2")
+    await asyncio.sleep(2)
+    await rig.restart()
+    assert await origins() == {"KeyError": "v2"}
+
+    await run(rig, 1, TIMEOUT, "v2")
+    await run(rig, 1, TIMEOUT, "v1")  # both run during a deployment
+    await run(rig, 1, "OSError", "")
+    since_ms = rig.clock.now_ms() + 500
+    for error in KEY_ERROR, TIMEOUT, "OSError":
+        await run(rig, 1, error, "v3")
+    expected = {"KeyError": "v2", "TimeoutError": None, "OSError": None}
+    assert await origins() == await origins(release="v3") == await origins(since_ms=since_ms) == expected
+
+    ids = frozenset(cause_of("shop.mail", error).id for error in (KEY_ERROR, TIMEOUT))
+    assert await change(rig, JobSelection(states=["failed"], failures=ids)) == 5
+
+
 def test_errors_without_a_traceback_are_grouped_without_their_numbers() -> None:
     cause = cause_of("t", "the lock of worker web-1:47 expired after 30000 ms")
     assert cause == cause_of("t", "the lock of worker web-2:11 expired after 5000 ms")
@@ -167,13 +218,14 @@ async def test_dead_letters_stand_in_for_expired_records(rig: Rig, restarts: boo
         await rig.restart()
 
     (group,) = await groups(rig)
+    assert await counts(rig) == [("KeyError", {None if restarts else "v1": 2})]
     assert (group.task, group.place, group.count, group.example.error) == (
         "shop.mail",
         "mail.py:7 in mail",
         2,
         KEY_ERROR,
     )
-    assert await change(rig, JobSelection(states=["failed"], failure=group.id)) == 2
+    assert await change(rig, JobSelection(states=["failed"], failures=frozenset([group.id]))) == 2
     assert await groups(rig) == []
 
 

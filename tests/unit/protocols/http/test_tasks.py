@@ -143,6 +143,21 @@ async def test_failures_need_the_right_to_read_and_a_change_needs_a_filter(tmp_p
         assert (await root.post("/jobs/retry", json={"preview": preview})).json() == {"count": 2}
 
 
+async def test_missing_rights_do_not_look_like_an_absence_of_failures(tmp_path: Path) -> None:
+    async with opened(tmp_path) as site, site.client("root") as root, site.client("alice") as alice:
+        await site.allow("allow alice describe group:tasks")
+        without_queues = await alice.get("/failures")
+        for queue in "hidden", "open", "secret":
+            await enqueue(root, queue, "mail")
+        refused = await alice.get("/failures")
+        assert (refused.status_code, refused.json()) == (403, without_queues.json())
+
+        await site.allow("allow alice describe topic:tasks.queue.secret")
+        assert "may not read topic:tasks.queue.secret" in (await alice.get("/failures")).text
+        await site.allow("allow alice read topic:tasks.queue.open")
+        assert (await alice.get("/failures")).json()["unreadable_queues"] == ["secret"]
+
+
 async def test_a_schedule_runs_now_and_keeps_its_next_tick(tmp_path: Path) -> None:
     async with opened(tmp_path) as site, site.client("root") as root:
         path = "/topics/reports/schedules/nightly"

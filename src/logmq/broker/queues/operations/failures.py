@@ -31,6 +31,7 @@ class FailureReports:
         for served in queues:
             await bring_up_to_date(served, reads_ahead=False)
             await served.results.update_failures()
+            await served.results.summaries.count_oldest()  # for the oldest release, which may have no failures
         found = await list_failures(queues, task, release, since_ms)
 
         for served in queues:

@@ -113,6 +113,11 @@ class Summaries:
         """Add the earlier failures. The caller holds the lock of `failed`."""
         await self._read(self._failures, self.expired_ms(), inf)
 
+    async def count_oldest(self) -> None:
+        """Count the first of the earlier records, unless that has been done."""
+        if not self._counting.offset:
+            await self.count_until(-inf)
+
     async def count_until(self, deadline_s: float) -> None:
         """Go on counting the earlier records, until they are all counted or a monotonic time has come."""
         async with self._counting_lock:

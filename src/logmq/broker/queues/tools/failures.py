@@ -53,16 +53,42 @@ class _Group:
             self.latest = served, tally
 
 
+class _Origins:
+    """Tells in which release a cause of failures has first appeared."""
+
+    def __init__(self) -> None:
+        self._first_ms: dict[str, int] = {}
+        self._releases_by_cause = defaultdict[str, set[str | None]](set)
+
+    def add_release(self, release: str | None, time_ms: int) -> None:
+        if release is not None:
+            self._first_ms[release] = min(time_ms, self._first_ms.get(release, time_ms))
+
+    def add_failures(self, tally: Tally) -> None:
+        self.add_release(tally.kind.release, tally.first_ms)
+        self._releases_by_cause[tally.kind.cause.id].add(tally.kind.release)
+
+    def new_in(self, cause_id: str) -> str | None:
+        """None if the cause may be as old as the oldest release."""
+        releases = self._releases_by_cause[cause_id]
+        if None in releases:
+            return None
+        first_ms, release = min([(self._first_ms[one], one) for one in releases if one is not None])
+        return release if first_ms > min(self._first_ms.values()) else None
+
+
 async def list_failures(
     queues: Sequence[ServedQueue], task: str | None, release: str | None, since_ms: int
 ) -> FailureList:
     """The largest groups of failed jobs. Call `Results.update_failures` first. Raises: Unavailable."""
     groups: dict[str, _Group] = {}
     releases = Counter[str | None]()
+    origins = await _origins(queues, since_ms)
     for served in queues:
         summaries = served.results.summaries
         async for tally in summaries.failed.tallies(since_ms, summaries.expired_ms()):
             cause = tally.kind.cause
+            origins.add_failures(tally)
             if task in {None, cause.task} and release in {None, tally.kind.release}:
                 if cause.id not in groups:
                     groups[cause.id] = _Group(served, tally)
@@ -70,11 +96,24 @@ async def list_failures(
                 releases[tally.kind.release] += tally.size
 
     largest = nlargest(FAILURE_GROUPS_LISTED_MAX, groups.values(), key=attrgetter("count", "first_ms"))
-    described = [await _described(group) async for group in in_turns(largest, _EXAMPLES_PER_TURN)]
-    return FailureList(described, len(groups), releases.total(), _most_common(releases))
+    described = [await _described(group, origins) async for group in in_turns(largest, _EXAMPLES_PER_TURN)]
+    return FailureList(described, len(groups), releases.total(), _most_common(releases), [])
 
 
-async def _described(group: _Group) -> FailureGroup:
+async def _origins(queues: Sequence[ServedQueue], since_ms: int) -> _Origins:
+    """With the releases of all attempts, and the failures that a list from `since_ms` on would lack."""
+    origins = _Origins()
+    for served in queues:
+        summaries = served.results.summaries
+        async for slot, cell in summaries.activity.cells():
+            origins.add_release(slot.release, cell.first_ms)
+        if since_ms:
+            async for tally in summaries.failed.tallies(0, summaries.expired_ms()):
+                origins.add_failures(tally)
+    return origins
+
+
+async def _described(group: _Group, origins: _Origins) -> FailureGroup:
     served, latest = group.latest
     cause = latest.kind.cause
     return FailureGroup(
@@ -89,6 +128,7 @@ async def _described(group: _Group) -> FailureGroup:
         releases=_most_common(group.releases),
         queues=sorted(group.queues),
         example=await _example(served, latest),
+        new_in=origins.new_in(cause.id),
     )
 
 

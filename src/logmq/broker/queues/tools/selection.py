@@ -16,8 +16,8 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
 
     release: str | None = None
     """That of the worker that made the last attempt of a job that has ended."""
-    failure: str | None = None
-    """The `Cause.id` of a failed job."""
+    failures: frozenset[str] | None = None
+    """One of these is the `Cause.id` of a failed job."""
     schedule: str | None = None
     failed_by_ms: int | None = None
     """Leaves out the jobs that have failed after this time."""
@@ -30,7 +30,7 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     @property
     def is_plain(self) -> bool:
         """Whether a `JobFilter` says the same."""
-        return (self.release, self.failure, self.schedule, self.failed_by_ms) == (None, None, None, None)
+        return (self.release, self.failures, self.schedule, self.failed_by_ms) == (None, None, None, None)
 
     @property
     def needs_failures(self) -> bool:
@@ -39,7 +39,7 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
 
     @property
     def _needs_end(self) -> bool:
-        return self.release is not None or self.failure is not None
+        return self.release is not None or self.failures is not None
 
     def job_states(self) -> set[JobState]:
         """See `JobFilter.job_states`."""
@@ -50,18 +50,19 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         """See `JobFilter.outcomes`. A dead job that was enqueued before `since_ms` is found by its record."""
         if self.skips_records:
             return {"failed"} if self.since_ms and self.has_state("failed") else set()
-        return super().outcomes() if self.failure is None else super().outcomes() & {"failed"}
+        return super().outcomes() if self.failures is None else super().outcomes() & {"failed"}
 
     def has_failure(self, cause_id: str, release: str | None, time_ms: int) -> bool:
         """Whether it finds a job that has failed in this way."""
         is_in_time = self.failed_by_ms is None or time_ms <= self.failed_by_ms
-        return is_in_time and self.failure in {None, cause_id} and self.release in {None, release}
+        has_cause = self.failures is None or cause_id in self.failures
+        return is_in_time and has_cause and self.release in {None, release}
 
     def has_record(self, record: JobRecord) -> bool:
         """Whether it finds a job that has ended with this record."""
         if self.task not in {None, record.task} or self.release not in {None, record.release}:
             return False
-        cause_id = "" if self.failure is None else cause_of(record.task, record.error or "").id
+        cause_id = "" if self.failures is None else cause_of(record.task, record.error or "").id
         return self.has_failure(cause_id, record.release, record.finished_ms)
 
     def has_message(self, message: BatchRecord | None) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 import msgspec
+from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -43,6 +44,7 @@ from logmq.wire.jobs import JOB_BUCKETS_S, QueueReport, TaskCounters, WorkerRepo
 _TASK_TO_RETRY = msgspec.json.Decoder(TaskToRetry)
 _TASK_TO_CANCEL = msgspec.json.Decoder(TaskToCancel)
 _QUANTILE = 0.95
+_UNENDED_STATES = {"ready", "delayed", "waiting", "running"}
 
 
 async def list_tasks(request: Request) -> Response:
@@ -120,10 +122,17 @@ async def list_failures(request: Request) -> Response:
     """List the failed jobs of an application, grouped by task, type of exception and place in the code."""
     query = query_of(request, FailuresQuery)
     topics = await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.READ)
+    described = await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.DESCRIBE)
+    unreadable = sorted({*described} - {*topics})
     if not topics:
-        return answer_json(FailureList([], 0, 0, []))
+        # An empty list would look like health. The refusal must not depend on queues that the client may not describe.
+        topic = unreadable[0] if unreadable else f"{query.group}.queue.default"
+        access_of(request).require(Operation.READ, ResourceType.TOPIC, topic)
+        return answer_json(FailureList([], 0, 0, [], []))
+
     reports = context_of(request).broker.queues.failures
-    return answer_json(await reports.failures(query.group, topics, query.task, query.release, query.since_ms))
+    found = await reports.failures(query.group, topics, query.task, query.release, query.since_ms)
+    return answer_json(replace(found, unreadable_queues=[queue_name(query.group, topic) for topic in unreadable]))
 
 
 async def list_workers(request: Request) -> Response:
@@ -163,6 +172,12 @@ async def search_jobs(request: Request) -> Response:
 
 
 def _selection(given: JobSearchQuery | TaskToRetry | TaskToCancel, states: list[str]) -> JobSelection:
+    """Raises: InvalidJobRequest."""
+    if (given.release or given.failure) and (unended := [state for state in states if state in _UNENDED_STATES]):
+        raise InvalidJobRequest(
+            f"a {unended[0]} job has no release or failure group yet; instead, search for a word of its last error,"
+            f" as in: logmq task retry --state delayed --search KeyError"
+        )
     return JobSelection(
         given.task,
         states,
@@ -170,7 +185,7 @@ def _selection(given: JobSearchQuery | TaskToRetry | TaskToCancel, states: list[
         given.since_ms,
         given.until_ms,
         release=given.release,
-        failure=given.failure,
+        failures=None if given.failure is None else frozenset(given.failure.split(",")),
         schedule=given.schedule,
     )
 

@@ -13,10 +13,12 @@ import { Button, SearchBox } from "../ui/controls";
 import { Dialog } from "../ui/dialog";
 import { FormDialog } from "../ui/form-dialog";
 import { Grid, type Column } from "../ui/grid";
+import { onDemand } from "../ui/on-demand";
 import { Badge, Empty, Facts, Notice, Page, Problem, Waiting } from "../ui/page";
 import { Summary, summaryFacts } from "./queue/summary";
-import { ScheduleRuns } from "./schedule-runs";
 import { Contents } from "./topic/message";
+
+const ScheduleRuns = onDemand(async () => (await import("./schedule-runs")).ScheduleRuns);
 
 const REFRESH_MS = 5000;
 const TOPICS_NAMED = 3;

@@ -469,7 +469,7 @@ def _merged_into(server: Address, group: str, topic: str, job: JobAnswer) -> Ori
 @yes_option
 @server_option
 def retry(server: Address, yes: bool, **options: Any) -> None:
-    """Run failed jobs again: those of a task, those that match, or one given job.
+    """Run failed jobs again, by task, filter or uuid.
 
     With a filter, it says how many jobs match and asks first. Jobs that fail after that are left alone.
 
@@ -500,7 +500,7 @@ def retry(server: Address, yes: bool, **options: Any) -> None:
 @yes_option
 @server_option
 def cancel(server: Address, yes: bool, **options: Any) -> None:
-    """Drop jobs that have yet to run: those of a task, those that match, or one given job.
+    """Drop jobs that have yet to run, by task, filter or uuid.
 
     It says how many jobs match and asks first. With --release or --failure, it drops failed jobs.
     """

@@ -14,7 +14,7 @@ from django.test import TestCase, TransactionTestCase
 from orders import count_down, ship, shipped
 
 import logmq.testing
-from logmq.django.environment import as_in_a_request, worker_process
+from logmq.api.work.django import JobThreads
 from logmq.django.outbox.models import OutboxJob
 
 IS_SQLITE = connection.vendor == "sqlite"
@@ -80,8 +80,8 @@ class Committed(WithBroker, TransactionTestCase):
 
     def test_a_worker_that_ends_leaves_the_connections_of_another_alone(self):
         def other_worker():
-            with worker_process():
-                with as_in_a_request():
+            with closing(JobThreads()) as threads:
+                with threads.job():
                     OutboxJob.objects.count()
                 self.in_thread(work).result()
                 return connection.connection

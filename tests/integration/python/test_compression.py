@@ -210,12 +210,12 @@ def test_dead_letters_are_compressed_and_deleted_with_their_topic():
         assert broker.topics() == []
 
 
-def test_ticks_of_schedules_are_compressed(logmq_broker, name):
-    logmq_broker.create_topic(name, settings=ZSTD)
-    logmq_broker.topic(name).schedule("s", VALUE, every=86_400)
-    logmq_broker.move_time(86_400)
-    until(lambda: list(logmq_broker.topic(name).read()))
-    check_compressed(logmq_broker, name, 1)
+def test_ticks_of_schedules_are_compressed(logmq_own_broker, name):
+    logmq_own_broker.create_topic(name, settings=ZSTD)
+    logmq_own_broker.topic(name).schedule("s", VALUE, every=86_400)
+    logmq_own_broker.move_time(86_400)
+    until(lambda: list(logmq_own_broker.topic(name).read()))
+    check_compressed(logmq_own_broker, name, 1)
 
 
 @pytest.mark.parametrize("codec", [None, "zstd"])

@@ -16,7 +16,7 @@ import asyncio
 import threading
 from abc import ABC, abstractmethod
 from collections import defaultdict
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from math import inf
@@ -117,9 +117,12 @@ def encode_message(
 
 def decode_message(data: bytes) -> Message | Event:
     """What is in the column `message`."""
-    with suppress(msgspec.ValidationError):
-        return msgspec.msgpack.decode(data, type=Event)
-    return msgspec.msgpack.decode(data, type=Message)
+    try:
+        return msgspec.msgpack.decode(data, type=Message)
+    except msgspec.ValidationError:
+        with suppress(msgspec.ValidationError):
+            return msgspec.msgpack.decode(data, type=Event)
+        raise
 
 
 class Unrelayed(NamedTuple):
@@ -408,11 +411,14 @@ class Relay(ABC):
         return topic
 
 
-def _unsent(rows: list[Row], stored: Container[int]) -> list[Row]:
+def _unsent(rows: list[Row], stored: Collection[int]) -> list[Row]:
     """The rows to send, given the ids of those that were found in the topic.
 
     Compaction may have removed an event that was sent. The later ones of its key then have to follow it again.
     """
+    if not stored:
+        return rows
+
     unsent = []
     keys = set()
     for row in rows:

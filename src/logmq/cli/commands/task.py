@@ -37,6 +37,7 @@ from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.listings import needing_http
 from logmq.client.older_brokers import needing_records
 from logmq.clock import monotonic
+from logmq.config.groups import is_task_queue
 from logmq.errors import InvalidJobId, UnknownGroup
 from logmq.escaping import visible_line
 from logmq.records.job_headers import AFTER, UNIQUE
@@ -171,7 +172,7 @@ def list_tasks(group: str, queue: str | None, server: Address, output: OutputFor
 
 def _name_other_applications(server: Address, group: str) -> None:
     queues = call(server, LIST_QUEUES(QueuesQuery())).queues
-    others = {one.group for one in queues if calls.queue_name(one.group, one.topic) != one.topic} - {group}
+    others = {one.group for one in queues if is_task_queue(one.group, one.topic)} - {group}
     if others:
         names = visible_line(", ".join(sorted(others)))
         click.echo(f"for another application, pass --application with its name: {names}", err=True)

@@ -26,7 +26,7 @@ class ClientOutbox:
 
     def __init__(self, log: Log, database: str) -> None:
         self._log = log
-        self.database = database
+        self._database = database
         log._tasks.outbox = self
         log._tasks.outboxes.append(self._relays)
         log._tasks.outbox_lookups.append(self._find)
@@ -34,7 +34,7 @@ class ClientOutbox:
     @cached_property
     def _rows(self) -> OutboxRows:
         try:
-            return OutboxRows(f"@{self._log._tasks.group}", self.database)
+            return OutboxRows(f"@{self._log._tasks.group}", self._database)
         except ValueError as error:
             raise ImproperlyConfigured(f"LOGMQ: {error}") from None
 

@@ -26,9 +26,8 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
     held = [held_jobs(served, index) for index in indexes]
     ready = [one for index in indexes for one in lists_of(served, index, {JobState.READY})]
     delayed = [one for index in indexes for one in lists_of(served, index, {JobState.DELAYED})]
-    timed = [one for jobs in partitions for one in (jobs.ready, jobs.blocked, *jobs.parked.values())] + [
-        one.ready for one in held
-    ]
+    timed = [one for jobs in partitions for one in (jobs.ready, jobs.blocked, *jobs.parked.values())]
+    timed += [one.ready for one in held]
     oldest_ms = min([one.lowest_value() for one in timed if one.count], default=NEVER)
     early = queue.gate.early_jobs(queue)
     timers = [jobs.delayed for jobs in partitions] + [one.delayed for one in held] + early

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import MISSING, fields
 from datetime import datetime, timedelta
@@ -64,6 +64,7 @@ A = TypeVar("A")
 _log = logger("logmq.jobs")
 
 JobReference: TypeAlias = str | UUID | Receipt | JobInfo[Any] | Record[Any]
+_BlockingWatch: TypeAlias = Callable[[str, str, JobId, float | None], JobReport | None]
 
 SETTINGS: Mapping[str, tuple[str, type]] = {
     "max_attempts": ("share.delivery.count.limit", int),
@@ -214,8 +215,19 @@ class QueueAdmin:
         request = DESCRIBE_JOB(query, job=id, **self._queue)
         return request if self._decodes_results else request.with_answer(_JobWithRawResult)
 
-    async def wait(self, job: JobReference, wait_s: float | None) -> JobInfo[Any]:
-        """One job, once it is finished or failed. The client's own timeout limits how long an outage may last."""
+    def wait_directly(self, job: JobReference, wait_s: float | None, watch: _BlockingWatch) -> JobInfo[Any] | None:
+        """One job, if `watch` reports its end on the caller's own thread; None if `wait` is needed."""
+        text = self._id_of(job)
+        if job_records.as_uuid(text) is not None:
+            return None
+        report = watch(self._group, self._topic, JobId.parse(text), wait_s)
+        return None if report is None else self._ended_job_info(report)
+
+    async def wait(self, job: JobReference, wait_s: float | None, spent_s: float = 0.0) -> JobInfo[Any]:
+        """One job, once it is finished or failed. The client's own timeout limits how long an outage may last.
+
+        `spent_s` is the part of `wait_s` that has already passed.
+        """
         text = self._id_of(job)
         id = JobId.parse(text if job_records.as_uuid(text) is None else (await self.job(text)).id)
         watch = JobWatch(self._group, self._topic, id, partial(self._if_ended, id))
@@ -224,7 +236,7 @@ class QueueAdmin:
             state = await self._last_look(watch)
         else:
             with self._admin.watches.watching(watch):
-                await self._await_end(watch, wait_s)
+                await self._await_end(watch, None if wait_s is None else wait_s - spent_s)
                 if not watch.outcome.done():
                     state = await self._last_look(watch)
 

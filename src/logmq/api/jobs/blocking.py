@@ -18,6 +18,7 @@ from logmq.api.jobs.worker import JobWorker
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.runner import SessionThread
 from logmq.client.errors import ClientClosed
+from logmq.clock import monotonic
 from logmq.errors import LogMQError
 from logmq.turns import run_now
 from logmq.wire.jobs import Outcome
@@ -276,8 +277,14 @@ class Queue(Generic[T]):
         The broker answers as soon as the job ends. If the group's first worker has not started yet, this waits for
         that too. Raises `TimedOut` after `timeout` (seconds or a `timedelta`), which does not affect the job.
         """
-        with blocking_wait() as watched:
-            return self._call(lambda admin: watched(admin.wait(job, wait_seconds(timeout))))._typed(self._codec)
+        wait_s = wait_seconds(timeout)
+        runner = self._runner()
+        admin = QueueAdmin(runner.session.admin, self.group, self.topic)
+        began_s = monotonic()
+        if (ended := admin.wait_directly(job, wait_s, runner.session.watch_directly)) is None:
+            with blocking_wait() as watched:
+                ended = runner.call(watched(admin.wait(job, wait_s, monotonic() - began_s)))
+        return ended._typed(self._codec)
 
     def pause(self) -> None:
         """Stop handing out jobs until `resume` is called, also across restarts. Running jobs go on, and workers wait.

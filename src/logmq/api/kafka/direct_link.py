@@ -106,14 +106,25 @@ class DirectLink:
         return connection_lost(self.address, "the response is malformed")
 
     def exchange(
-        self, key: int, version: int, body: bytes, timeout_s: float, partition: tuple[str, int] | None = None
+        self,
+        key: int,
+        version: int,
+        body: bytes,
+        timeout_s: float,
+        partition: tuple[str, int] | None = None,
+        *,
+        patience_s: float | None = None,
     ) -> bytes:
-        """The undecoded response to an encoded request. Raises: CannotConnect, if it was not sent; ConnectionLost."""
-        connection = self.connected(timeout_s)
+        """The undecoded response to an encoded request. Raises: CannotConnect, if it was not sent; ConnectionLost.
+
+        With `patience_s`, it gives this link up sooner, and leaves `twin` open.
+        """
+        limit_s = timeout_s if patience_s is None else min(timeout_s, patience_s)
+        connection = self.connected(limit_s)
         self.is_busy = True
         correlation = self._sent_count & 0x7FFFFFFF
         self._sent_count += 1
-        wait = Wait(self.address, monotonic(), timeout_s, self.end, partition)
+        wait = Wait(self.address, monotonic(), limit_s, self.end, partition)
         if wait.since_s > self.twin.used_s + _IDLE_S:
             self.twin.used_s = wait.since_s
             self._on_loop(partial(self.twin.keep_alive, timeout_s))

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from logmq.api.arguments.values import Outgoing, ValueCodec
 from logmq.api.kafka.cluster import ClusterClient, ConnectTimeout
 from logmq.api.reading.direct import DirectLookup
+from logmq.api.reading.direct_watch import DirectWatch
 from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.reading.history_feed import HistoryFeed
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     from logmq.api.jobs.workers import Workers
     from logmq.api.sending.conditional import ConditionalSender
     from logmq.wire.conditions import Condition
+    from logmq.wire.jobs import JobId, JobReport
 
 
 class ClientSession:
@@ -62,6 +64,7 @@ class ClientSession:
         self._sender = self._new_sender()
         self._direct = DirectSender(self._cluster, self._sender)
         self.direct_lookup = DirectLookup(self._cluster, self._direct.links)
+        self._direct_watch = DirectWatch(self._cluster, self._direct.links)
         self.key_watches = KeyWatches(self._cluster, self._look_up)
         self._awaited: set[AwaitedSend] = set()
         """Single messages whose senders still wait. Closing does not wait for those that were interrupted."""
@@ -121,6 +124,12 @@ class ClientSession:
         if route is None or self._opening:
             return None
         return self._direct.send(route, attempt)
+
+    def watch_directly(self, group: str, topic: str, job: JobId, wait_s: float | None) -> JobReport | None:
+        """See `DirectWatch.wait`. For the caller's thread."""
+        if "workers" in vars(self):  # the link may keep the locks of their jobs, so a late response must not end it
+            return None
+        return self._direct_watch.wait(group, topic, job, wait_s)
 
     def pause_direct_sends(self) -> None:
         """Keep the next sends from overtaking an interrupted call that the loop is still busy with. For any thread."""

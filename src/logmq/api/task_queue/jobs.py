@@ -11,6 +11,8 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, cast
 from uuid import UUID
 
+from msgspec import Raw
+
 from logmq.api.admin.queues import QueueAdmin
 from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.job_reports import JobInfo, JobRecord
@@ -27,6 +29,7 @@ from logmq.log_relay import logger
 from logmq.records.job_headers import UNIQUE, read_job_headers
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, as_uuid, identity_in
 from logmq.wire.job_state import TaskState, task_state
+from logmq.wire.jobs import JobId
 
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
@@ -319,31 +322,31 @@ class _JobOfTask(Generic[R_co]):
         return await queue.job(id)
 
     async def _wait_in(
-        self, admin: Admin, wait_s: float | None, uuids: list[str], *, is_in_task: bool
+        self, admin: Admin, wait_s: float | None, uuids: list[str], spent_s: float = 0.0, *, is_in_task: bool
     ) -> JobInfo[bytes]:
         """As `_wait`, with a warning if the caller keeps a worker busy meanwhile."""
         if not is_in_task:
-            return await self._wait(admin, wait_s, uuids)
+            return await self._wait(admin, wait_s, uuids, spent_s)
         warning = asyncio.get_running_loop().call_later(_SUBTASK_WAIT_S, _warn_once_of_deadlock, self._task.name)
         try:
-            return await self._wait(admin, wait_s, uuids)
+            return await self._wait(admin, wait_s, uuids, spent_s)
         finally:
             warning.cancel()
 
-    async def _wait(self, admin: Admin, wait_s: float | None, uuids: list[str]) -> JobInfo[bytes]:
+    async def _wait(self, admin: Admin, wait_s: float | None, uuids: list[str], spent_s: float = 0.0) -> JobInfo[bytes]:
         """Without a timeout, this adds to `uuids` each job that it waits for: this one, and then its original."""
         if wait_s is None and self._uuid is not None:
             uuids.append(self._uuid)
-        began_s = monotonic()
+        began_s = monotonic() - spent_s
 
         def rest_s() -> float | None:
             return None if wait_s is None else max(0, round(began_s + wait_s - monotonic(), 3))
 
-        is_placed = self._place is not None
-        if not is_placed:
-            await self._find_in_queue(admin, inf if wait_s is None else wait_s)
-        assert self._place is not None
-        job = await self._queue(admin).wait(self._place[1], wait_s if is_placed else rest_s())
+        if self._place is not None:
+            job = await self._queue(admin).wait(self._place[1], wait_s, spent_s)
+        else:
+            found = await self._find_in_queue(admin, inf if wait_s is None else wait_s)
+            job = await self._queue(admin).wait(found.id, rest_s())
         self._check(job)
         original = await self._merged_into(admin, job)
         return job if original is None else await self._handle_of(original)._wait(admin, rest_s(), uuids)
@@ -413,13 +416,17 @@ class _JobOfTask(Generic[R_co]):
             wait_reason=job.wait_reason,
         )
 
-    def _result_of(self, job: JobInfo[bytes]) -> R_co:
-        status = self._status_of(job)
-        if status.state == "done":
-            if status.problem is not None:
-                raise TypeError(f"job {self.id} is done, but {status.problem}")
-            return cast(R_co, status.result)
+    def _decoded(self, result: Raw) -> R_co:
+        try:
+            return cast(R_co, self._task._signature.decode_result(result))
+        except TypeError as misfit:
+            raise TypeError(f"job {self.id} is done, but {misfit}") from None
 
+    def _result_of(self, job: JobInfo[bytes]) -> R_co:
+        if task_state(job) == "done":
+            return self._decoded(job.result)
+
+        status = self._status_of(job)
         if status.state == "failed":
             how = f"has failed: {status.error}"
         elif status.state == "cancelled":
@@ -468,11 +475,27 @@ class TaskJob(_JobOfTask[R_co]):
         wait_s = wait_seconds(timeout)
         if self._ended is not None:
             return self._result_of(self._ended)
+        began_s = monotonic()
+        if (result := self._quick_result(wait_s)) is not None:
+            return self._decoded(Raw(result))
+
+        spent_s = monotonic() - began_s
         is_in_task = _is_in_task()  # the client's event loop has another context
         uuids: list[str] = []
         with blocking_wait(uuids) as watched:
-            job = self._run(lambda admin: watched(self._wait_in(admin, wait_s, uuids, is_in_task=is_in_task)))
+            job = self._run(lambda admin: watched(self._wait_in(admin, wait_s, uuids, spent_s, is_in_task=is_in_task)))
         return self._result_of(job)
+
+    def _quick_result(self, wait_s: float | None) -> bytes | None:
+        """The encoded result if the job is done within a moment. Any other outcome is left to `_wait`."""
+        if self._place is None or self._uuid is None:
+            return None
+        topic, id = self._place
+        job = self._task._log._runner().session.watch_directly(group_of(topic), topic, JobId.parse(id), wait_s)
+        if job is None or job.outcome != "done":
+            return None
+        is_this_job = job.identity() == (self._task.name[:TASK_NAME_LENGTH_MAX], self._uuid)  # see `_check`
+        return job.result if is_this_job else None
 
     def history(self) -> list[JobRecord]:
         """Return the records of the attempts that have ended, the oldest first."""

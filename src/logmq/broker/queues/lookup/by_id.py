@@ -8,7 +8,7 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import original_of, reason_in
 from logmq.broker.queues.lookup.ends import last_end, message_of
 from logmq.broker.queues.lookup.reasons import wait_reason
-from logmq.broker.queues.lookup.states import report_of, state_of
+from logmq.broker.queues.lookup.states import finished_report, report_of, state_of
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.storing.stored_ends import StoredEnd
 from logmq.errors import Damaged, OffsetOutOfRange, UnknownJob
@@ -33,6 +33,15 @@ async def find_job(served: ServedQueue, id: JobId, *, with_history: bool = False
         if job.state is state or job.state not in ENDED_STATES:
             job = await _with_holder(served, _with_letter(job, letter))
             return replace(job, history=history, wait_reason=wait_reason(queue, job))
+
+
+async def find_done_job(served: ServedQueue, id: JobId, message: BatchRecord | None) -> JobReport:
+    """As `find_job`, for a job with an unmoved result. `message` saves a read if the caller has it."""
+    if message is None:
+        message = await message_of(served, id)
+    end = await last_end(served, id, message)
+    served.queue.topic()  # a queue that was closed meanwhile has forgotten how the job has ended
+    return finished_report(id, message, end, is_cancelled=id in served.queue.cancelled)
 
 
 async def read_job(served: ServedQueue, id: JobId) -> tuple[BatchRecord | None, BatchRecord | None]:

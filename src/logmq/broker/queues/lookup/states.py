@@ -34,6 +34,18 @@ def has_ended(served: ServedQueue, id: JobId) -> bool:
     return state_of(served, id) in ENDED_STATES
 
 
+def is_running(served: ServedQueue, id: JobId) -> bool:
+    """Whether a worker holds a job with this id."""
+    jobs = served.queue.state.partitions.get(id.partition)
+    return jobs is not None and id.offset in jobs.running
+
+
+def has_unmoved_result(served: ServedQueue, id: JobId) -> bool:
+    """Whether the queue still has the result of a job with this id, which proves that the job exists and is done."""
+    state = served.queue.state
+    return state.result_key(id) in state.unmoved_results
+
+
 def report_of(
     served: ServedQueue, id: JobId, message: BatchRecord | None = None, end: StoredEnd | None = None
 ) -> JobReport:

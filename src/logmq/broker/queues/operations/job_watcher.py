@@ -6,6 +6,8 @@
                   |  +---------> stalled, while its queue does not exist or has no coordinator
                   +------------- and then looked up again
 
+The lookup of a client's only job waits for its end, which saves the poll and the second lookup.
+
 Lookups and polls go to the queue's coordinator, wherever that is. After any other error the watch is dropped, and the
 client learns the reason by asking over HTTP.
 """
@@ -148,9 +150,10 @@ class JobWatcher:
         if watch.queue in self._stalled:
             self._stall(watch)
             return
+        is_alone = len(self._watches) == 1 and self._lookup_count == 1
         try:
             self._queues.preconditions.require_upgraded("wait for a job")
-            job = await self._queues.job(*watch.queue, watch.job)
+            job = await self._queues.job(*watch.queue, watch.job, _POLL_MS if is_alone else 0)
         except LogMQError as error:
             self._fail([watch], error)
             return

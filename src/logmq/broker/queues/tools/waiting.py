@@ -4,21 +4,34 @@ from __future__ import annotations
 
 import asyncio
 
-from logmq.broker.queues.lookup.by_id import find_job
-from logmq.broker.queues.lookup.states import has_ended
+from logmq.broker.queues.lookup.by_id import find_done_job, find_job
+from logmq.broker.queues.lookup.ends import message_of
+from logmq.broker.queues.lookup.states import has_ended, has_unmoved_result, is_running
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.tools.admin import bring_up_to_date
+from logmq.records.records import BatchRecord
 from logmq.wire.jobs import JobId, JobReport
 
 
 async def wait_for_job(served: ServedQueue, id: JobId, wait_ms: int, *, with_history: bool) -> JobReport:
     """One job with its result, once it is finished or dead, or `wait_ms` have passed. Raises: as `find_job`."""
     with served.queue.job_waiters.waiting([id]) as ended:
-        await bring_up_to_date(served)
-        job = await find_job(served, id, with_history=with_history)
-        if job.has_ended or not wait_ms:
-            return job
+        if wait_ms and is_running(served, id):
+            message = await message_of(served, id)  # while the worker is busy, so that the result does not wait for it
+        else:
+            job = await _current_report(served, id, None, with_history=with_history)
+            if job.has_ended or not wait_ms:
+                return job
+            message = job.record
         await asyncio.wait([ended], timeout=wait_ms / 1000)
+    return await _current_report(served, id, message, with_history=with_history)
+
+
+async def _current_report(
+    served: ServedQueue, id: JobId, message: BatchRecord | None, *, with_history: bool
+) -> JobReport:
+    if has_unmoved_result(served, id) and not with_history:  # no background work changes a job that is done
+        return await find_done_job(served, id, message)
     await bring_up_to_date(served)
     return await find_job(served, id, with_history=with_history)
 

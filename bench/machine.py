@@ -5,6 +5,7 @@ A measurement does not begin on a busy machine. If other programs or the host di
 
 from __future__ import annotations
 
+import ctypes
 import os
 import platform
 import shutil
@@ -29,6 +30,7 @@ _KERNEL_THREADS = 2
 _STOLEN = 7
 """Among the times of the processors, that which the host of a virtual machine has given to other machines."""
 _MEMORY_ONLY = {"tmpfs", "ramfs"}
+_PR_SET_CHILD_SUBREAPER = 36
 
 
 @contextmanager
@@ -48,13 +50,33 @@ def observed(directory: Path, *, allow_busy: bool) -> Iterator[dict[str, Any]]:
     facts = _facts(directory) | {"busy_before": round(before, 2)}
     start_s, others_s = time.monotonic(), others_cpu_s()
     times = _cpu_times()
-    yield facts
+    with _adopting_orphans():
+        yield facts
     spent = _spent_since(times)
     facts["stolen_during"] = round(spent[_STOLEN] / max(sum(spent), 1), 3)
     during = (others_cpu_s() - others_s) / (time.monotonic() - start_s) / facts["cores"]
     facts["busy_during"] = round(max(0.0, during), 3)
     verdict = "NOT VALID" if was_busy(facts) else "undisturbed"
     print(f"{verdict}: the machine was {busy_words(facts)}", file=sys.stderr)
+
+
+@contextmanager
+def _adopting_orphans() -> Iterator[None]:
+    """Become the parent of descendants whose own parent ends, such as the children of a killed worker (man 2 prctl).
+
+    Otherwise init would adopt them, and all their processor time would count as that of other programs. They are not
+    waited for, so they stay in the list of processes until this one exits.
+    """
+    _set_subreaper(1)
+    try:
+        yield
+    finally:
+        _set_subreaper(0)
+
+
+def _set_subreaper(value: int) -> None:
+    if ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(value)):
+        raise OSError(ctypes.get_errno(), "cannot adopt the orphans of a measurement")
 
 
 def was_busy(facts: dict[str, Any]) -> bool:

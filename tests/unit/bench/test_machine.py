@@ -53,6 +53,21 @@ def test_the_time_of_other_processes_is_counted() -> None:
         assert float(measuring.communicate("\n")[0]) > 0.2
 
 
+def test_the_orphans_of_a_measurement_remain_its_own(tmp_path: Path) -> None:
+    """`others_cpu_s` leaves out only descendants, and a killed worker's children would become those of init."""
+    orphan = "import os\nif os.fork() == 0: input(); print(os.getppid())"
+    program = f"""
+import os, pathlib, subprocess, sys
+from bench import machine
+machine.busy = lambda: 0
+with machine.observed(pathlib.Path({str(tmp_path)!r}), allow_busy=True):
+    parent = subprocess.Popen([sys.executable, "-c", {orphan!r}], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    parent.wait()
+    print(int(parent.communicate(b"\\n")[0]) == os.getpid())
+"""
+    assert subprocess.check_output([sys.executable, "-c", program], cwd=Path(__file__).parents[3]) == b"True\n"
+
+
 @pytest.mark.parametrize("share", ["busy_during", "stolen_during"])
 def test_a_few_percent_of_disturbance_prevent_publication(share: str) -> None:
     """Whether other programs or the host have taken them."""

@@ -175,6 +175,19 @@ class Index:
             entries += recent[max(0, start - stored_count) : stop - stored_count]
         return entries
 
+    def slice_up_to(self, start: int, stop: int, position: int) -> list[IndexEntry]:
+        """As `slice`, without the entries beyond a position, except for the first. Raises: IndexDamaged, OSError.
+
+        With large batches, that leaves few of `[start, stop)`. So if all are in the file, the others are not decoded.
+        """
+        parts = stored_count, _ = self._parts
+        if start + 1 < stop <= stored_count:
+            stored = self._read(start, stop)
+            return decode_entries(stored[: max(ENTRY_SIZE, size_up_to(memoryview(stored), position))])
+
+        entries = self._slice(parts, start, stop)
+        return entries[: max(1, bisect_right(entries, position, key=lambda entry: entry.position))]
+
     def encoded(self, start: int, stop: int) -> bytes:
         """The entries numbered `[start, stop)` as they are stored, unchecked. Raises: IndexDamaged, OSError."""
         stored_count, recent = self._parts

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
-
 from logmq.limits import INDEX_INTERVAL
 from logmq.model import TopicPartition
 from logmq.storage.local.files import File
@@ -56,7 +54,6 @@ class Segment:
         index = self.index
         number = index.find(offset)
         first = self.boundary(number)
-        found = index.slice(number, number + 1 + size_max // INDEX_INTERVAL)
-        count = max(1, bisect_right(found, first.position + size_max, key=lambda entry: entry.position))
-        index.hint = max(0, number - 1 + (count if size_max > INDEX_INTERVAL else 0))
-        return [first, *found[:count]]
+        found = index.slice_up_to(number, number + 1 + size_max // INDEX_INTERVAL, first.position + size_max)
+        index.hint = max(0, number - 1 + (len(found) if size_max > INDEX_INTERVAL else 0))
+        return [first, *found]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import combinations, product
 from random import Random
 
 import pytest
@@ -11,6 +12,8 @@ from tests.simulation.disk import SimulatedDisk
 
 from logmq.storage.local.files import File
 from logmq.storage.local.index import (
+    ENTRY_SIZE,
+    HEADER_SIZE,
     Index,
     IndexDamaged,
     IndexEntry,
@@ -125,6 +128,25 @@ def test_redate_sets_the_latest_time(disk: SimulatedDisk, stored: int, timestamp
     index.write(10)
     index.written(10)
     assert index.slice(0, 10) == index.salvage() == expected
+
+
+@pytest.mark.parametrize("stored", [0, 5, 10])
+def test_a_slice_up_to_a_position_has_at_least_one_entry(disk: SimulatedDisk, stored: int) -> None:
+    """It is the same whether the entries are in the file, in memory or in both."""
+    index = make_index(disk, 10, stored)
+    for (start, stop), position in product(combinations(range(12), 2), range(0, 111, 5)):
+        found = index.slice(start, stop)
+        expected = [one for one in found if one.position <= position] or found[:1]
+        assert index.slice_up_to(start, stop, position) == expected
+
+
+def test_a_slice_up_to_a_position_checks_only_its_own_entries(disk: SimulatedDisk) -> None:
+    """Decoding the others would take a tenth of the time that a consumer of large batches costs."""
+    index = make_index(disk, 10, 10)
+    disk.open("a.index").write_at(HEADER_SIZE + 5 * ENTRY_SIZE, [b"?"])
+    assert index.slice_up_to(0, 10, 50) == [entry(number) for number in range(1, 6)]
+    with pytest.raises(IndexDamaged):
+        index.slice_up_to(0, 10, 60)
 
 
 def test_an_empty_index_finds_nothing(disk: SimulatedDisk) -> None:

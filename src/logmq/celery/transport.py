@@ -25,6 +25,8 @@ if find_spec("celery") is not None:  # kombu may be used without it
     import logmq.celery.worker
 
 _CONNECT_TIMEOUT_S = 5.0
+_TURN_S = 0.001
+"""How long one turn of a worker's event loop goes on delivering. The pool `solo` runs each task during its delivery."""
 
 
 class Doorbell:
@@ -144,11 +146,14 @@ class Transport(base.Transport):
         loop.add_reader(self.doorbell.socket, self._on_ring, self.doorbell)
 
     def _on_ring(self, doorbell: Doorbell) -> None:
-        """One message for each turn of the loop, which has acknowledgements and timers to run in between."""
-        if not self._deliver():
-            doorbell.wait(0)
-            if self._deliver():
-                doorbell.ring()
+        """Deliver only for a moment, since the loop has acknowledgements and timers to run in between."""
+        end_s = time.monotonic() + _TURN_S
+        while self._deliver():
+            if time.monotonic() >= end_s:
+                return  # the socket is still readable
+        doorbell.wait(0)
+        if self._deliver():
+            doorbell.ring()
 
     def _deliver(self) -> bool:
         """Control commands go ahead of tasks."""

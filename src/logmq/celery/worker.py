@@ -11,6 +11,7 @@ import traceback
 import weakref
 from collections.abc import Callable
 from functools import partial
+from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
@@ -43,6 +44,12 @@ def _enable_mingle_and_gossip(**_: Any) -> None:
 
     Mingle.compatible_transports.add("logmq")
     Gossip.compatible_transports.add("logmq")
+
+
+def _import_before_fork(**_: Any) -> None:
+    """Otherwise each process of the pool imports these with its first result, and keeps a copy of its own."""
+    import_module("logmq.api.client")
+    import_module("logmq.celery.backend")
 
 
 def _note_time_limits(sender: Any, **_: Any) -> None:
@@ -253,5 +260,6 @@ class _Run:
 
 
 signals.worker_init.connect(_enable_mingle_and_gossip)
+signals.worker_init.connect(_import_before_fork)
 signals.worker_init.connect(_note_time_limits)
 signals.task_received.connect(_on_task_received)

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from contextlib import closing
 from functools import partial
+from itertools import chain
 from typing import Any, TypeVar
 
 from celery import states
@@ -159,14 +160,21 @@ class Backend(KeyValueStoreBackend):
         """Yield the results of tasks as they finish. `on_message` also gets their states until then."""
         deadline_s = math.inf if timeout is None else time.monotonic() + timeout
         pending = {self.get_key_for_task(id): id for id in task_ids}
+        early = self._early_records(pending, timeout) if on_message is None else []
         with closing(self._records(pending, deadline_s, interval or 0.5, on_interval)) as records:
-            for record in records:
+            for record in chain(early, records):
                 key, meta = record.raw_key or b"", self.decode_result(record.value)
                 if on_message is not None:
                     on_message(meta)
                 if meta["status"] in states.READY_STATES:
                     self._cache[pending[key]] = meta
                     yield pending.pop(key), meta
+
+    @translating_errors
+    def _early_records(self, pending: Collection[bytes], timeout_s: float | None) -> list[logmq.Record[bytes]]:
+        """The record of a single, quick task, which needs no watch. It may have skipped earlier states."""
+        record = self._results.get_soon(next(iter(pending)), timeout_s) if len(pending) == 1 else None
+        return [] if record is None else [record]
 
     def _records(
         self, pending: Collection[bytes], deadline_s: float, interval_s: float, on_interval: Callable[[], None] | None

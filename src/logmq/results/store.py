@@ -49,6 +49,11 @@ class ResultStore:
         except logmq.UnknownTopic:
             return None
 
+    def get_soon(self, key: bytes, timeout_s: float | None) -> logmq.Record[bytes] | None:
+        """The record of a key that has a result, or gets one within a moment. None means that `watch` is needed."""
+        topic = self._namespace.topic(RESULTS)
+        return _unless_expired(topic._runner().session.direct_watch.wait_for_value(topic.name, key, timeout_s))
+
     @contextmanager
     def watch(self, keys: Iterable[bytes]) -> Iterator[Callable[[float], list[KeyState]]]:
         """Wait for results in the broker. The block gets a function that works like `KeyWait.next`."""

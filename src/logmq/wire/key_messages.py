@@ -1,7 +1,8 @@
 """The bodies of two requests for keys. They are framed and encoded like those in job_messages.py, and have no errors.
 
 LookUpKey finds the newest record of a key for less than half the processor time of HTTP. The broker declines whatever
-it cannot answer quickly from the index of a compacted topic, and the client then asks over HTTP.
+it cannot answer quickly from the index of a compacted topic, and the client then asks over HTTP. It can also wait
+a moment for the key to get a value, which is cheaper than a watch.
 
 WatchKeys is a long poll for news of the keys that the connection watches. A request names only the watches that begin
 and end, and ends the wait of the request before it. `broker/consuming/key_watcher.py` says what a watch reports.
@@ -27,6 +28,8 @@ class KeyRequest(Struct, frozen=True, array_like=True):
 
     topic: str
     key: bytes
+    wait_ms: Annotated[int, Meta(ge=0)] = 0
+    """How long the broker may wait for the key to get a value, before it declines. Older brokers do not wait."""
 
 
 class KeyResponse(Struct, frozen=True, array_like=True):

@@ -64,7 +64,7 @@ class ClientSession:
         self._sender = self._new_sender()
         self._direct = DirectSender(self._cluster, self._sender)
         self.direct_lookup = DirectLookup(self._cluster, self._direct.links)
-        self._direct_watch = DirectWatch(self._cluster, self._direct.links)
+        self.direct_watch = DirectWatch(self._cluster, self._direct.links)
         self.key_watches = KeyWatches(self._cluster, self._look_up)
         self._awaited: set[AwaitedSend] = set()
         """Single messages whose senders still wait. Closing does not wait for those that were interrupted."""
@@ -129,7 +129,7 @@ class ClientSession:
         """See `DirectWatch.wait`. For the caller's thread."""
         if "workers" in vars(self):  # the link may keep the locks of their jobs, so a late response must not end it
             return None
-        return self._direct_watch.wait(group, topic, job, wait_s)
+        return self.direct_watch.wait(group, topic, job, wait_s)
 
     def pause_direct_sends(self) -> None:
         """Keep the next sends from overtaking an interrupted call that the loop is still busy with. For any thread."""

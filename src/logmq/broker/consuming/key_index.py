@@ -19,11 +19,11 @@ from contextlib import suppress
 from logmq.background import Tasks
 from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.key_links import KeyLinks
-from logmq.broker.consuming.keys import keys_of
+from logmq.broker.consuming.keys import Keys, keys_nowait, keys_of
 from logmq.broker.topic_logs import TopicLogs
 from logmq.clock import Clock
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, UnreadableBatch
-from logmq.limits import KEY_INDEXES_SIZE_MAX, MIB, READ_SIZE
+from logmq.limits import KEY_INDEXES_SIZE_MAX, KIB, MIB, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.compaction.latest_keys import LatestKeys
 from logmq.turns import in_turns
@@ -45,6 +45,9 @@ _MEASURED_COUNT = 500
 """Keys that are added between two looks at the memory in use."""
 
 _COLD_SCAN_SIZE = 8 * MIB
+
+_NOWAIT_SIZE = 16 * KIB
+"""What `update_nowait` reads. If that is not enough, `update` may read it again."""
 
 _FAR_BEHIND = 100_000
 """Indexing so many records takes about half a second."""
@@ -135,7 +138,8 @@ class KeyIndex:
         """
         bounds = self._logs.records.bounds(partition)
         self._starts[partition.index] = bounds.log_start_offset
-        await self._prune()
+        if self._is_pruning_due():
+            await self._prune()
 
         # Only one lookup adds records, so that an older offset never overwrites a newer one. The others go on together
         # afterwards: with a lock each would take a turn of the loop, and their appends could not share a commit.
@@ -145,6 +149,27 @@ class KeyIndex:
         if self.end_of(partition) < end:
             end = await self._add_new(partition)
         return self.uncovered(partition, end)
+
+    def update_nowait(self, partition: TopicPartition) -> bool:
+        """As `update`, if only a few records are new. Returns whether the index covers the whole partition.
+
+        Raises: as `RecordStore.read`, and MalformedRecord.
+        """
+        bounds = self._logs.records.bounds(partition)
+        self._starts[partition.index] = bounds.log_start_offset
+        if self.has_links or partition.index in self._updating or self._is_pruning_due():
+            return False
+
+        offset = self.end_of(partition)
+        if offset < bounds.last_stable_offset and self._indexes.size < KEY_INDEXES_SIZE_MAX:
+            chunk = self._logs.records.read_nowait(partition, offset, _NOWAIT_SIZE)
+            if chunk is None or not chunk.first_offset <= offset < chunk.next_offset:  # `update` checks a gap
+                return False
+            if (keys := keys_nowait(chunk.data)) is None:
+                return False
+            self._add_keys(partition, keys, offset)
+            self._ends[partition.index] = chunk.next_offset
+        return self.covers(partition, bounds.last_stable_offset)
 
     async def _add_new(self, partition: TopicPartition) -> int:
         """Add records up to the end of the partition, if possible, and return that end."""
@@ -162,21 +187,22 @@ class KeyIndex:
         finally:
             self._updating.pop(partition.index).set()
 
+    def _is_pruning_due(self) -> bool:
+        has_doubled = self._offsets.count >= max(_PRUNE_COUNT_MIN, 2 * self._pruned_count)
+        return has_doubled and min(self._starts.values()) > self._pruned_offset
+
     async def _prune(self) -> None:
         """Forget the keys that retention has removed, such as those of results, whenever the index has doubled."""
-        if self._offsets.count < max(_PRUNE_COUNT_MIN, 2 * self._pruned_count):
-            return
         # An entry does not name its partition, so only the lowest start is safe.
         offset = min(self._starts.values())
-        if offset > self._pruned_offset:
-            # Set before the first await, so that other lookups do not start the same work.
-            self._pruned_offset = offset
-            self._pruned_count = self._offsets.count
-            partition_count = len(self._starts)
-            async for _ in in_turns(self._offsets.forget_before(offset)):
-                if len(self._starts) > partition_count:
-                    break  # another lookup is adding a partition, which may start earlier
-            self._pruned_count = self._offsets.count
+        # Set before the first await, so that other lookups do not start the same work.
+        self._pruned_offset = offset
+        self._pruned_count = self._offsets.count
+        partition_count = len(self._starts)
+        async for _ in in_turns(self._offsets.forget_before(offset)):
+            if len(self._starts) > partition_count:
+                break  # another lookup is adding a partition, which may start earlier
+        self._pruned_count = self._offsets.count
 
     async def _add_until(self, partition: TopicPartition, end: int) -> bool:
         """Add the records before `end`. Returns False if memory is full, or if some cannot be read yet."""
@@ -199,9 +225,6 @@ class KeyIndex:
     async def _add_chunk(self, partition: TopicPartition, offset: int) -> int:
         """Add the keys of one read, and return the offset at which to continue. Raises: OffsetOutOfRange, Damaged."""
         chunk = await read(self._logs, partition, offset, READ_SIZE)
-        prefix = _prefix(partition)
-        put = self._offsets.put  # looked up once, since it is called for every record
-        link = self.links_of(partition).add if self.has_links else None
         free_size = KEY_INDEXES_SIZE_MAX - self._indexes.size
         size_max = self.size + free_size
         added_count = 0
@@ -210,12 +233,7 @@ class KeyIndex:
             if isinstance(keys, UnreadableBatch):
                 self._leave_out(partition, keys)
                 continue
-            for record_offset, key in keys:
-                if record_offset < offset:  # a batch can begin before the offset that was asked for
-                    continue
-                previous = put(prefix + key, record_offset)
-                if link is not None and previous is not None:
-                    link(record_offset, previous)
+            self._add_keys(partition, keys, offset)
 
             # A compressed chunk may have millions of keys, so memory can run out in the middle of it.
             if keys and keys[-1][0] >= offset:
@@ -226,6 +244,17 @@ class KeyIndex:
                     if self.size >= size_max:
                         return offset
         return chunk.next_offset
+
+    def _add_keys(self, partition: TopicPartition, keys: Keys, start: int) -> None:
+        prefix = _prefix(partition)
+        put = self._offsets.put  # looked up once, since it is called for every record
+        link = self.links_of(partition).add if self.has_links else None
+        for offset, key in keys:
+            if offset < start:  # a batch can begin before the offset that was asked for
+                continue
+            previous = put(prefix + key, offset)
+            if link is not None and previous is not None:
+                link(offset, previous)
 
     def _leave_out(self, partition: TopicPartition, error: Damaged | UnreadableBatch) -> None:
         """Extend the partition's unreadable range. There is only one, so that much damage takes no more memory."""

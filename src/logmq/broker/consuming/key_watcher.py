@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
+from contextlib import suppress
 
 from logmq.background import Tasks
 from logmq.broker.consuming.key_feeds import KeyFeed, KeyFeeds
@@ -127,6 +128,25 @@ class KeyWatcher:
         self.has_news.clear()
         self._start_lookups()
         return response
+
+    async def first_value(self, topic: str, key: bytes, index: int | None, timeout_s: float) -> KeyNews | None:
+        """Use this watcher up to wait until a key has a value. None if it has none in time, or cannot be watched.
+
+        The caller has to check the client's rights afterwards.
+        """
+        try:
+            self.open(0, topic, key, index)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    while True:
+                        await self.has_news.wait()
+                        response = self.take(lambda _: True)
+                        values = [one for one in response.news if one.record and one.record.value is not None]
+                        if values or response.dropped:
+                            return values[-1] if values else None
+            return None
+        finally:
+            self.close_all()
 
     def _arrive(self, watch: _Watch, found: Newest | None) -> None:
         if found is None:

@@ -50,6 +50,18 @@ def _has_few_records(data: bytes) -> bool:
     return len(data) <= _SEARCHED_SIZE_MAX
 
 
+def keys_nowait(data: bytes) -> Keys | None:
+    """The keys of some batches; None if they are too many for the event loop. Raises: MalformedRecord."""
+    if not _has_few_records(data):
+        return None
+    return [
+        (offset, key)
+        for position, header in batches.headers(data)
+        for offset, key, _ in keys_in(data[position : position + header.size])
+        if key is not None
+    ]
+
+
 async def keys_of(data: bytes, only: bytes | None = None) -> AsyncIterator[Keys | UnreadableBatch]:
     """The keys of some batches in portions, and an error in the place of each batch that cannot be decoded.
 

@@ -37,6 +37,21 @@ async def check_keyed(logs: TopicLogs, topic: TopicMetadata) -> None:
     raise ValuesOnly(topic.name, "keys", "key")
 
 
+def is_surely_absent(logs: TopicLogs, indexes: KeyIndexes, topic: TopicMetadata, key: bytes) -> bool:
+    """Whether the index of a topic with one partition shows, without any waiting, that a key has no record.
+
+    Celery asks that before it stores each result. If this returns False, `find_newest` has the answer, or the error.
+    """
+    if topic.partition_count > 1 or indexes.existing(topic) is None or (index := indexes.of(topic)) is None:
+        return False
+    partition = TopicPartition(topic.name, 0)
+    try:
+        is_current = logs.leads_all([partition]) and index.update_nowait(partition)
+    except LogMQError:
+        return False
+    return is_current and index.offset_of(partition, key) is None
+
+
 async def find_newest(
     logs: TopicLogs, indexes: KeyIndexes, topic: TopicMetadata, key: bytes, index: int | None = None
 ) -> Newest | None:

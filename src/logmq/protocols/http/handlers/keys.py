@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
-from contextlib import suppress
 
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.history import KeyHistory, Place
 from logmq.broker.consuming.newest import check_keyed, find_newest
 from logmq.errors import shown
@@ -51,7 +48,8 @@ async def newest_record(request: Request) -> Response:
     if query.timeout_ms:
         if query.partition is not None:
             broker.topics.check_partition(TopicPartition(name, query.partition))
-        await wait_for_client(request, _wait_for_value(broker, name, key, query))
+        watcher = broker.new_key_watcher()
+        await wait_for_client(request, watcher.first_value(name, key, query.partition, query.timeout_ms / 1000))
         access_of(request).require(Operation.READ, ResourceType.TOPIC, name)  # it may have been revoked meanwhile
         topic = broker.topics.get(name)
 
@@ -98,22 +96,6 @@ async def key_history(request: Request) -> Response:
     if records:
         headers = etag_header(broker, records[-1].partition, records[-1].offset, records[-1].timestamp_ms)
     return answer_json(KeyRecordsAnswer(records, None), headers=headers)
-
-
-async def _wait_for_value(broker: BrokerCore, topic: str, key: bytes, query: KeyQuery) -> None:
-    """Return once the key has a value, the time has run out, or the broker cannot watch the key."""
-    watcher = broker.new_key_watcher()
-    try:
-        watcher.open(0, topic, key, query.partition)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(query.timeout_ms / 1000):
-                while True:
-                    await watcher.has_news.wait()
-                    response = watcher.take(lambda _: True)
-                    if response.dropped or any(one.record and one.record.value is not None for one in response.news):
-                        return
-    finally:
-        watcher.close_all()
 
 
 def _bytes_of(key: str, query: KeyQuery | KeyRecordsQuery) -> bytes:

@@ -11,11 +11,12 @@ import msgspec
 from msgspec.structs import replace
 
 from logmq.broker.consuming.key_watcher import KeyWatcher
-from logmq.broker.consuming.newest import find_newest
+from logmq.broker.consuming.newest import find_newest, is_surely_absent
 from logmq.errors import LogMQError
-from logmq.model import Format
+from logmq.model import Format, TopicMetadata
 from logmq.protocols.kafka.api import OWN_APIS
 from logmq.protocols.kafka.context import KafkaContext
+from logmq.protocols.kafka.dispatch import Answer
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
 from logmq.security.access import Operation, ResourceType
 from logmq.wire.key_messages import KeyRequest, KeyResponse, WatchRequest
@@ -31,32 +32,54 @@ _DECLINED = KeyResponse(is_declined=True)
 _KEY_DECODER = msgspec.msgpack.Decoder(KeyRequest)
 _WATCH_DECODER = msgspec.msgpack.Decoder(WatchRequest)
 _ENCODER = msgspec.msgpack.Encoder()
+_ABSENT = _ENCODER.encode(KeyResponse())
 
 
-async def look_up_key_frame(frame: Frame, context: KafkaContext) -> bytes:
+def look_up_key_frame(frame: Frame, context: KafkaContext) -> Answer:
     """Answer with the newest record of a key, or decline."""
     request = _request(frame, _KEY_DECODER)
-    try:
-        async with asyncio.timeout(_TIME_MAX_S):
-            response = await _look_up(request, context)
-    except (LogMQError, TimeoutError):
-        response = _DECLINED
+    broker = context.broker
+    topic = None if request.wait_ms else _indexed_topic(request, context)
+    if topic is not None and is_surely_absent(broker, broker.key_indexes, topic, request.key):
+        return respond(frame, _ABSENT)
+    return _answer_lookup(frame, request, context)
+
+
+async def _answer_lookup(frame: Frame, request: KeyRequest, context: KafkaContext) -> bytes:
+    response = _DECLINED
+    if (topic := _indexed_topic(request, context)) is not None:
+        find = _wait_for_value if request.wait_ms else _look_up
+        response = await find(topic, request, context)
     return respond(frame, _ENCODER.encode(response))
 
 
-async def _look_up(request: KeyRequest, context: KafkaContext) -> KeyResponse:
-    context.access.require(Operation.READ, ResourceType.TOPIC, request.topic)
-    broker = context.broker
-    topic = broker.topics.get(request.topic)
-    has_index = topic.format is Format.BATCH and topic.settings.is_compacted
-    if not has_index or context.session.rates.fetch is not None:  # HTTP enforces the quota
-        return _DECLINED
+def _indexed_topic(request: KeyRequest, context: KafkaContext) -> TopicMetadata | None:
+    """The topic of a lookup, unless that has to be declined."""
+    if not _may_read(context, request.topic) or context.session.rates.fetch is not None:  # HTTP enforces the quota
+        return None
+    topic = context.broker.topics.by_name.get(request.topic)
+    has_index = topic is not None and topic.format is Format.BATCH and topic.settings.is_compacted
+    return topic if has_index else None
 
-    found = await find_newest(broker, broker.key_indexes, topic, request.key)
+
+async def _look_up(topic: TopicMetadata, request: KeyRequest, context: KafkaContext) -> KeyResponse:
+    try:
+        async with asyncio.timeout(_TIME_MAX_S):
+            found = await find_newest(context.broker, context.broker.key_indexes, topic, request.key)
+    except (LogMQError, TimeoutError):
+        return _DECLINED
     if found is None:
         return KeyResponse()
     partition, record = found
     return KeyResponse(partition=partition.index, record=record)
+
+
+async def _wait_for_value(topic: TopicMetadata, request: KeyRequest, context: KafkaContext) -> KeyResponse:
+    wait_s = min(request.wait_ms / 1000, _TIME_MAX_S)
+    news = await context.broker.new_key_watcher().first_value(topic.name, request.key, None, wait_s)
+    if news is None or not _may_read(context, topic.name):  # the right may have been revoked meanwhile
+        return _DECLINED
+    return KeyResponse(partition=news.partition, record=news.record)
 
 
 async def watch_keys_frame(frame: Frame, context: KafkaContext) -> bytes:

@@ -1,0 +1,112 @@
+"""What one task costs, in requests and commits, with Celery's default settings. Neither number may grow unnoticed."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from functools import partial, reduce
+from operator import and_
+from urllib.request import urlopen
+
+import pytest
+from celery import states
+from tests.integration.celery.project import WAIT_S, Project
+from tests.integration.python import direct_calls
+from tests.support.exposition import Exposition
+from tests.support.waiting import attempts
+
+from logmq.protocols.kafka.api import OWN_APIS
+from logmq.testing import Broker
+from logmq.wire.key_messages import LOOK_UP_KEY
+
+handovers = direct_calls.handovers
+lasting_links = direct_calls.lasting_links
+
+pytestmark = pytest.mark.usefixtures("lasting_links")
+
+ROUND_TRIP = Counter(
+    Produce=2,  # the task and its result
+    TakeJobs=1,
+    AcknowledgeJobs=1,
+    LookUpKey=2,  # Celery looks for an earlier success before it stores a result; and the caller waits for that result
+    commits=3,  # the task, its acknowledgement and its result, each of which the next step waits for
+)
+
+
+@pytest.fixture(autouse=True)
+def patient_timers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every task counts as quick, however busy the machine is."""
+    monkeypatch.setattr("logmq.api.reading.direct_watch._WAIT_MS", 20_000)
+    monkeypatch.setattr("logmq.api.reading.direct_watch._PATIENCE_S", WAIT_S / 2)
+    monkeypatch.setattr("logmq.protocols.kafka.handlers.keys._TIME_MAX_S", 20)
+    monkeypatch.setattr("logmq.broker.queues.storing.state_log.QUEUE_WRITE_DELAY_S", 20)
+    monkeypatch.setattr("logmq.broker.queues.records.results._GATHER_S", 20)
+
+
+@pytest.fixture(scope="module")
+def broker() -> Iterator[Broker]:
+    with Broker() as broker:
+        yield broker
+
+
+@pytest.fixture
+def project(broker: Broker, namespace: str) -> Iterator[Project]:
+    with Project(f"logmq://{broker.address}/{namespace}") as project:
+        project.app.backend.store_result("done", 7, states.SUCCESS)
+        yield project
+
+
+def counts(broker: Broker) -> Counter[str]:
+    """The requests of each kind so far, and the commits."""
+    with urlopen(f"http://{broker.address}/metrics") as answer:
+        metrics = Exposition(answer.read().decode())
+    found = Counter({api: int(count) for (api, _), count in metrics.series("logmq_requests_total").items()})
+    found["commits"] = int(metrics.value("logmq_commits_total"))
+    del found["GET /metrics"]
+    return found
+
+
+def assert_cost(broker: Broker, step: Callable[[], object], expected: Counter[str]) -> None:
+    """Heartbeats and batches of reports add to a cost now and then, so the lowest count of each kind is compared.
+
+    It measures two steps at a time, which also catches a request that a step leaves to the background.
+    """
+    twice = expected + expected
+    costs = []
+    for _ in attempts(WAIT_S, pause_s=0, failure=lambda: f"two steps cost {costs[-1]}, instead of {twice}"):
+        before = counts(broker)
+        step()
+        step()
+        costs.append(counts(broker) - before)
+        usual = [cost for cost in costs if cost >= twice]  # a client that has just connected looks keys up over HTTP
+        if usual and reduce(and_, usual) == twice:
+            return
+
+
+def test_sending_a_task_is_one_request_and_one_commit(broker: Broker, project: Project) -> None:
+    assert_cost(broker, lambda: project.task("echo").delay(1), Counter(Produce=1, commits=1))
+
+
+def test_a_result_is_awaited_on_the_thread_of_its_caller(project: Project, handovers: list[object]) -> None:
+    handovers.clear()
+    assert project.app.AsyncResult("done").get(WAIT_S) == 7
+    assert handovers == []
+
+
+def test_a_wait_goes_on_after_a_state_that_is_not_final(project: Project) -> None:
+    backend = project.app.backend
+    backend.store_result("task", None, states.STARTED)
+    finish = partial(backend.store_result, "task", 7, states.SUCCESS)
+    assert [meta["result"] for _, meta in backend.get_many(["task"], WAIT_S, 0.001, on_interval=finish)] == [7]
+
+
+def test_a_broker_that_lacks_the_request_is_asked_to_watch(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(OWN_APIS, LOOK_UP_KEY)
+    assert project.app.AsyncResult("done").get(WAIT_S) == 7
+
+
+@pytest.mark.slow
+def test_the_round_trip_of_a_task(broker: Broker, project: Project) -> None:
+    """From `delay()` through a worker with a pool of processes to the end of `get()`."""
+    project.worker(pool="prefork").ready()
+    assert_cost(broker, lambda: project.task("echo").delay(1).get(WAIT_S), ROUND_TRIP)

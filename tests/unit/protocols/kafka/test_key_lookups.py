@@ -1,0 +1,136 @@
+"""LookUpKey: the answer without a task for a key that has no record, and the wait for a value."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import msgspec
+import pytest
+from tests.support.waiting import answer_of, eventually
+from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
+
+from logmq.broker.consuming import key_index
+from logmq.config import Config
+from logmq.model import TopicPartition
+from logmq.protocols.kafka.dispatch import Answer
+from logmq.protocols.kafka.framing import Frame
+from logmq.protocols.kafka.handlers import keys
+from logmq.records.records import BatchRecord, encode
+from logmq.storage.engine import Append
+from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse
+
+FIRST = TopicPartition("t", 0)
+
+
+@pytest.fixture
+async def client(tmp_path: Path) -> AsyncIterator[AdminSession]:
+    """A user who may read the compacted topic `t`, which has an index."""
+    async with admin_session(tmp_path, Config(data_dir=tmp_path, authentication="required")) as session:
+        await session.make("t", cleanup_policy="compact,delete")
+        await session.allow("allow alice read topic:t")
+        alice = session.as_user("alice")
+        await value_of(alice, b"any")
+        yield alice
+
+
+async def put(client: AdminSession, *names: bytes, value: bytes | None = b"v", index: int = 0) -> None:
+    data = encode([BatchRecord(number, 0, name, value) for number, name in enumerate(names)])
+    await client.broker.records.append([Append(TopicPartition("t", index), data, (0,), (0,), len(names), 0)])
+
+
+def ask(client: AdminSession, key: bytes, wait_ms: int = 0) -> Answer:
+    body = msgspec.msgpack.encode(KeyRequest("t", key, wait_ms))
+    return keys.look_up_key_frame(Frame(LOOK_UP_KEY, 0, 1, "", body, 0), client.context)
+
+
+async def value_of(client: AdminSession, key: bytes, wait_ms: int = 0) -> bytes | str | None:
+    response = msgspec.msgpack.decode((await answer_of(ask(client, key, wait_ms)))[8:], type=KeyResponse)
+    return "declined" if response.is_declined else response.record and response.record.value
+
+
+async def waiting(client: AdminSession, key: bytes) -> asyncio.Task:
+    """A request that waits for the key."""
+    task = asyncio.create_task(value_of(client, key, 60_000))
+    await eventually(lambda: client.broker.key_feeds.by_topic)
+    return task
+
+
+async def test_a_missing_key_needs_no_task_while_records_keep_arriving(client: AdminSession) -> None:
+    """That is how Celery stores its results. The keys that are indexed on the way are found later."""
+    names = [b"%d" % number for number in range(5)]
+    for name in names:
+        assert isinstance(ask(client, name), bytes)
+        assert await value_of(client, name) is None
+        await put(client, name, value=name)
+    assert [await value_of(client, name) for name in reversed(names)] == names[::-1]
+
+
+@pytest.mark.parametrize(("batch_count", "key_count"), [(1, 1000), (50, 1)])
+async def test_a_key_is_found_after_more_records_than_are_indexed_at_once(
+    client: AdminSession, batch_count: int, key_count: int
+) -> None:
+    for _ in range(batch_count):
+        await put(client, *[b"other"] * key_count, value=bytes(1000 // key_count))
+    await put(client, b"last")
+    assert await value_of(client, b"last") == b"v"
+
+
+async def test_a_key_is_found_in_a_new_partition(client: AdminSession) -> None:
+    await client.broker.topics.alter("t", partition_count=2)
+    await put(client, b"key", index=1)
+    assert await value_of(client, b"key") == b"v"
+
+
+async def test_a_key_is_found_when_the_index_is_full(client: AdminSession, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(key_index, "KEY_INDEXES_SIZE_MAX", client.broker.key_indexes.size)
+    await put(client, b"key")
+    assert await value_of(client, b"key") == b"v"
+    assert client.broker.key_indexes.size == key_index.KEY_INDEXES_SIZE_MAX
+
+
+async def test_expired_keys_are_forgotten_although_no_lookup_finds_a_key(
+    client: AdminSession, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(key_index, "_PRUNE_COUNT_MIN", 1)
+    for name in (b"a", b"b", b"c"):
+        await put(client, name)
+    assert await value_of(client, b"missing") is None
+
+    await client.broker.led.trim(FIRST, 2)
+    assert await value_of(client, b"missing") is None
+    assert client.broker.key_indexes.of(client.broker.topics.get("t"))._offsets.count == 1
+
+
+async def test_a_missing_key_is_revealed_only_with_the_right_to_read(client: AdminSession) -> None:
+    assert await value_of(client.as_user("bob"), b"missing") == "declined"
+
+
+async def test_a_wait_ends_with_the_first_value(client: AdminSession, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Neither another key nor a tombstone ends it, and it leaves no watch behind."""
+    monkeypatch.setattr(keys, "_TIME_MAX_S", 60)
+    task = await waiting(client, b"key")
+    await put(client, b"other")
+    await put(client, b"key", value=None)
+    await put(client, b"key", value=b"result")
+    assert await task == b"result"
+    assert await value_of(client, b"key", 60_000) == b"result"
+    assert not client.broker.key_feeds.by_topic
+
+
+async def test_the_broker_limits_a_wait(client: AdminSession, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The request blocks its connection, and cannot be cancelled."""
+    monkeypatch.setattr(keys, "_TIME_MAX_S", 0.001)
+    assert await asyncio.wait_for(value_of(client, b"key", 3_600_000), 60) == "declined"
+    assert not client.broker.key_feeds.by_topic
+
+
+async def test_a_wait_gives_nothing_once_the_right_is_gone(
+    client: AdminSession, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(keys, "_TIME_MAX_S", 60)
+    task = await waiting(client, b"key")
+    await client.allow("deny alice read topic:t")
+    await put(client, b"key")
+    assert await task == "declined"

@@ -424,7 +424,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         if response is not None and self._is_open():
             outlet = self._context.outlet
             if outlet.held and frame.key != STREAM_JOBS:
-                outlet.write()
+                outlet.flush()
             if isinstance(response, list):
                 self.transport.writelines(response)
             elif frame.key == STREAM_JOBS:
@@ -503,7 +503,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
 
     def _close_if_done(self) -> None:
         if self._closing and not self._is_busy() and self._is_open():
-            self._context.outlet.write()
+            self._context.outlet.flush()
             self._close()
 
     def _cancel_blocking(self, keys: frozenset[int]) -> None:

@@ -244,6 +244,13 @@ class JobStream(Demand):
         return update
 
     def _answer(self, update: Update, outcome: list[LogMQError | None] | LogMQError) -> None:
+        """The new credit may be used at once. Those jobs and the response then share one write."""
+        with self._context.outlet:
+            self._note_answer(update, outcome)
+            if update.callback is not None:
+                update.callback(update)
+
+    def _note_answer(self, update: Update, outcome: list[LogMQError | None] | LogMQError) -> None:
         if isinstance(outcome, LogMQError):
             update.response = self._failure(outcome)
             self.end()
@@ -255,8 +262,6 @@ class JobStream(Demand):
             if self._kept_locks is not None:
                 self._kept_locks.acknowledged(self.group, update.request.acks, outcome, self._context)
             self._raise_limit()
-        if update.callback is not None:
-            update.callback(update)
 
     def _raise_limit(self) -> None:
         """Apply the limit of the last request that is answered with all before it, unless a later one is lower."""

@@ -11,7 +11,7 @@ from logmq.storage.waiters import set_outcome
 class Outlet:
     """The writing side of a connection. It is closed until the connection calls `open`. Not thread-safe."""
 
-    __slots__ = ("_send", "_unblocked", "held", "is_blocked", "is_open")
+    __slots__ = ("_block_count", "_is_urgent", "_send", "_unblocked", "held", "is_blocked", "is_open")
 
     _send: Callable[[bytes], None]
 
@@ -21,7 +21,10 @@ class Outlet:
         self.is_blocked = False
         """Whether the client has to read before it is sent more."""
         self.held = b""
-        """What `write_soon` has been given."""
+        """What has yet to be sent."""
+        self._block_count = 0
+        self._is_urgent = False
+        """Whether `held` has a delivery."""
         self._unblocked: asyncio.Future[None] | None = None
 
     def open(self, send: Callable[[bytes], None], is_open: Callable[[], bool]) -> None:
@@ -29,17 +32,34 @@ class Outlet:
         self._send = send
         self.is_open = is_open
 
-    def write(self, data: bytes = b"") -> None:
-        """Send what is held, and then `data`."""
-        data = self.held + data
+    def __enter__(self) -> None:
+        """Begin a block whose deliveries are sent at its end."""
+        self._block_count += 1
+
+    def __exit__(self, *_: object) -> None:
+        self._block_count -= 1
+        if self._is_urgent and not self._block_count:
+            self.flush()
+
+    def write(self, data: bytes) -> None:
+        """Send what is held, and then a delivery."""
+        self.held += data
+        self._is_urgent = True
+        if not self._block_count:
+            self.flush()
+
+    def flush(self) -> None:
+        """Send what is held."""
+        data = self.held
         self.held = b""
+        self._is_urgent = False
         if data:
             self._send(data)
 
     def write_soon(self, data: bytes) -> None:
         """Send a response in the next turn, or with a delivery before that, which saves the client one wakeup."""
         if not self.held:
-            asyncio.get_running_loop().call_soon(self.write)
+            asyncio.get_running_loop().call_soon(self.flush)
         self.held += data
 
     def is_ready(self) -> bool:

@@ -675,11 +675,20 @@ class QueueCoordinator:
         errors: list[LogMQError | None] = []
         for _, run in groupby(acks, key=LOCK_AND_OUTCOME):
             alike = list(run)
-            if (merged := _merged(alike)) is not None and self._apply(group, worker, merged, failing) is None:
+            if self._apply_together(group, worker, alike):
                 errors += [None] * len(alike)
             else:
                 errors += [self._apply(group, worker, ack, failing) for ack in alike]
         return errors
+
+    def _apply_together(self, group: str, worker: str, alike: list[Ack]) -> bool:
+        """Apply the acknowledgements of one lock as a single one. False if none has been applied."""
+        if (merged := _merged(alike)) is None:
+            return False
+        results = {ack.offsets[0]: ack.json for ack in alike if ack.json is not None}
+        if 0 < len(results) < len(alike):
+            return False
+        return self._apply(group, worker, merged, [], results) is None
 
     async def store(self, failing: list[ServedQueue]) -> None:
         """Wait until acknowledgements are durable, and their dead letters are stored. Raises: Unavailable."""
@@ -697,13 +706,15 @@ class QueueCoordinator:
                 return True
         return False
 
-    def _apply(self, group: str, worker: str, ack: Ack, failing: list[ServedQueue]) -> LogMQError | None:
+    def _apply(
+        self, group: str, worker: str, ack: Ack, failing: list[ServedQueue], results: Mapping[int, bytes] | None = None
+    ) -> LogMQError | None:
         """Apply all of an acknowledgement or none. If it makes dead letters, its queue is added to `failing`."""
         try:
             served = self.find(group, ack.topic)
             served.queue.advance()
             dead_before = served.queue.counters.dead
-            acknowledgements.acknowledge(served.queue, worker, ack)
+            acknowledgements.acknowledge(served.queue, worker, ack, results)
         except LogMQError as error:
             return error
         if served.queue.counters.dead > dead_before:
@@ -712,11 +723,11 @@ class QueueCoordinator:
 
 
 def _merged(alike: list[Ack]) -> Ack | None:
-    """One acknowledgement in place of several, if they finish different jobs and have no results."""
-    if len(alike) == 1 or alike[0].outcome is not Outcome.DONE or [ack for ack in alike if ack.json is not None]:
+    """One acknowledgement in place of several, without their results, if they finish different jobs."""
+    if len(alike) == 1 or alike[0].outcome is not Outcome.DONE:
         return None
     offsets = [offset for ack in alike for offset in ack.offsets]
     ran_ms = [one for ack in alike for one in ack.ran_ms]
     if len(set(offsets)) < len(offsets) or len(ran_ms) not in {0, len(offsets)}:
         return None
-    return replace(alike[0], offsets=offsets, ran_ms=ran_ms)
+    return replace(alike[0], offsets=offsets, json=None, ran_ms=ran_ms)

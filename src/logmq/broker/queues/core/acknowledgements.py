@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from logmq.broker.queues.core.outcomes import shortened
 from logmq.broker.queues.core.queue import TOKEN_MIN, Queue
@@ -22,9 +22,10 @@ from logmq.model import TopicPartition
 from logmq.wire.jobs import Ack, JobId, JobState, Outcome, Run, RunReport
 
 
-def acknowledge(queue: Queue, worker: str, ack: Ack) -> None:
+def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes] | None = None) -> None:
     """Apply an acknowledgement in memory. Raises: UnknownJob, LockLost, JobFinished, InvalidJobRequest.
 
+    If DONE stands for several acknowledgements that all have results, `results` has those, by offset.
     PROGRESS raises WrongJobState for a job that was cancelled. DONE with a result may raise Throttled.
     """
     if ack.outcome is Outcome.PROGRESS:
@@ -35,12 +36,17 @@ def acknowledge(queue: Queue, worker: str, ack: Ack) -> None:
     held = _held(queue, worker, ack)
     if ack.outcome is Outcome.EXTEND and not queue.settings.may_renew:
         raise InvalidJobRequest("this group does not let workers extend locks (share.renew.acknowledge.enable)")
+    if ack.json is not None and ack.outcome is Outcome.DONE:
+        results = {ack.offsets[0]: ack.json}
+    if results:
+        queue.check_room_for_results()
+
     outcomes = queue.outcomes
     for lock, offsets in held.items():
         if ack.ran_ms:
             _note_starts(lock, ack, queue.context.clock.now_ms())
         if ack.outcome is Outcome.DONE:
-            outcomes.done(lock, offsets, None if ack.json is None else queue.result_of(lock, offsets[0], ack.json))
+            outcomes.done(lock, offsets, results)
         elif ack.outcome is Outcome.RETRY:
             now_ms = queue.context.clock.now_ms()
             outcomes.retry(lock, offsets, ack.reason or "released by the worker", ack.duration_ms, now_ms)

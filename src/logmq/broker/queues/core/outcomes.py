@@ -6,7 +6,7 @@ Each method turns an outcome into changes, with their records. `StateOwner` does
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 from logmq.broker.queues.core.cancelled_jobs import CancelledJobs
 from logmq.broker.queues.core.counts import counters_of
@@ -57,11 +57,12 @@ class Outcomes:
 
     # -- ending attempts -----------------------------------------------------------------------------------------------
 
-    def done(self, lock: Lock, offsets: list[int], result: JobResult | None) -> None:
-        """Finish running jobs that have succeeded. Only a single job can have a result."""
+    def done(self, lock: Lock, offsets: list[int], results: Mapping[int, bytes] | None) -> None:
+        """Finish running jobs that have succeeded. Either all of them have `results`, by offset, or none."""
         self._count_attempts(lock, offsets, self._clock.now_ms())
         done = self._drop_cancelled(lock, offsets)
-        ends = [result] if result is not None and done else self.records.of_attempts(lock, done, "done")
+        records = self.records
+        ends = records.with_results(lock, done, results) if results else records.of_attempts(lock, done, "done")
         self._apply(Finished.of(self._state.number, lock.partition, done, ends, "done"))
 
     def reject(self, lock: Lock, offsets: list[int], reason: str) -> None:

@@ -42,7 +42,7 @@ from logmq.broker.queues.state.changes import (
 from logmq.broker.queues.state.job_list import NEVER, DueList, pack_run, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
-from logmq.broker.queues.state.values import JobEnd, JobResult, Lock, Range
+from logmq.broker.queues.state.values import JobEnd, Lock, Range
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.waiting import KeyedWaiters
 from logmq.errors import LogMQError, Throttled, UnknownTopic
@@ -529,13 +529,40 @@ class Queue:
 
         is_anchor_kept = jobs.anchors and jobs.anchors[0].offset >= arrival.log_start_offset
         anchors = [jobs.anchors[0] if is_anchor_kept else arrival.anchor, arrival.anchor]
-        lock = self._new_lock(index, request, dict.fromkeys(messages.found, 1), request.count_max - demand.credit)
-        lock.request_id = demand.request_id
+        lock = self._lock_for(demand, index, messages)
         self.log.start_new(self.state.number, lock, arrival.next_offset, arrival.ready, anchors)
 
         self.waiters[demand] = self.waiters.pop(demand)  # it goes to the end of the line
         demand.receive(self.taken(lock, messages, request, is_plain=arrival.is_plain))
         return True
+
+    def next_ordinary_jobs(self, index: int, count: int) -> list[int]:
+        """The `count` jobs of a partition that start next, if all can start now and only their order matters.
+
+        It is empty if the queue has priorities, key order, conditions or parked jobs, or if any of them has run before.
+        """
+        jobs = self.state.partitions[index]
+        if count > min(jobs.ready.count, self.capacity(), self._capacity_of(jobs)):
+            return []
+        if self.state.has_priorities or self.settings.is_ordered or self.parking.is_in_use:
+            return []
+        if jobs.conditional.count or jobs.deadlines.count:
+            return []
+        offsets, attempts = jobs.most_urgent()[1].front(count)
+        return offsets if len(offsets) == count and not any(attempts) else []
+
+    def start_ordinary(self, index: int, messages: Selection, demand: Demand, *, is_plain: bool) -> None:
+        """Lock the jobs from `next_ordinary_jobs`, and send them to a worker."""
+        lock = self._lock_for(demand, index, messages)
+        self.apply(Locked(self.state.number, lock))
+        demand.receive(self.taken(lock, messages, demand.request, is_plain=is_plain))
+
+    def _lock_for(self, demand: Demand, index: int, messages: Selection) -> Lock:
+        """Start a lock on the first attempts of these jobs. The caller stores it."""
+        request = demand.request
+        lock = self._new_lock(index, request, dict.fromkeys(messages.found, 1), request.count_max - demand.credit)
+        lock.request_id = demand.request_id
+        return lock
 
     def taken(self, lock: Lock, messages: Selection, request: TakeRequest, *, is_plain: bool) -> Taken:
         """Count the jobs of a lock as taken, and return them as their worker gets them."""
@@ -712,12 +739,11 @@ class Queue:
 
     # -- running jobs --------------------------------------------------------------------------------------------------
 
-    def result_of(self, lock: Lock, offset: int, value: bytes) -> JobResult:
-        """The result of a running job, as it is stored. Raises: Throttled."""
+    def check_room_for_results(self) -> None:
+        """Raises: Throttled."""
         if self.state.unmoved_size > UNMOVED_SIZE_MAX:
             problem = self.problems.get("results", "results arrive faster than a quota or the disk allows")
             raise Throttled(f"the queue cannot accept another result yet: {problem}", _RESULT_RETRY_MS)
-        return self.records.with_result(lock, offset, value)
 
     def return_unanswered(self, request_ids: Sequence[range]) -> None:
         """Give back the jobs of these requests, whose answers never reached the worker."""

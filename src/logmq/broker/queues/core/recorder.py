@@ -42,11 +42,16 @@ class Recorder:
         """Whether new records are made."""
         return self._is_wanted() and self._state.unmoved_size <= UNMOVED_SIZE_MAX
 
-    def with_result(self, lock: Lock, offset: int, value: bytes) -> JobResult:
-        """The result of a job with its record, if the queue keeps those, for the row that finishes it."""
-        id = JobId(lock.partition, offset)
-        end = self._end_of(lock, id, "done", "") if self._is_wanted() else None
-        return JobResult(self._state.result_key(id), value, self._clock.now_ms(), lock.user, end)
+    def with_results(self, lock: Lock, offsets: list[int], values: Mapping[int, bytes]) -> list[JobResult]:
+        """The results of running jobs, with their records if the queue keeps those."""
+        now_ms = self._clock.now_ms()
+        has_records = self._is_wanted()
+        results = []
+        for offset in offsets:
+            id = JobId(lock.partition, offset)
+            end = self._end_of(lock, id, "done", "") if has_records else None
+            results.append(JobResult(self._state.result_key(id), values[offset], now_ms, lock.user, end))
+        return results
 
     def of_attempts(
         self, lock: Lock, offsets: Iterable[int], outcome: RecordOutcome, error: str = ""

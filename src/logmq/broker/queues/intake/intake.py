@@ -27,7 +27,7 @@ from logmq.broker.queues.state.changes import MessagesRead, Purged
 from logmq.broker.queues.state.values import Anchor, Range
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, PartitionUnreadable, Unavailable
 from logmq.limits import QUEUE_CATCH_UP_S, QUEUE_READ_AHEAD_COUNT, QUEUE_RETRY_S, READ_SIZE
-from logmq.model import Bounds, TopicMetadata
+from logmq.model import Bounds, Format, TopicMetadata
 from logmq.storage.engine import PlannedRead
 from logmq.storage.prefetching import Prefetcher
 
@@ -175,6 +175,12 @@ class Intake:
                 self._catching_up.start()
                 return
         self._catch_up_end_s = None
+
+    def may_have_urgent_jobs(self, topic: TopicMetadata, count: int) -> bool:
+        """On a single broker, whether `find_priorities` has anything to do."""
+        if topic.format is Format.PLAIN or self._has_read_all(topic):
+            return False
+        return self._catch_up_end_s is not None or bool(self._to_catch_up(range(topic.partition_count), count))
 
     def _has_read_all(self, topic: TopicMetadata) -> bool:
         """Whether it waits at the end of every partition. This is quicker than looking at each."""

@@ -10,7 +10,6 @@ import asyncio
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
-from contextlib import suppress
 from itertools import accumulate, filterfalse
 from operator import attrgetter
 
@@ -114,6 +113,11 @@ class Selection(Struct):
         self.pieces.append(batch)
         self.size += size or len(batch)
         self.found += offsets
+
+    def add_malformed(self, offsets: list[int], error: Exception) -> None:
+        """Note that the batch of these messages cannot be decoded."""
+        self.missing += offsets
+        self.malformed |= dict.fromkeys(offsets, str(error))
 
     def batches(self) -> list[bytes]:
         """The messages as record batches."""
@@ -262,9 +266,24 @@ class Window:
 
     async def select(self, offsets: list[int], into: Selection) -> None:
         """Add the messages at these offsets, all within the chunk, until `into` is full."""
+        while offsets := self.select_inline(offsets, into):
+            position, header = self.headers[bisect_right(self.offsets, offsets[0]) - 1]
+            batch = self.chunk.data[position : position + header.size]
+            try:
+                split = await asyncio.to_thread(_split, header, batch, DECOMPRESSED_SIZE_MAX, self._known(header))
+            except (MalformedRecord, CannotDecompress) as error:
+                count = bisect_left(offsets, header.next_offset)
+                into.add_malformed(offsets[:count], error)
+                offsets = offsets[count:]
+            else:
+                into.inline_size_left = _INLINE_SIZE_MAX  # other clients have had their turn
+                self._keep(split)
+
+    def select_inline(self, offsets: list[int], into: Selection) -> list[int]:
+        """The same, up to the first batch that has to be split on a thread. Returns the offsets from there on."""
         if self.is_plain:
             self._select_frames(offsets, into)
-            return
+            return []
         position = 0
         while position < len(offsets) and not into.is_full:
             number = bisect_right(self.offsets, offsets[position]) - 1
@@ -272,8 +291,11 @@ class Window:
             if stop == position:
                 into.missing.append(offsets[position])
                 position += 1
+            elif (count := self._select_records(number, offsets[position:stop], into)) is None:
+                return offsets[position:]
             else:
-                position += await self._select_records(number, offsets[position:stop], into)
+                position += count
+        return []
 
     def _select_frames(self, offsets: list[int], into: Selection) -> None:
         """Works on whole lists, since it runs for every job."""
@@ -300,8 +322,8 @@ class Window:
             into.pieces.append(_Payloads(found, payloads, self))
             into.found += found
 
-    async def _select_records(self, number: int, offsets: list[int], into: Selection) -> int:
-        """Add messages of one batch. Returns how many of the offsets have been dealt with."""
+    def _select_records(self, number: int, offsets: list[int], into: Selection) -> int | None:
+        """Add messages of one batch. Returns how many of the offsets it has dealt with; None if it needs a thread."""
         position, header = self.headers[number]
         size_left = into.size_max - into.size
         size = header.size
@@ -312,11 +334,12 @@ class Window:
         split = self._split
         if split is None or split.header is not header:
             try:
-                split = await self._split_batch(header, self.chunk.data[position : position + size], into)
+                split = self._split_inline(header, self.chunk.data[position : position + size], into)
             except (MalformedRecord, CannotDecompress) as error:
-                into.missing += offsets
-                into.malformed |= dict.fromkeys(offsets, str(error))
+                into.add_malformed(offsets, error)
                 return len(offsets)
+            if split is None:
+                return None
         if into.add_keys(split, offsets):
             return len(offsets)
         if (count := split.count_within(offsets, size_left)) < len(offsets):
@@ -341,25 +364,28 @@ class Window:
             into.malformed |= part.malformed
         return len(offsets)
 
-    async def _split_batch(self, header: BatchHeader, batch: bytes, into: Selection) -> Split:
-        """Raises: MalformedRecord, CannotDecompress."""
-        is_large = header.record_count >= _LARGE_COUNT
-        positions = self._positions.get(header) if is_large else None
-        self._split = split = None
-        if header.record_count <= _INLINE_COUNT_MAX:
-            with suppress(ExpandsTooMuch):
-                split = _split(header, batch, into.inline_size_left, positions)
-        if split is None:
-            split = await asyncio.to_thread(_split, header, batch, DECOMPRESSED_SIZE_MAX, positions)
-            into.inline_size_left = _INLINE_SIZE_MAX  # other clients have had their turn
-        elif header.compression:
+    def _split_inline(self, header: BatchHeader, batch: bytes, into: Selection) -> Split | None:
+        """None if that would hold up the event loop. Raises: MalformedRecord, CannotDecompress."""
+        self._split = None
+        if header.record_count > _INLINE_COUNT_MAX:
+            return None
+        try:
+            split = _split(header, batch, into.inline_size_left, self._known(header))
+        except ExpandsTooMuch:
+            return None
+        if header.compression:
             into.inline_size_left -= len(split.body)
+        self._keep(split)
+        return split
 
+    def _known(self, header: BatchHeader) -> array[int] | None:
+        return self._positions.get(header) if header.record_count >= _LARGE_COUNT else None
+
+    def _keep(self, split: Split) -> None:
         self._split = split
-        if is_large:
+        if split.header.record_count >= _LARGE_COUNT:
             self._positions.keep(split)
         self.size = len(self.chunk.data) + len(split.body)
-        return split
 
 
 def _split(header: BatchHeader, batch: bytes, size_max: int, positions: array[int] | None) -> Split:
@@ -408,6 +434,19 @@ class JobReader:
     ) -> Selection:
         """The messages at ascending offsets, up to `size_max` bytes. Raises: UnknownTopic, Unavailable."""
         return await self.select_into(Selection(size_max, needs_one), topic, index, offsets)
+
+    def select_cached(self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int) -> Selection | None:
+        """The same on a single broker, without waiting. None unless one cached chunk has them all, and they fit."""
+        source = (topic.id, index)
+        window = self._find(source, offsets[0])
+        if window is None or offsets[-1] >= window.chunk.next_offset:
+            return None
+        if offsets[0] < self._records.bounds(TopicPartition(topic.name, index)).log_start_offset:
+            return None
+        selection = Selection(size_max)
+        window.select_inline(offsets, selection)
+        self.keep(source, window)
+        return selection if selection.found == offsets else None
 
     async def select_into(
         self, selection: Selection, topic: TopicMetadata, index: int, offsets: list[int]

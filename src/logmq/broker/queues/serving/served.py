@@ -105,13 +105,44 @@ class ServedQueue:
 
     def add_demand(self, demand: Demand) -> None:
         """See `DemandQueue.add_demand`."""
+        if self.queue.waiters or not self._serve_at_once(demand):
+            self._put_in_line(demand)
+        self.intake.watch_again()
+        self.queue.wake()
+
+    def _put_in_line(self, demand: Demand) -> None:
         waiters = self.queue.waiters
         is_in_order = not waiters or next(reversed(waiters)).turn < demand.turn
         waiters[demand] = None
         if not is_in_order:
             self.queue.waiters = dict.fromkeys(sorted(waiters, key=attrgetter("turn")))
-        self.intake.watch_again()
-        self.queue.wake()
+
+    def _serve_at_once(self, demand: Demand) -> bool:
+        """Use all the credit of a demand for the jobs that `take` would choose, if that needs no waiting.
+
+        Otherwise it returns False, and no job has moved. Raises: UnknownTopic.
+        """
+        queue = self.queue
+        request = demand.request
+        topic = queue.topic()
+        if not queue.context.logs.alone or len(request.topics) > 1 or request.topics[topic.name] is not None:
+            return False
+        queue.advance()
+        index = self._turn % topic.partition_count
+        if not (offsets := queue.next_ordinary_jobs(index, demand.credit)):
+            return False
+        if self.intake.may_have_urgent_jobs(topic, demand.credit) or not demand.may_receive():
+            return False
+        messages = queue.context.reader.select_cached(topic, index, offsets, request.size_max)
+        if messages is None or self.intake.isolation.is_in_doubt(index, messages):
+            return False
+        if queue.parking.unfit_for(request.profile, index, messages):
+            return False
+
+        self.intake.note_take()
+        self._turn = (index + 1) % topic.partition_count
+        queue.start_ordinary(index, messages, demand, is_plain=topic.format is Format.PLAIN)
+        return True
 
     def remove_demand(self, demand: Demand) -> None:
         """See `DemandQueue.remove_demand`."""

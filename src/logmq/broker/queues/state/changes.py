@@ -85,16 +85,25 @@ class Finished(_Change, frozen=True, tag=7):
     offsets: list[int]
     result: JobResult | None = None
     records: list[JobResult] = []
-    """Those that have no value, which earlier releases could not decode. They may be about other jobs."""
+    """They may be about other jobs. In a stored row they have no values, which some earlier releases would drop."""
     outcome: str = ""
     """How they have ended, as a record would say it. Empty if they are merely forgotten."""
 
     @classmethod
     def of(cls, queue: int, partition: int, offsets: list[int], ends: list[JobResult], outcome: str = "") -> Finished:
-        """The row with these results and records. One that has a value must be the only one."""
-        if ends and ends[0].value is not None:
+        """The change with these ends: records without values, or else the result of each job, in their order."""
+        if len(ends) == 1 and ends[0].value is not None:
             return cls(queue, partition, offsets, ends[0], outcome=outcome)
         return cls(queue, partition, offsets, None, ends, outcome)
+
+    def rows(self) -> list[Finished]:
+        """As it is stored: each result gets a row of its own, which also ends its job."""
+        if not self.records or self.records[0].value is None:
+            return [self]
+        return [
+            Finished(self.queue, self.partition, [offset], result, [], self.outcome)
+            for offset, result in zip(self.offsets, self.records, strict=True)
+        ]
 
 
 class Failed(_Change, frozen=True, tag=8):

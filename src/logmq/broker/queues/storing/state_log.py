@@ -23,7 +23,7 @@ from functools import partial
 
 import msgspec
 
-from logmq.broker.queues.state.changes import Change, Created, Deleted, Locked, Tagged, Untagged
+from logmq.broker.queues.state.changes import Change, Created, Deleted, Finished, Locked, Tagged, Untagged
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import Anchor, Lock
 from logmq.broker.queues.storing.merging import merge_states
@@ -176,28 +176,26 @@ class StateLog:
     def change(self, change: Created | Deleted | Change) -> None:
         """Apply a change now, and store it soon."""
         if isinstance(change, (Created, Deleted)):
-            data = _encode(change)
+            rows = [_encode(change)]
             _apply(self.queues, change)
         else:
             state = self.queues.get(change.queue)
             row = _row_in(state, change) if isinstance(change, Untagged) else change
-            data = _encode(row)
+            rows = list(map(_encode, row.rows())) if isinstance(row, Finished) else [_encode(row)]
             if state is not None:
                 if not isinstance(row, Locked):
                     self._pending_ends.note(state, row)
                 state.apply(change)
-
-        self._weight += len(data) + _ROW_WEIGHT
-        if not self._needs_snapshot and change.queue not in self._unsaved:
-            self._pending.append(data)
-        if self._timer is None:
-            self._write_soon()
+        self._store_soon(change.queue, rows)
 
     def start_new(self, queue: int, lock: Lock, cursor: int, ready: bytes, anchors: list[Anchor]) -> None:
         """As `change`, for the two changes of `QueueState.start_new`."""
         rows = [_encode(Scanned(queue, lock.partition, cursor, ready, anchors=anchors)), _encode(Locked(queue, lock))]
         self.queues[queue].start_new(lock, cursor, anchors)
-        self._weight += len(rows[0]) + len(rows[1]) + 2 * _ROW_WEIGHT
+        self._store_soon(queue, rows)
+
+    def _store_soon(self, queue: int, rows: list[bytes]) -> None:
+        self._weight += sum(map(len, rows)) + len(rows) * _ROW_WEIGHT
         if not self._needs_snapshot and queue not in self._unsaved:
             self._pending += rows
         if self._timer is None:

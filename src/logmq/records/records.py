@@ -100,7 +100,7 @@ def decode_record(body: bytes, position: int, batch: BatchHeader) -> tuple[Batch
         offset_delta, position = varint_at(body, position)
         key, position = _bytes(body, position, end)
         value, position = _bytes(body, position, end)
-        headers, position = headers_at(body, position, end)
+        headers, position = headers_at(body, position, end) if body[position] else ((), position + 1)
     except IndexError:
         raise MalformedRecord("a record is cut off") from None
     if position != end:
@@ -127,7 +127,12 @@ def headers_at(body: bytes, position: int, end: int) -> tuple[tuple[tuple[str, b
 
 
 def _bytes(body: bytes, position: int, end: int) -> tuple[bytes | None, int]:
-    size, position = varint_at(body, position)
+    size = body[position]
+    if size < 0x80:  # most fields are short, and a call costs more than all the rest
+        size = (size >> 1) ^ -(size & 1)
+        position += 1
+    else:
+        size, position = varint_at(body, position)
     if size < 0:
         return None, position
     if position + size > end:
@@ -332,7 +337,7 @@ def encode_fields(
         record = b"".join(
             (
                 b"\x00",
-                varint(timestamp_delta) if timestamp_delta else b"\x00",
+                _size(timestamp_delta) if timestamp_delta >= 0 else varint(timestamp_delta),
                 _size(offset_delta),
                 b"\x01" if key is None else _size(len(key)) + key,
                 b"\x01" if value is None else _size(len(value)) + value,
@@ -345,7 +350,7 @@ def encode_fields(
 
 def encode_headers(pairs: Sequence[tuple[str, bytes | None]]) -> bytes:
     """The headers of a record, after their count."""
-    pieces = [varint(len(pairs))]
+    pieces = [_size(len(pairs))]
     for name, value in pairs:
         pieces += (_nullable(name.encode()), _nullable(value))
     return b"".join(pieces)
@@ -376,7 +381,7 @@ def batch_of(
 
 
 def _nullable(field: bytes | None) -> bytes:
-    return b"\x01" if field is None else varint(len(field)) + field
+    return b"\x01" if field is None else _size(len(field)) + field
 
 
 def varint(number: int) -> bytes:

@@ -95,10 +95,16 @@ def identity_of(message: BatchRecord | None) -> JobIdentity:
 
 def identity_in(value: bytes | None, headers: _Headers = ()) -> JobIdentity:
     """The same, from the parts of a message."""
-    if (call := call_in(headers) or _json_call(value)) is None:
+    if (call := (call_in(headers) if headers else None) or _json_call(value)) is None:
         return _NO_IDENTITY
     task, id = call
     return JobIdentity(task[:TASK_NAME_LENGTH_MAX], as_uuid(id))
+
+
+def task_in(value: bytes | None) -> str | None:
+    """Only the task, from the value of a message."""
+    call = _json_call(value)
+    return None if call is None else call[0][:TASK_NAME_LENGTH_MAX]
 
 
 def _json_call(value: bytes | None) -> tuple[str, object] | None:

@@ -45,6 +45,7 @@ class Unset:
 _SEPARATOR = token_hex(16)
 """While the JSON is decoded or encoded, a marked name ends with this and the name of its mark."""
 _STAND_INS = {mark.value: f'{_SEPARATOR}{mark.name}":'.encode() for mark in Mark}
+_START_OF_MARKS = Mark.DEFAULT.value
 
 decode_exactly = msgspec.json.Decoder(float_hook=msgspec.Raw).decode
 """Ignores marks, and keeps all digits of numbers."""
@@ -52,7 +53,7 @@ decode_exactly = msgspec.json.Decoder(float_hook=msgspec.Raw).decode
 
 def has_marks(stored: bytes) -> bool:
     """Whether any field is marked."""
-    return Mark.DEFAULT.value in stored
+    return _START_OF_MARKS in stored
 
 
 def tree_of(stored: bytes) -> Any:

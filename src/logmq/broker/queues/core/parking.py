@@ -19,7 +19,7 @@ from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.state import QueueState
 from logmq.limits import PARKED_TASKS_MAX
-from logmq.wire.job_records import identity_in
+from logmq.wire.job_records import task_in
 from logmq.wire.jobs import WorkerProfile
 
 JobsByTask: TypeAlias = dict[str, list[int]]
@@ -43,7 +43,7 @@ class Parking:
         parked = self._state.partitions[index].parked
         room = PARKED_TASKS_MAX - len(parked)
         for offset, value in zip(messages.found, messages.values(), strict=True):
-            if (task := identity_in(value).task) is None or task in profile.tasks:
+            if (task := task_in(value)) is None or task in profile.tasks:
                 continue
             if task in unfit or task in parked:
                 unfit.setdefault(task, []).append(offset)

@@ -102,13 +102,16 @@ class Activity:
     def count(self, ends: Iterable[StoredEnd]) -> None:
         """Count attempts and jobs that have ended. Those that are not calls of tasks are left out."""
         hour_ago_ms = self._clock.now_ms() - HOUR_MS
+        sums: defaultdict[tuple[str, str | None, int], Cell] = defaultdict(Cell)
         for end in ends:
-            if (record := end.record) is None or record.task is None:
-                continue
-            start_ms = end.time_ms - end.time_ms % (MINUTE_MS if end.time_ms > hour_ago_ms else HALF_HOUR_MS)
-            task = self._counts.name_of(record.task)
-            self._cell_at(Slot(task, record.release, start_ms)).count(end)
-            self._totals[task].count(end)
+            if (record := end.record) is not None and record.task is not None:
+                start_ms = end.time_ms - end.time_ms % (MINUTE_MS if end.time_ms > hour_ago_ms else HALF_HOUR_MS)
+                sums[record.task, record.release, start_ms].count(end)
+
+        for (task, release, start_ms), cell in sums.items():
+            name = self._counts.name_of(task)
+            self._cell_at(Slot(name, release, start_ms)).add(cell)
+            self._totals[name].add(cell)
 
     def _cell_at(self, slot: Slot) -> Cell:
         if (cell := self._cells.get(slot)) is not None:

@@ -449,12 +449,12 @@ class Results:
         """What the messages of their jobs say, or else their dead letters."""
         ids = {id for result in results for id in jobs_of(result)}
         copies = self._queue.records.copies
-        messages = {id: copy for id in ids if (copy := copies.get(id)) is not None}
+        messages = {id: copy for id in copies.keys() & ids if (copy := copies[id]) is not None}
         for index, of_partition in groupby(sorted(ids.difference(messages)), itemgetter(0)):
-            offsets = [offset for _, offset in of_partition]
-            async for offset, message in self._dead_letters.each_message(index, offsets):
+            by_offset = {id.offset: id for id in of_partition}
+            async for offset, message in self._dead_letters.each_message(index, list(by_offset)):
                 if message is not None:
-                    messages[JobId(index, offset)] = Enqueued.of(message)
+                    messages[by_offset[offset]] = Enqueued.of(message)
             await asyncio.sleep(0)
 
         for result in results:

@@ -53,8 +53,10 @@ class TaskCounts:
             name = self.name_of(record.task)
             counters = self._by_task[name]
             counters.outcomes[record.outcome] = counters.outcomes.get(record.outcome, 0) + 1
-            counters.snooze_count += is_snooze(record)
-            if end.is_reported:  # its acknowledgement may have been counted before a restart
+            is_reported = end.is_reported
+            has_snoozed = is_snooze(record)
+            counters.snooze_count += has_snoozed
+            if is_reported:  # its acknowledgement may have been counted before a restart
                 counters.outcomes["acknowledged"] = max(0, counters.outcomes.get("acknowledged", 0) - 1)
             if record.started_ms is not None:
                 running_s = max(0, record.finished_ms - record.started_ms) / 1000
@@ -65,8 +67,8 @@ class TaskCounts:
                 slots = self._slots[name]
                 if not slots or slots[-1].number != slot_number:
                     slots.append(_Slot(slot_number))
-                slots[-1].attempts += not end.is_reported  # as it has been acknowledged before
-                slots[-1].failures += record.outcome in _FAILURES and not is_snooze(record)
+                slots[-1].attempts += not is_reported  # as it has been acknowledged before
+                slots[-1].failures += record.outcome in _FAILURES and not has_snoozed
             if end.waited_ms is not None:
                 waiting_s = end.waited_ms / 1000
                 counters.waiting_counts[bisect_left(JOB_BUCKETS_S, waiting_s)] += 1

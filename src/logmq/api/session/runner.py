@@ -37,12 +37,14 @@ _IMPORTED_BY_THE_LOOP = ("uvloop", "cramjam", "encodings.idna")
 """Under gevent the caller imports these first: a real thread that waits for a patched import lock may never wake up."""
 
 
-class _Signal(Protocol):
-    """Set by the loop's thread, and waited for by one caller."""
+class Signal(Protocol):
+    """Set once by any thread, and waited for by one caller."""
 
-    def set(self) -> None: ...
+    def set(self) -> None:
+        """End the wait."""
 
-    def wait(self, timeout_s: float) -> bool: ...
+    def wait(self, timeout_s: float) -> bool:
+        """Returns False if it has not been set in time."""
 
 
 class _ThreadSignal:
@@ -85,10 +87,10 @@ class SessionThread:
         self.is_flushing = False
         """Whether a call of `close` is waiting for buffered messages."""
         self._failure: BaseException | None = None
-        self._ended: _Signal | None = None
+        self._ended: Signal | None = None
         refuse_eventlet()
         monkey = gevent_monkey()
-        self.new_signal: Callable[[], _Signal] = _ThreadSignal if monkey is None else _GreenletSignal
+        self.new_signal: Callable[[], Signal] = _ThreadSignal if monkey is None else _GreenletSignal
         """Makes a signal that the current thread or greenlet can wait for."""
         self._thread_id: Callable[[], int] = unpatched("get_ident")
         started = self.new_signal()
@@ -217,12 +219,12 @@ class SessionThread:
             if self._failure is not None:
                 raise self._failure
 
-    def _wait(self, signal: _Signal) -> None:
+    def _wait(self, signal: Signal) -> None:
         while not signal.wait(_POLL_S):
             if self._has_ended:
                 raise self._failure or self._closed()
 
-    def _run(self, new_session: Callable[[], ClientSession], started: _Signal) -> None:
+    def _run(self, new_session: Callable[[], ClientSession], started: Signal) -> None:
         self._own_thread = self._thread_id()
         try:
             with relayed_logging(), asyncio.Runner(loop_factory=new_loop) as runner:
@@ -234,7 +236,7 @@ class SessionThread:
             if self._ended is not None:
                 self._ended.set()
 
-    async def _serve(self, new_session: Callable[[], ClientSession], started: _Signal) -> None:
+    async def _serve(self, new_session: Callable[[], ClientSession], started: Signal) -> None:
         self._loop = asyncio.get_running_loop()
         self._closing: asyncio.Future[bool] = self._loop.create_future()
         self.session = new_session()

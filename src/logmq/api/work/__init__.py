@@ -17,6 +17,7 @@ first_process.py an init process for a command that runs first in a container
 
 blocking.py      what the executors for threads and for processes share
 threads.py       the executor that calls a function on threads
+handoff.py       passes its jobs to those threads
 tasks.py         the executor that calls a coroutine function in tasks
 mixed.py         the executor for coroutine functions and others together
 job_tasks.py     the tasks of both, one for each job

@@ -6,6 +6,7 @@ The dispatcher stays on the client's own event loop, so a coroutine that blocks 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context, copy_context
@@ -26,6 +27,9 @@ from logmq.client.errors import ClientClosed
 
 if TYPE_CHECKING:
     from logmq.api.session.runner import SessionThread
+
+_CALLS_PER_TURN = 16
+"""Jobs start in several turns, so that the broker can store the outcomes of the first while the others run."""
 
 
 async def work_mixed(
@@ -86,6 +90,8 @@ class MixedExecutor(ThreadExecutor):
         """Only the client's event loop changes this."""
         self._due_cancellations: set[Hold] = set()
         """The jobs whose tasks the program's event loop has yet to cancel."""
+        self._program_calls: deque[Callable[[], None]] = deque()
+        self._is_wake_due = False
         self._task_context = self._context.copy()
         self._task_context.run(job_loop.set, self)
 
@@ -98,7 +104,19 @@ class MixedExecutor(ThreadExecutor):
             return
         self._async_holds.add(hold)
         self._dispatcher.start_time_limit(hold)
-        self._program_loop.call_soon_threadsafe(self.tasks.start, hold, self._task_context)
+        self._call_in_program(partial(self.tasks.start, hold, self._task_context))
+
+    def _call_in_program(self, call: Callable[[], None]) -> None:
+        """The calls of one turn are passed on together. Waking the program's loop for each would switch threads."""
+        self._program_calls.append(call)
+        if not self._is_wake_due:
+            self._is_wake_due = True
+            asyncio.get_running_loop().call_soon(self._wake_program)
+
+    def _wake_program(self) -> None:
+        self._is_wake_due = False
+        with suppress(RuntimeError):  # the program's loop has been closed, which ends the worker
+            self._program_loop.call_soon_threadsafe(self._make_calls)
 
     def _needed_count(self) -> int:
         return super()._needed_count() - len(self._async_holds)
@@ -112,7 +130,7 @@ class MixedExecutor(ThreadExecutor):
         """Cancel the job's task, if it has one."""
         if hold in self._async_holds:
             self._due_cancellations.add(hold)
-            self._program_loop.call_soon_threadsafe(self._cancel_task, hold)
+            self._call_in_program(partial(self._cancel_task, hold))
 
     def stop_cancelled(self, hold: Hold) -> None:
         """Cancel the job's task. A thread has to notice `is_cancelled` itself."""
@@ -141,6 +159,12 @@ class MixedExecutor(ThreadExecutor):
         return any(hold.log_fields().get("job") == uuid for hold in unfinished)
 
     # -- the program's event loop ------------------------------------------------------------------------------------
+
+    def _make_calls(self) -> None:
+        for _ in range(min(len(self._program_calls), _CALLS_PER_TURN)):
+            self._program_calls.popleft()()
+        if self._program_calls:
+            self._program_loop.call_soon(self._make_calls)
 
     def note_cancelled(self, hold: Hold) -> None:
         """Spare the job's own task a second cancellation, which would interrupt its clean-up."""

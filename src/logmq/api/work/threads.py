@@ -21,15 +21,13 @@ from logmq.api.jobs.state import Hold
 from logmq.api.work import calls, django, pools
 from logmq.api.work.blocking import BlockingExecutor
 from logmq.api.work.contexts import JobContexts, Variables, living
+from logmq.api.work.handoff import Handoff
 from logmq.api.work.options import WorkOptions, check_handler
 from logmq.api.work.stacks import Stack, thread_stack
 from logmq.client.errors import ClientClosed
 
 if TYPE_CHECKING:
     from logmq.api.session.runner import SessionThread
-
-_IDLE_CHECK_S = 30.0
-"""How often an idle thread checks for the end, in case the event loop has ended without waking it."""
 
 
 class TimeoutHooks(NamedTuple):
@@ -55,10 +53,7 @@ class ThreadExecutor(BlockingExecutor):
         """Those that the program's set-up has set."""
         self._django = django.JobThreads()
         self._thread_count = 0
-        self._unassigned: deque[Hold] = deque()
-        """The jobs that wait for a new thread."""
-        self._idle: list[Callable[[Hold | None], None]] = []
-        """For each idle thread, the function that gives it a job, or None to end it."""
+        self._handoff = Handoff[Hold](self._runner.new_signal)
         self._callers: dict[Hold, tuple[int, FrameType]] = {}
         """For each running job, its thread and the frame that has called the handler."""
         self._timeout_hooks: dict[Hold, TimeoutHooks] = {}
@@ -101,16 +96,13 @@ class ThreadExecutor(BlockingExecutor):
         return self._dispatcher.call_count
 
     def _end(self) -> None:
-        while self._idle:
-            self._idle.pop()(None)
+        self._handoff.close()
 
     def start(self, hold: Hold) -> None:
-        """Give a job to an idle thread, or to the next one that is started."""
+        """Leave a job to an idle thread, or to the next one that is started."""
         self._dispatcher.start_time_limit(hold)
-        if self._idle:
-            self._idle.pop()(hold)
-        else:
-            self._unassigned.append(hold)
+        self._handoff.put(hold)
+        if self._needed_count() > self._thread_count:
             self._changes.notify()
 
     def stack(self, hold: Hold) -> Stack:
@@ -130,16 +122,9 @@ class ThreadExecutor(BlockingExecutor):
             self._changes.notify()
         return self._options.clean_up_s
 
-    def _on_idle(self, give: Callable[[Hold | None], None], finished: Hold | None) -> None:
-        if self._is_over:
-            give(None)
-        elif self._unassigned:
-            give(self._unassigned.popleft())
-        else:
-            self._idle.append(give)
-        if finished is not None:
-            self._timeout_hooks.pop(finished, None)
-            self._dispatcher.finish(finished)
+    def _on_ended(self, hold: Hold) -> None:
+        self._timeout_hooks.pop(hold, None)
+        self._dispatcher.finish(hold)
 
     # -- the threads of the jobs -------------------------------------------------------------------------------------
 
@@ -166,26 +151,12 @@ class ThreadExecutor(BlockingExecutor):
         return bool(job._hold.given_up_because)
 
     def _serve(self) -> None:
-        hold = None
         contexts = JobContexts(self._options.kept, self._variables)
         with suppress(ClientClosed):
-            while (hold := self._next(hold)) is not None:
+            while (hold := self._handoff.take()) is not None:
                 if not hold.given_up_because:
                     contexts.run(partial(self._call, hold))
-
-    def _next(self, finished: Hold | None) -> Hold | None:
-        """Report the end of a job, and wait for the next one."""
-        given: list[Hold | None] = [None]
-        signal = self._runner.new_signal()
-
-        def give(hold: Hold | None) -> None:
-            given[0] = hold
-            signal.set()
-
-        self._runner.call_soon(partial(self._on_idle, give, finished))
-        while not signal.wait(_IDLE_CHECK_S) and not self._is_over:
-            pass
-        return given[0]
+                self._runner.call_soon(partial(self._on_ended, hold))
 
     def _call(self, hold: Hold) -> None:
         self._callers[hold] = threading.get_ident(), sys._getframe()

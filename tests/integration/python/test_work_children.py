@@ -126,6 +126,22 @@ def test_no_child_inherits_what_the_relay_of_an_outbox_opens(broker: Broker, nam
     assert lines_of(app(text, main)) == ["[]", "[]", "['relay']"]
 
 
+def test_a_child_serves_a_parent_of_an_earlier_release(broker: Broker, name: str, app: Any) -> None:
+    """The package may be upgraded under a running worker. That parent sends whole jobs, and knows no short answer."""
+    filled(broker, name, b"a", b"b")
+    text = """
+        from logmq.api.work import processes
+        processes.fields_of = lambda hold: hold
+        del processes.ProcessExecutor._on_succeeded
+        def handle(job):
+            job.set_result(job.value.decode())
+    """
+    assert lines_of(app(text, "work(handle)")) == []
+    queue = broker.queue(name, name)
+    ids = [f"{record.partition}-{record.offset}" for record in broker.topic(name).read()]
+    assert [queue.job(id).result for id in ids] == ["a", "b"]
+
+
 def test_a_forked_child_can_use_multiprocessing(broker: Broker, name: str, app: Any) -> None:
     """The queue's thread, which the parent has started, is started again, and is waited for at the exit."""
     filled(broker, name, b"a")

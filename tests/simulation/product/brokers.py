@@ -37,6 +37,7 @@ from logmq.storage.local.meta import SqliteMeta, finish_drops
 from logmq.storage.overview import EtcdStatus
 from logmq.storage.sole_member import SoleMember
 
+LINGER_MS = 5
 PORT = 8080
 _EVICTED_DRAIN_S = 0.25
 
@@ -272,5 +273,5 @@ def single_broker(network: Network, config: Config, random: Random, skew_s: floa
 
 
 def cluster(network: Network, config: Config, random: Random, skew_s: float, count: int) -> list[Host]:
-    config = replace(config, cluster="etcd://etcd", objects="s3://objects", cluster_linger_ms=5)
+    config = replace(config, cluster="etcd://etcd", objects="s3://objects", cluster_linger_ms=LINGER_MS)
     return [_ClusterHost(f"broker-{number}", network, config, random, skew_s) for number in range(1, count + 1)]

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from tests.simulation.product import brokers
 from tests.simulation.product.brokers import PORT
-from tests.simulation.product.simulation import Simulation, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_a_cluster, on_one_broker
 
 import logmq
 from logmq.api.jobs.stream import JobStream
@@ -144,3 +145,44 @@ async def test_which_connection_keeps_a_lock(simulation: Simulation) -> None:
     second.close()
     await asyncio.sleep(lock_ms / 1000)
     assert await delayed_and_running() == (3, 0)
+
+
+@pytest.fixture
+def long_linger(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(brokers, "LINGER_MS", 250)
+
+
+@pytest.mark.usefixtures("long_linger")
+@pytest.mark.parametrize("idle_s", [None, 0, 0.1])
+@on_a_cluster
+async def test_a_timeout_does_not_cost_each_job_a_second_commit(simulation: Simulation, idle_s: float | None) -> None:
+    """One commit stores a job's outcome and locks the next job, so one slot runs four jobs in four lingers."""
+    starts_s = []
+    stop = asyncio.Event()
+
+    async def handle(job: logmq.AsyncJob[bytes]) -> None:
+        starts_s.append(simulation.now_s)
+        if len(starts_s) == 25 and idle_s is None:
+            stop.set()
+
+    mq = simulation.client()
+    await mq.create_topic("t")
+    await mq.topic("t").send_many([b"job"] * 25)
+    await mq.topic("t").work(handle, "g", timeout=idle_s, stop=stop)
+
+    assert len(starts_s) == 25
+    assert 20 / (starts_s[-1] - starts_s[-21]) == pytest.approx(4, rel=0.15)
+    assert simulation.now_s - starts_s[-1] < 1
+
+
+@on_one_broker
+async def test_a_worker_with_a_timeout_ends_soon_after_its_last_job(simulation: Simulation) -> None:
+    mq, ends_s = simulation.client(), []
+
+    async def handle(job: logmq.AsyncJob[bytes]) -> None:
+        ends_s.append(simulation.now_s)
+
+    await mq.topic("t").send_many([b"job"] * 5)
+    await mq.topic("t").work(handle, "g", timeout=0)
+    assert len(ends_s) == 5
+    assert simulation.now_s - ends_s[-1] < ANSWER_S

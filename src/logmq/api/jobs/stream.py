@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from secrets import randbits
 from typing import Protocol
 
@@ -20,7 +20,6 @@ from logmq.api.jobs.locks import note_locked
 from logmq.api.jobs.state import UNSTORABLE, Exchange, Hold, WorkerState
 from logmq.api.kafka.job_links import decoded, encoded
 from logmq.api.kafka.link import KafkaLink
-from logmq.background import Tasks
 from logmq.client.errors import ClientError, refusal_of
 from logmq.errors import LogMQError
 from logmq.limits import JOBS_TAKEN_MAX
@@ -32,6 +31,10 @@ _FOLLOW_UP_S = 0.05
 """How long after a delivery a request is sent in any case. The broker allows twice that before it holds jobs back."""
 _SHARING_S = 0.01
 """How long outcomes wait for the answer to earlier ones, if the broker wants them early."""
+GATHER_S = 0.001
+"""How long outcomes wait for that of a job which is about to end."""
+_CLUSTER_LAG_S = 0.05
+"""In a cluster, one commit answers an outcome and locks the next job, but that job is sent a moment later."""
 _UNANSWERED_MAX = 100
 """With so many requests under way, they wait in any case."""
 
@@ -40,7 +43,7 @@ class StreamOwner(Protocol):
     """The worker, as its stream sees it."""
 
     state: WorkerState
-    gather: Callable[[], Awaitable[None]] | None
+    expects_outcome: Callable[[], bool]
 
     def advance(self) -> None:
         """Called when the state has changed."""
@@ -86,14 +89,14 @@ class JobStream:
         self._limit = 0
         self._received_count = 0
         self._next_id = randbits(62) + 1
-        self._has_started = False
+        self.has_started = False
         self._is_update_due = False
         self._owes_follow_up = False
         """Whether jobs have arrived since the last request."""
         self._follow_up_timer: asyncio.TimerHandle | None = None
         self._sends_early = False
         self._sharing_timer: asyncio.TimerHandle | None = None
-        self._gathering = Tasks()
+        self._gathering_timer: asyncio.TimerHandle | None = None
         self._last: JobsResponse | None = None
         """Why it ends, once it does. It sends nothing more then."""
         self._ended: asyncio.Future[JobsResponse | LogMQError] = self._loop.create_future()
@@ -102,6 +105,11 @@ class JobStream:
     def expects_jobs(self) -> bool:
         """Whether the broker may still send jobs."""
         return self._limit > self._received_count or bool(self._unanswered)
+
+    @property
+    def delivery_lag_s(self) -> float:
+        """See `JobWorker.delivery_lag_s`."""
+        return _CLUSTER_LAG_S if self._sends_early else 0
 
     async def run(self, stop: asyncio.Future[None]) -> JobsResponse:
         """Receive jobs until `stop` is done or the broker ends the stream; returns its reason. Raises: LogMQError."""
@@ -122,7 +130,7 @@ class JobStream:
             stop.remove_done_callback(self._stop)
             self._link.deliveries = None
             self._absence.close()
-            for timer in (self._follow_up_timer, self._sharing_timer):
+            for timer in (self._follow_up_timer, self._sharing_timer, self._gathering_timer):
                 if timer is not None:
                     timer.cancel()
         if isinstance(outcome := self._ended.result(), LogMQError):
@@ -136,30 +144,25 @@ class JobStream:
         if self._is_update_due:
             return
         pending = self._state.pending
-        limit = self._received_count + self._capacity()
         if len(pending) == self._sent_count:
-            if limit == self._limit:
+            if self._wanted_limit() == self._limit:
                 return
-        elif self._unanswered and limit >= self._limit and not pending[-1].is_awaited:
+        elif self._unanswered and not pending[-1].is_awaited and self._wanted_limit() >= self._limit:
             if self._sends_early and self._sharing_timer is None:
                 self._sharing_timer = self._loop.call_later(_SHARING_S, self._stop_sharing)
             return  # they are sent together after the last answer
-        elif (gather := self._worker.gather) is not None:
-            self._is_update_due = True
-            self._gathering.start(self._update_after(gather))
+        elif self._worker.expects_outcome():
+            self._gathering_timer = self._gathering_timer or self._loop.call_later(GATHER_S, self._update)
             return
         self._is_update_due = True
         self._loop.call_soon(self._update)
 
+    def _wanted_limit(self) -> int:
+        return self._received_count + self._capacity()
+
     def _stop_sharing(self) -> None:
         self._sharing_timer = None
         if len(self._unanswered) < _UNANSWERED_MAX:
-            self._update()
-
-    async def _update_after(self, gather: Callable[[], Awaitable[None]]) -> None:
-        try:
-            await gather()
-        finally:
             self._update()
 
     def _stop(self, _: object) -> None:
@@ -168,10 +171,13 @@ class JobStream:
 
     def _update(self, *, is_needed: bool = False, is_last: bool = False) -> None:
         self._is_update_due = False
-        if self._last is not None or not (self._has_started or is_last):
+        if self._gathering_timer is not None:
+            self._gathering_timer.cancel()
+            self._gathering_timer = None
+        if self._last is not None or not (self.has_started or is_last):
             return
         pending = self._state.pending
-        limit = END_OF_STREAM if is_last else self._received_count + self._capacity()
+        limit = END_OF_STREAM if is_last else self._wanted_limit()
         is_due = is_needed or limit != self._limit or len(pending) > self._sent_count
         while is_due and self._last is None:
             holds = self._state.next_outcomes(self._sent_count)
@@ -182,7 +188,7 @@ class JobStream:
 
     def send_time_limits(self, holds: list[Hold]) -> None:
         """Tell the broker at once if any of these jobs, which are about to start, have limits of their own."""
-        if self._has_started and not self._ended.done() and (time_limits := self._state.time_limits(holds)):
+        if self.has_started and not self._ended.done() and (time_limits := self._state.time_limits(holds)):
             exchange = self._state.begin([], None, limit=self._limit)
             exchange.request = replace(exchange.request, time_limits=time_limits)
             self._send(exchange)
@@ -215,7 +221,7 @@ class JobStream:
             state.failed(exchange, error)
             is_due_to_outcome = exchange.holds and isinstance(error, UNSTORABLE)  # the worker then finds out to which
             self._end(JobsResponse() if is_due_to_outcome else response)
-        elif not self._has_started:
+        elif not self.has_started:
             self._start(exchange, response)
         else:
             state.answered(exchange, response)
@@ -230,7 +236,7 @@ class JobStream:
         if response.coordinator is not None:
             self._end(response)
             return
-        self._has_started = True
+        self.has_started = True
         self._sends_early = response.wants_outcomes_early
         self._on_start()
         self._count_received(response)
@@ -284,7 +290,7 @@ class JobStream:
     def _on_loss(self, error: LogMQError) -> None:
         if self._ended.done():
             return
-        if self._has_started and self.expects_jobs:
+        if self.has_started and self.expects_jobs:
             self._state.lose_takes(range(self._next_id, self._next_id + JOBS_TAKEN_MAX))
         while self._unanswered:
             self._state.failed(self._unanswered.popleft(), error)

@@ -73,8 +73,8 @@ class JobWorker:
         """Called when the broker has answered, and when the worker stops."""
         self.on_cancelled: Callable[[Hold], None] | None = None
         """Called when a job that the program has got is cancelled."""
-        self.gather: Callable[[], Awaitable[None]] | None = None
-        """Awaited before outcomes are sent, so that more of them can join the request."""
+        self.expects_outcome: Callable[[], bool] = bool
+        """Whether another job is about to end. Outcomes then wait a moment for it, to share a request and its sync."""
         self.on_reconnect: Callable[[], Awaitable[None]] | None = None
         """Awaited before jobs are taken after a lost connection. The broker may have lost the group's settings."""
         self._cluster = cluster
@@ -249,6 +249,18 @@ class JobWorker:
         """Whether jobs of the supply may be on their way."""
         return self._supply_poll is not None or (self._stream is not None and self._stream.expects_jobs)
 
+    @property
+    def is_asking(self) -> bool:
+        """Whether the broker has yet to answer the outcomes so far, or to accept the supply's stream."""
+        if self._stream is None:
+            return self._streamless_at != self.links.loss_count
+        return bool(self.state.pending) or not self._stream.has_started
+
+    @property
+    def delivery_lag_s(self) -> float:
+        """How long after the broker's answer to an outcome the job that takes its place may still arrive."""
+        return 0 if self._stream is None else self._stream.delivery_lag_s
+
     def capacity_changed(self) -> None:
         """Let the supply ask for more jobs, or for fewer."""
         if self._stream is not None:
@@ -410,8 +422,6 @@ class JobWorker:
         state = self.state
         single_count = 0  # how many outcomes to send one by one, to find those that make a request fail
         while state.pending:
-            if self.gather is not None:
-                await self.gather()
             batch = state.pending[:1] if single_count else state.next_outcomes()
             state.backpressure = None
             if (error := await self._try_to_send(batch)) is not None:
@@ -569,7 +579,8 @@ class JobWorker:
         if self.state.is_stopped and not (self.state.held or self.state.pending or self._polls) and not self._has_ended:
             self._has_ended = True
             # These refer to the client, which must be free to close itself.
-            self.on_change = self.on_cancelled = self.gather = self.on_reconnect = None
+            self.on_change = self.on_cancelled = self.on_reconnect = None
+            self.expects_outcome = bool
             self._capacity = int
             self._on_end(self)
             if self.state.lock_ms != _NEVER:

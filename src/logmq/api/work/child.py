@@ -40,6 +40,7 @@ from logmq.api.work.messages import (
     Status,
     Timed,
     framed,
+    hold_of,
     read_message,
 )
 from logmq.api.work.options import ProcessLimits, WrongHandler
@@ -55,8 +56,6 @@ _log = logger("logmq.jobs")
 
 _MARK_VALUES_MAX = 1000
 """The C library never frees a value that an environment variable has had."""
-_READY = framed(Ready())
-_DONE = framed(Ended())
 
 
 class ChildPlan(NamedTuple):
@@ -216,15 +215,24 @@ class JobRunner(JobHandle):
         return variables
 
     def _run_jobs(self, contexts: JobContexts) -> None:
-        self._send(_READY)
+        self._send(framed(Ready()))
         for job_count in count(1):
-            if (hold := read_message(self._input)) is None:
+            if (message := read_message(self._input)) is None:
                 return
-            hold.group = hold.group or self._plan.group  # the parent may still run an earlier release
+            has_older_parent = isinstance(message, Hold)
+            hold = message if has_older_parent else hold_of(message)
+            hold.group = hold.group or self._plan.group
             os.environ[self._mark_name] = mark_value(job_count)
             ended = contexts.run(partial(self._call, hold))
             retiring = self._retiring(job_count)
-            self._report(hold, ended, _READY if retiring is None else framed(retiring))
+            self._end_job()
+            if ended is not None:
+                self._report_failure(ended)
+                self._send(framed(retiring or Ready()))
+            elif retiring is not None or has_older_parent:
+                self._send(framed(Ended(hold.ack)) + framed(retiring or Ready()))
+            else:
+                self._send(framed((hold.result,)))
             if retiring is not None:
                 return
 
@@ -318,21 +326,19 @@ class JobRunner(JobHandle):
             return Ended(hold.ack, Failure.of(error))
         return Ended(hold.ack)
 
-    def _report(self, hold: Hold, ended: Ended | None, state: bytes) -> None:
-        """Tell the parent that the job has ended, and send what it has reported: the next job may kill the process."""
+    def _end_job(self) -> None:
         with self._acknowledging:
             self._current = None
         buffers.flush_output()
-        if ended is None:
-            self._send((_DONE if hold.result is None else framed(Ended(hold.ack))) + state)
+
+    def _report_failure(self, ended: Ended) -> None:
+        """Tell the parent that the job has ended, and send what it has reported: the next job may kill the process."""
+        self._send(framed(ended))
+        if self.interrupts.received is None:
+            buffers.flush_logs()
+            observing.flush_failures()
         else:
-            self._send(framed(ended))
-            if self.interrupts.received is None:
-                buffers.flush_logs()
-                observing.flush_failures()
-            else:
-                buffers.flush_all()  # the tear-down comes next, and may take too long
-            self._send(state)
+            buffers.flush_all()  # the tear-down comes next, and may take too long
 
     def _send(self, data: bytes) -> None:
         if os.getpid() == self._pid:  # not in a process that a job has forked

@@ -43,6 +43,8 @@ _STOP_CHECK_S = 0.1
 """How often an idle worker looks at `stop`, which may be any kind of event and be set by any thread."""
 _ALONE_S = 30.0
 """How long a suspect may keep other jobs from starting. In its last attempt there is no limit."""
+_ASKING_MAX_S = 2.0
+"""How long a worker with a shorter `timeout` waits to learn whether the broker has another job, before it asks anew."""
 _STUCK_MAX = 50
 """A worker takes no jobs while so many abandoned ones are still running, or twice its concurrency if that is more."""
 _NO_RULES = JobRules()
@@ -133,6 +135,8 @@ class Dispatcher:
         self._idle_since_s: float | None = None
         """Since when it has had free slots and no job; only if it has a `timeout`."""
         self._idle_timer: asyncio.TimerHandle | None = None
+        self._was_asking = False
+        """Whether that timer was set while the broker had yet to say if it has more jobs."""
         self._is_supplied = False
         """Whether the worker keeps asking for jobs, which it does until it seems to be idle."""
         self._started_count = 0
@@ -288,9 +292,17 @@ class Dispatcher:
             return
         if self._idle_since_s is None:
             self._idle_since_s = monotonic()
-        if self._idle_timer is None:
-            left_s = max(0, self._idle_since_s + idle_s - monotonic())
-            self._idle_timer = asyncio.get_running_loop().call_later(left_s, self._check_idleness, idle_s)
+
+        # The next job comes with the answer to the last outcome. Ending the stream before that would cost a commit.
+        is_asking = self._started_count > 0 and any(worker.is_asking for worker in self._workers)
+        if self._idle_timer is not None and is_asking == self._was_asking:
+            return
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+        self._was_asking = is_asking
+        wait_s = max(idle_s, _ASKING_MAX_S) if is_asking else idle_s
+        left_s = max(self._idle_since_s + wait_s - monotonic(), *[worker.delivery_lag_s for worker in self._workers])
+        self._idle_timer = asyncio.get_running_loop().call_later(left_s, self._check_idleness, wait_s)
 
     def _check_idleness(self, idle_s: float) -> None:
         self._idle_timer = None

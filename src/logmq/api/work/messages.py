@@ -5,7 +5,7 @@ Each message is a pickle, after its size in four bytes:
     child                       parent
     Starting      -->           before the program's set-up
     Ready         -->           or a Failure, if the set-up has raised an exception
-                  <--           a Hold, or None to make the child exit
+                  <--           the fields of a Hold, or None to make the child exit
     Acknowledge   -->           if the handler calls `job.done()` or the like
                   <--           the broker's refusal or None, if the handler waits for that
     Progress      -->           if the handler reports its progress
@@ -15,6 +15,12 @@ Each message is a pickle, after its size in four bytes:
     Ended         -->
     Ready         -->           or Retiring, if the child has reached one of its limits
     Logged        -->           at any time
+
+If a job succeeds and the child goes on, a tuple with its result stands for both Ended and Ready. That, and the job
+itself, are tuples because a pickle takes several times as long if it names a class.
+
+The child may be of a later release than its parent, if the package was upgraded meanwhile. A parent of release 0.5.0 or
+earlier sends the Hold itself, and gets no tuples.
 """
 
 from __future__ import annotations
@@ -23,11 +29,15 @@ import pickle
 import struct
 import traceback
 from contextlib import suppress
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, cast
 
 from msgspec import Struct
+from msgspec.structs import astuple, replace
 
+from logmq.api.jobs.state import Hold
+from logmq.api.record import Record
 from logmq.wire.jobs import Ack
+from logmq.wire.retries import RetryPolicy
 
 SIZE = struct.Struct("!I")
 
@@ -114,6 +124,20 @@ class Ended(Struct):
 
     ack: Ack | None = None
     failure: Failure | None = None
+
+
+def fields_of(hold: Hold) -> tuple[Any, ...]:
+    """A job as it is sent to a child."""
+    policy = hold.policy and tuple(hold.policy)
+    return astuple(replace(hold, record=astuple(hold.record), policy=policy, stopwatch=None))
+
+
+def hold_of(fields: tuple[Any, ...]) -> Hold:
+    """The reverse of `fields_of`."""
+    hold: Any = Hold(*fields)
+    hold.record = Record(*hold.record)
+    hold.policy = hold.policy and RetryPolicy(*hold.policy)
+    return cast(Hold, hold)
 
 
 def framed(message: object) -> bytes:

@@ -25,8 +25,8 @@ from logmq.api.jobs import observing
 from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.handles import log_failure
 from logmq.api.jobs.state import Hold
+from logmq.api.jobs.stream import GATHER_S
 from logmq.api.session.runner import SessionThread
-from logmq.api.waiting import Changes
 from logmq.api.work import buffers, calls
 from logmq.api.work.awaiting import await_executor
 from logmq.api.work.blocking import BlockingExecutor
@@ -45,6 +45,7 @@ from logmq.api.work.messages import (
     Starting,
     Status,
     Timed,
+    fields_of,
     framed,
 )
 from logmq.api.work.options import WorkOptions, WrongHandler, check_handler
@@ -74,8 +75,6 @@ _RELEASE_S = 1.0
 """The same after the grace period, which leaves little time until the worker itself is killed."""
 _UNKILLABLE_S = 30.0
 """After this, an interrupted job is retried although its process still exists, as it may on a hung file system."""
-_GATHER_S = 0.001
-"""While jobs take less than this, outcomes wait so long for those of the other children, to share one fsync."""
 
 
 class _Child(asyncio.Protocol):
@@ -218,9 +217,8 @@ class ProcessExecutor(BlockingExecutor):
         self._channels = Tasks()
         self._signal_relay = Tasks()
         self._are_jobs_quick = False
-        self._all_ended = Changes()
         for handle in self._handles.values():
-            handle.worker.gather = self._gather
+            handle.worker.expects_outcome = self._expects_outcome
 
     # -- the caller's thread -----------------------------------------------------------------------------------------
 
@@ -441,7 +439,7 @@ class ProcessExecutor(BlockingExecutor):
         child.hold = hold
         child.job_began_s = monotonic()
         child.process.begin_job()
-        child.send(hold)
+        child.send(fields_of(hold))
         self._dispatcher.start_time_limit(hold)
 
     def interrupt(self, hold: Hold, error: Exception) -> float:
@@ -475,6 +473,8 @@ class ProcessExecutor(BlockingExecutor):
 
     def _on_message(self, child: _Child, message: object) -> None:
         match message:
+            case (bytes() | None as result,):
+                self._on_succeeded(child, result)
             case Ended():
                 self._on_ended(child, message)
             case Ready():
@@ -522,6 +522,12 @@ class ProcessExecutor(BlockingExecutor):
         else:  # its job or its start has ended just before the interruption
             child.send(None)
 
+    def _on_succeeded(self, child: _Child, result: bytes | None) -> None:
+        assert child.hold is not None
+        child.hold.result = result
+        self._on_ended(child, Ended())
+        self._on_ready(child)
+
     def _on_ended(self, child: _Child, ended: Ended) -> None:
         hold = child.hold
         assert hold is not None
@@ -536,22 +542,15 @@ class ProcessExecutor(BlockingExecutor):
         child.ready_by_s = monotonic() + _EXIT_S
         child.process.end_job()
         self._take_job(child)
+        self._are_jobs_quick = monotonic() - child.job_began_s < GATHER_S
         self._dispatcher.finish(hold)
-
-        self._are_jobs_quick = monotonic() - child.job_began_s < _GATHER_S
-        if not self._expects_outcome():
-            self._all_ended.notify()
-
-    async def _gather(self) -> None:
-        if self._expects_outcome():
-            await self._all_ended.wait(_GATHER_S)
 
     def _expects_outcome(self) -> bool:
         """Whether the job that has started last is likely to end in a moment."""
         if not (self._are_jobs_quick and self._busy):
             return False
         hold, child = next(reversed(self._busy.items()))
-        return hold.ack is None and monotonic() - child.job_began_s < _GATHER_S
+        return hold.ack is None and monotonic() - child.job_began_s < GATHER_S
 
     def _report(self, hold: Hold, error: BaseException) -> None:
         with observing.job_scope(hold), calls.reporting():

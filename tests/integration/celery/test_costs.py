@@ -10,10 +10,12 @@ from urllib.request import urlopen
 
 import pytest
 from celery import states
+from kombu import Consumer, Queue
+from kombu.asynchronous import Hub
 from tests.integration.celery.project import WAIT_S, Project
 from tests.integration.python import direct_calls
 from tests.support.exposition import Exposition
-from tests.support.waiting import attempts
+from tests.support.waiting import attempts, until
 
 from logmq.protocols.kafka.api import OWN_APIS
 from logmq.testing import Broker
@@ -103,6 +105,26 @@ def test_a_wait_goes_on_after_a_state_that_is_not_final(project: Project) -> Non
 def test_a_broker_that_lacks_the_request_is_asked_to_watch(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(OWN_APIS, LOOK_UP_KEY)
     assert project.app.AsyncResult("done").get(WAIT_S) == 7
+
+
+@pytest.mark.parametrize(("turn_s", "delivered_count"), [(WAIT_S, 3), (0, 1)])
+def test_a_turn_of_the_event_loop_delivers_tasks_until_its_time_is_up(
+    project: Project, monkeypatch: pytest.MonkeyPatch, turn_s: float, delivered_count: int
+) -> None:
+    """The next turns deliver the rest."""
+    monkeypatch.setattr("logmq.celery.transport._TURN_S", turn_s)
+    for number in range(3):
+        project.task("echo").delay(number)
+
+    messages = []
+    hub = Hub()
+    with project.app.connection() as connection, Consumer(connection, Queue("celery"), on_message=messages.append):
+        connection.register_with_event_loop(hub)
+        until(lambda: len(connection.default_channel._taker._ready) == 3)
+        until(lambda: hub.run_once() or messages)
+        assert len(messages) == delivered_count
+        until(lambda: hub.run_once() or len(messages) == 3)
+    hub.close()
 
 
 @pytest.mark.slow

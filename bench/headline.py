@@ -10,17 +10,17 @@ from bench import results
 from bench.results import Figures
 
 SCENARIOS = ("steady", "produce", "tasks")
-DURATION_MAX_S = 400
+DURATION_MAX_S = 600
 """For all of them. No round begins that would end later."""
 SPREAD_MAX = 1.5
 """A rate repeats if its best round is at most so many times its worst."""
 
 _PLACE = re.compile(r"(?<=<!-- headline -->\n\n).*?(?=<!-- end of the headline -->)", re.DOTALL)
-_COLUMNS = ("LogMQ", "with `prefetch`", "Redis", "Celery", "Dramatiq")
+_COLUMNS = ("LogMQ", "with `prefetch`", "LogMQ, slow disk", "Redis", "Celery", "Dramatiq", "taskiq", "SAQ", "streaQ")
 _JOBS = ("jobs, 1 group", "jobs, 10 groups")
 _LIVE = (*_JOBS, "`subscribe`, 1 group", "`subscribe`, 10 groups")
 _PRODUCERS = ("produce, pipelined", "`send`, one at a time")
-_TASKS = "tasks with results, from a backlog"
+_TASKS = ("tasks on two processes", "tasks on eight threads", "async tasks")
 
 
 def _slow(*rows: str) -> list[str]:
@@ -41,10 +41,13 @@ PAGE = (
     Table("messages per second", [*_LIVE, *_PRODUCERS, *_slow(*_JOBS, *_PRODUCERS)], is_rate=True),
     Table("latency at the fixed rate, ms", _parts([*_LIVE, *_slow(*_JOBS)], "median", "p99")),
     Table("processor time at the fixed rate, % of a core", _parts(_LIVE, "broker", "consumers")),
-    Table("tasks per second", [_TASKS, *_slow(_TASKS)], is_rate=True),
-    Table("one task at a time, ms", ["from enqueueing to the result", *_slow("from enqueueing to the result")]),
+    Table("tasks per second", _TASKS, is_rate=True),
+    Table("from enqueueing to the result, ms", _parts(_TASKS, "median")),
 )
-README = Table("per second", ["produce, pipelined", *_JOBS, _TASKS, "`send`, one at a time"], is_rate=True)
+README = (
+    Table("per second", _TASKS, is_rate=True),
+    Table("per second", ["produce, pipelined", *_JOBS, "`send`, one at a time"], is_rate=True),
+)
 
 
 def for_page(measured: Mapping[str, Figures]) -> str:
@@ -53,8 +56,8 @@ def for_page(measured: Mapping[str, Figures]) -> str:
 
 
 def for_readme(measured: Mapping[str, Figures]) -> str:
-    """The README's table."""
-    return _markdown(README, measured, ranges=False)
+    """The README's tables."""
+    return "".join(_markdown(table, measured, ranges=False) for table in README)
 
 
 def with_tables(page: str, measured: Mapping[str, Figures]) -> str:
@@ -75,5 +78,4 @@ def _markdown(table: Table, measured: Mapping[str, Figures], *, ranges: bool) ->
 
 
 def _repeats(cells: Mapping[str, results.Figure]) -> bool:
-    """Dramatiq's worker sleeps for random times, so only the other columns count."""
-    return all(one["max"] <= SPREAD_MAX * one["min"] for title, one in cells.items() if title != "Dramatiq")
+    return all(one["max"] <= SPREAD_MAX * one["min"] for one in cells.values())

@@ -1,7 +1,8 @@
-"""Fills free memory with page cache, so that a broker finds what it would on a machine that has been in use for a day.
+"""Fills free memory with page cache, and evicts single files from it.
 
-Many virtual machines hand free memory back to their host. Getting a page again then costs whoever writes to it more
-processor time than the write, and how many pages that are would depend on what ran before.
+With full memory, a broker finds what it would on a machine that has been in use for a day. Many virtual machines hand
+free memory back to their host. Getting a page again then costs whoever writes to it more processor time than the write,
+and how many pages that are would depend on what ran before.
 """
 
 from __future__ import annotations
@@ -33,6 +34,13 @@ def fill_free_memory(directory: Path) -> None:
             break
         for position in range(start, start + _SLICE_SIZE, _READ_SIZE):
             os.posix_fadvise(holes, position, _READ_SIZE, os.POSIX_FADV_WILLNEED)
+
+
+def evict(path: Path) -> None:
+    """Remove a file from the page cache. It is synced first, since the kernel would keep its dirty pages."""
+    with path.open("rb") as file:
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def _memory_bytes(field: str) -> int:

@@ -83,7 +83,8 @@ def repeat(scenario: Callable[[Run], Rows], run: Run, round_count: int, end_s: f
         began_s = time.monotonic()
         rounds.append([])
         for row, values in scenario(replace(run, round=number)):
-            print(f"round {number + 1} of {round_count}: {row}: {', '.join(values)}", file=sys.stderr)
+            shown = ", ".join(f"{title} {value:,.6g}" for title, value in values.items())
+            print(f"round {number + 1} of {round_count}: {row}: {shown}", file=sys.stderr)
             rounds[-1].append((row, values))
 
         now_s = time.monotonic()

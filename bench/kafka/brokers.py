@@ -8,6 +8,7 @@ from pathlib import Path
 import confluent_kafka
 
 from bench.kafka import apache
+from bench.peers.peer import Peer
 from bench.peers.process import ServerProcess, free_port
 from logmq.client.address import Address
 
@@ -30,6 +31,11 @@ class ApacheKafka:
         address = Address("127.0.0.1", free_port())
         command = apache.command(directory, address, {})
         return ServerProcess(command, address, directory / "kafka.out")
+
+
+def warm_up_s(peer: Peer) -> float:
+    """How long a load runs before it is measured. A new JVM is slow."""
+    return 3 if isinstance(peer, ApacheKafka) else 0.5
 
 
 class Sink:

@@ -1,4 +1,4 @@
-"""The few requests that the measurements build by hand, the oldest versions that say what is asked.
+"""The few requests that the measurements build by hand, in versions without tagged fields.
 
     size i32 | api key i16 | version i16 | correlation id i32 | client id string | body         a request
     size i32 | correlation id i32 | body                                                        its answer
@@ -18,7 +18,10 @@ _CLIENT_ID = b"bench"
 _TIMEOUT_S = 30.0
 _ACKS_ALL = -1
 _PRODUCE = 0
+_FETCH = 1
 _API_VERSIONS = 18
+_FETCHED = struct.Struct(">h32xi")
+"""The error of a fetched partition, and the size of its batches."""
 
 
 def string(value: bytes) -> bytes:
@@ -37,13 +40,46 @@ def api_versions() -> bytes:
     return request(_API_VERSIONS, 0, b"")
 
 
-def produce(topic: str, size: int) -> bytes:
-    """Produce 7, acks=all: one record of `size` bytes into partition 0."""
-    records = batch(size, 1)
+def produce(topic: str, size: int, count: int = 1) -> bytes:
+    """Produce 7, acks=all: a batch of `count` records of `size` bytes into partition 0."""
+    records = batch(size, count)
     body = struct.pack(">hhi", -1, _ACKS_ALL, 10_000)
     body += struct.pack(">i", 1) + string(topic.encode())
     body += struct.pack(">iii", 1, 0, len(records)) + records
     return request(_PRODUCE, 7, body)
+
+
+def check_produced(body: bytes, topic: str) -> None:
+    """Check the answer to `produce`. Raises: RuntimeError.
+
+    1 i32 | topic string | 1 i32 | partition i32 | error i16 | ...
+    """
+    (error,) = struct.unpack_from(">h", body, 4 + 2 + len(topic) + 4 + 4)
+    if error:
+        raise RuntimeError(f"a record for {topic} was refused with error {error}")
+
+
+def fetch(topic: str, partition: int, offset: int, size_max: int) -> bytes:
+    """Fetch 11 for one partition, without a session. It waits half a second for a first byte."""
+    body = struct.pack(">iiiibii", -1, 500, 1, size_max, 0, 0, -1)
+    body += struct.pack(">i", 1) + string(topic.encode())
+    body += struct.pack(">iiiqqi", 1, partition, -1, offset, -1, size_max)
+    body += struct.pack(">i", 0) + string(b"")  # no forgotten topics, and no rack
+    return request(_FETCH, 11, body)
+
+
+def fetched_records(answer: memoryview, topic: str) -> memoryview:
+    """The batches in the answer to `fetch`. Raises: RuntimeError.
+
+    correlation id i32 | throttle time i32 | error i16 | session i32 | 1 i32 | topic string | 1 i32 | partition i32
+    | error i16 | three offsets i64 | no aborted transactions i32 | preferred replica i32 | size i32 | batches
+    """
+    position = 4 + 4 + 2 + 4 + 4 + 2 + len(topic) + 4 + 4
+    error, size = _FETCHED.unpack_from(answer, position)
+    records = answer[position + _FETCHED.size :]
+    if error or size != len(records):
+        raise RuntimeError(f"a fetch of {topic} got error {error}, and {len(records)} of {size} bytes")
+    return records
 
 
 def ask(address: Address, asked: bytes) -> bytes:

@@ -88,6 +88,11 @@ class ServerProcess:
                 return int(value.split()[0]) * _KIB
         raise RuntimeError(f"no {field} of process {self.pid}")
 
+    def disk_read_bytes(self) -> int:
+        """How much it has had the kernel read from disks so far, as opposed to the page cache."""
+        fields = dict(line.split(": ") for line in Path(f"/proc/{self.pid}/io").read_text().splitlines())
+        return int(fields["read_bytes"])
+
     def cpu_s(self) -> float:
         """CPU time it has used so far."""
         return process_cpu_s(self.pid)

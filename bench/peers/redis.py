@@ -1,4 +1,4 @@
-"""Redis Streams, the append-only file synced before every acknowledgement."""
+"""Redis Streams, by default with the append-only file synced before every acknowledgement."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from logmq.client.address import Address
 class RedisServer(ServerProcess):
     """A Redis that runs."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, appendfsync: str = "always") -> None:
         """Start it on `directory`. Raises: RuntimeError, as `ServerProcess`."""
         address = Address("127.0.0.1", free_port())
         command_line = ["redis-server", "--bind", address.host, "--port", str(address.port), "--dir", str(directory)]
-        command_line += ["--appendonly", "yes", "--appendfsync", "always", "--save", ""]
+        command_line += ["--appendonly", "yes", "--appendfsync", appendfsync, "--save", ""]
         # Rewriting the file in the background would only take time from it; the other brokers do nothing like it.
         command_line += ["--auto-aof-rewrite-percentage", "0"]
         super().__init__(command_line, address, directory / "redis.out")
@@ -46,6 +46,9 @@ class Redis:
 
     name = "Redis"
 
+    def __init__(self, appendfsync: str = "always") -> None:
+        self._appendfsync = appendfsync
+
     def version(self) -> str:
         """As `redis-server --version` has it."""
         words = subprocess.run(["redis-server", "--version"], capture_output=True, text=True, check=True).stdout
@@ -54,5 +57,5 @@ class Redis:
     @contextmanager
     def start(self, directory: Path) -> Iterator[RedisServer]:
         """Start it on an empty directory."""
-        with RedisServer(directory) as server:
+        with RedisServer(directory, self._appendfsync) as server:
             yield server

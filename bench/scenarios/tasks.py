@@ -1,4 +1,8 @@
-"""Empty tasks with results, against Celery and Dramatiq on Redis. Both servers sync before each answer."""
+"""Empty tasks with results, against other task libraries on Redis.
+
+In `tasks`, LogMQ has its default options and syncs every job. Redis syncs once a second, as most people run it.
+In `fan-in`, both servers sync before each answer.
+"""
 
 from __future__ import annotations
 
@@ -6,30 +10,94 @@ import json
 import os
 import subprocess
 import sys
-from functools import partial
+from collections.abc import Mapping
+from contextlib import nullcontext
+from dataclasses import dataclass, field, replace
 from importlib.metadata import version
 
-from bench.peers.logmq import LogMQServer
-from bench.peers.redis import Redis, RedisServer
+from bench import results
+from bench.peers.logmq import LogMQ
+from bench.peers.peer import Peer
+from bench.peers.redis import Redis
 from bench.rounds import Rows, Run, column
-from bench.slow_disk import on_both_disks
+from bench.slow_disk import slow_disk
+from bench.tasks import work
 
-SERVERS = {"LogMQ": LogMQServer, "Celery": RedisServer, "Dramatiq": RedisServer}
+PROCESSES = "tasks on two processes"
+THREADS = "tasks on eight threads"
+ASYNC = "async tasks"
+_PACKAGES = ("celery", "dramatiq", "taskiq", "taskiq-redis", "saq", "streaq", "redis", "hiredis")
+_DRAIN_S = 2
+_CALLS_S = 0.7
+
+
+@dataclass(frozen=True, slots=True)
+class Contender:
+    title: str
+    row: str
+    app: str
+    """A module of `bench.tasks`."""
+    worker: str
+    """The worker's command, with {} for the module."""
+    expected_rate: int
+    """About how many tasks it runs in a second. This only sets the size of its backlog."""
+    peer: Peer = field(default=Redis(appendfsync="everysec"))
+    environment: Mapping[str, str] = field(default_factory=dict)
+    has_slow_disk: bool = False
+
+
+_WORKER = "logmq worker {}:mq --log-level warning"
+_OURS = [
+    Contender("LogMQ", PROCESSES, "logmq_app", f"{_WORKER} --processes 2", 2000, LogMQ()),
+    Contender("LogMQ", THREADS, "logmq_app", f"{_WORKER} --concurrency 8", 5000, LogMQ()),
+    Contender("LogMQ", ASYNC, "logmq_async_app", f"{_WORKER} --concurrency 50", 10_000, LogMQ()),
+]
+_ON_THE_SLOW_DISK = [
+    replace(one, title="LogMQ, slow disk", expected_rate=one.expected_rate // 3, has_slow_disk=True) for one in _OURS
+]
+"""The peers are not measured there, since none of their requests waits for a sync."""
+_CELERY = "celery -A {} worker -c 2 --prefetch-multiplier 64 --without-gossip --without-mingle --without-heartbeat"
+_DRAMATIQ = "dramatiq {} --processes 1 --threads 8"
+_DRAMATIQ_POLLING = {"dramatiq_queue_prefetch": "1000", "dramatiq_worker_timeout": "2"}
+"""By default it sleeps whenever it holds two messages for each thread, or finds none, for up to 1,000 ms."""
+_TASKIQ = "taskiq worker {}:broker --workers 1 --max-async-tasks 200 --max-prefetch 200 --no-parse --log-level WARNING"
+_PEERS = [
+    Contender("Celery", PROCESSES, "celery_app", _CELERY, 600),
+    Contender("Dramatiq", THREADS, "dramatiq_app", _DRAMATIQ, 1500, environment=_DRAMATIQ_POLLING),
+    Contender("taskiq", ASYNC, "taskiq_app", _TASKIQ, 1300),
+    Contender("SAQ", ASYNC, "saq_app", "saq {}.settings --quiet", 1200),
+    Contender("streaQ", ASYNC, "streaq_app", "streaq run {}:worker", 700),
+]
+CONTENDERS = [*_OURS, *_ON_THE_SLOW_DISK, *_PEERS]
 
 
 def tasks(run: Run) -> Rows:
-    return on_both_disks(partial(_compare, program="task_apps", count=run.count(600, 50), names=list(SERVERS)), run)
+    run.versions.update({"redis-server": Redis().version(), **{name: version(name) for name in _PACKAGES}})
+    for contender in run.in_turns(CONTENDERS):
+        yield from column(contender.title, measure(contender, run))
+
+
+def measure(contender: Contender, run: Run) -> dict[str, float]:
+    module = f"bench.tasks.{contender.app}"
+    backlog_count = run.count(contender.expected_rate * _DRAIN_S, 2 * work.TICK_INTERVAL)
+    command = [sys.executable, "-m", "bench.tasks.measuring", module, str(backlog_count), str(run.seconds(_CALLS_S))]
+    command += contender.worker.format(module).split()
+
+    disk = slow_disk() if contender.has_slow_disk else nullcontext()
+    with disk, run.temporary() as directory, contender.peer.start(directory) as server:
+        ours = {work.ADDRESS_VARIABLE: str(server.address), "PYTHONPATH": str(results.ROOT), "C_FORCE_ROOT": "1"}
+        output = subprocess.check_output(command, cwd=directory, env={**os.environ, **ours, **contender.environment})
+        server.kill()  # a clean stop would only take time
+
+    figures = json.loads(output)
+    return {contender.row: figures["rate"], f"{contender.row}: median": figures["latency_ms"]}
 
 
 def fan_in(run: Run) -> Rows:
-    return _compare(run, "fan_in", run.count(10_000, 100), ["LogMQ", "Celery"])
-
-
-def _compare(run: Run, program: str, count: int, names: list[str]) -> Rows:
-    run.versions.update({"redis-server": Redis().version(), **{name: version(name) for name in ("celery", "dramatiq")}})
-    command = [sys.executable, "-m", f"bench.programs.{program}", str(count)]
-    for name in run.in_turns(names):
-        with run.temporary() as directory, SERVERS[name](directory) as server:
+    run.versions.update({"redis-server": Redis().version(), "celery": version("celery")})
+    command = [sys.executable, "-m", "bench.programs.fan_in", str(run.count(10_000, 100))]
+    for name, peer in run.in_turns([("LogMQ", LogMQ()), ("Celery", Redis())]):
+        with run.temporary() as directory, peer.start(directory) as server:
             output = subprocess.check_output(command, env={**os.environ, "BENCH_TASKS": f"{name} {server.address}"})
             server.kill()  # a clean stop would only take time
         yield from column(name, json.loads(output.splitlines()[-1]))

@@ -23,8 +23,10 @@ from logmq.client.address import Address
 CONCURRENCY = 50
 """The jobs that one group may run at once."""
 PREFETCH = 2 * CONCURRENCY
-"""As many as Dramatiq fetches by default."""
 _SENDER_COUNT = 8
+_DRAMATIQ_PREFETCH = 1000
+_DRAMATIQ_POLL_MS = 2
+"""By default, Dramatiq sleeps for 5 to 1,000 ms whenever it holds two messages for each thread, or finds none."""
 
 Handler = Callable[[bytes], None]
 
@@ -133,7 +135,9 @@ class DramatiqClient(Client):
 
     async def jobs(self, group: str, handle: Handler) -> None:
         self._handle = handle
-        dramatiq.Worker(self._broker, worker_threads=CONCURRENCY).start()
+        worker = dramatiq.Worker(self._broker, worker_threads=CONCURRENCY, worker_timeout=_DRAMATIQ_POLL_MS)
+        worker.queue_prefetch = _DRAMATIQ_PREFETCH
+        worker.start()
 
     def _run(self, text: str) -> None:
         self._handle(text.encode("latin-1"))

@@ -1,0 +1,76 @@
+"""`counted_worker.py ADDRESS KIND` drains a backlog with one slot, and prints the steps of a job as JSON.
+
+They are those of the median job, since some also include timers, or whatever else has happened meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import multiprocessing
+import sys
+import threading
+from collections import Counter
+from itertools import pairwise
+
+from tests.support.steps import Steps
+
+import logmq
+from logmq.api.kafka.link import KafkaLink
+from logmq.api.session.runner import SessionThread, _ThreadSignal
+from logmq.api.work.child import JobRunner
+from logmq.api.work.dispatcher import Dispatcher
+from logmq.api.work.orphans import Guard
+from logmq.api.work.processes import _Child
+
+ADDRESS, KIND = sys.argv[1:3]
+JOB_COUNT = 40
+STEPS = {
+    KafkaLink.post: "requests",
+    _ThreadSignal.wait: "thread hops",
+    SessionThread.call_soon: "thread hops",
+    asyncio.BaseEventLoop.call_soon_threadsafe: "thread hops",
+    asyncio.create_task: "tasks",
+    _Child.send: "pipe writes",
+    JobRunner._send: "pipe writes",
+    Guard._tell: "pipe writes",
+}
+
+steps = Steps(STEPS, lambda: "child" if multiprocessing.parent_process() else "worker")
+stop = threading.Event()
+at_starts: list[Counter[str]] = []
+mq = logmq.Client(ADDRESS, application=KIND)
+
+
+def profile(frame, event, called) -> None:
+    if event == "call" and frame.f_code is Dispatcher._start.__code__:
+        at_starts.append(steps.counts.copy())
+        if len(at_starts) == JOB_COUNT:
+            stop.set()
+    steps(frame, event, called)
+
+
+def counts_so_far(number: int) -> str:
+    return json.dumps(steps.counts)
+
+
+async def counts_so_far_async(number: int) -> str:
+    return counts_so_far(number)
+
+
+def median_job(snapshots: list[Counter[str]], party: str) -> dict[str, int]:
+    jobs = sorted([later - earlier for earlier, later in pairwise(snapshots)], key=Counter.total)
+    return {step: count for step, count in jobs[len(jobs) // 2].items() if step.startswith(party)}
+
+
+task = mq.task(name="count")(counts_so_far_async if KIND == "async" else counts_so_far)
+sys.setprofile(profile)
+threading.setprofile(profile)
+
+if __name__ == "__main__":
+    jobs = mq.enqueue_many([task.bind(number) for number in range(JOB_COUNT)])
+    mq.work(stop=stop, **{"processes" if KIND == "processes" else "concurrency": 1})
+    found = median_job(at_starts, "worker")
+    if KIND == "processes":
+        found |= median_job([Counter(json.loads(job.result(30))) for job in jobs], "child")
+    print(json.dumps(found))

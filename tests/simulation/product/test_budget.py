@@ -1,0 +1,128 @@
+"""What one task with default options costs, in steps. `tests/integration/python/test_worker_budget.py` has the rest."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+from tests.simulation.network import End
+from tests.simulation.parties import Party, party_of
+from tests.simulation.product.simulation import Simulation, on_one_broker
+from tests.support.steps import Steps, check_budget
+
+import logmq
+from logmq.storage.local.journal import Journal
+
+JOB_COUNT = 400
+STEPS = {End.write: "writes", Party.run: "callbacks", Journal.sync: "syncs"}
+"""A client writes once for each request. A callback is anything that the event loop runs, such as a step of a task."""
+
+BACKLOG_BUDGETS = {
+    1: {
+        "broker: syncs": 1.15,
+        "broker: writes": 1.05,
+        "broker: callbacks": 4.2,
+        "broker: encodings": 7.2,
+        "broker: calls": 322,
+        "worker: writes": 1.05,
+        "worker: callbacks": 4.4,
+        "worker: encodings": 6.1,
+        "worker: calls": 178,
+    },
+    8: {
+        "test: encodings": 1,
+        "test: calls": 29,
+        "broker: syncs": 0.15,
+        "broker: writes": 0.15,
+        "broker: callbacks": 0.62,
+        "broker: encodings": 3.6,
+        "broker: calls": 97,
+        "worker: writes": 0.15,
+        "worker: callbacks": 2.5,
+        "worker: encodings": 3.5,
+        "worker: calls": 101,
+    },
+}
+"""By the worker's concurrency."""
+
+ROUND_TRIP_BUDGET = {
+    "broker: syncs": 2.15,
+    "broker: writes": 4,
+    "broker: callbacks": 17,
+    "broker: encodings": 11.2,
+    "broker: calls": 683,
+    "worker: writes": 1,
+    "worker: callbacks": 5.5,
+    "worker: encodings": 6,
+    "worker: calls": 177,
+    "test: writes": 2,
+    "test: callbacks": 9.3,
+    "test: encodings": 6,
+    "test: calls": 250,
+}
+
+
+def application(simulation: Simulation, on_job: Callable[[int], object] = int) -> tuple[logmq.AsyncClient, Any]:
+    mq = simulation.client()
+
+    @mq.task(name="echo")
+    async def echo(number: int) -> int:
+        on_job(number)
+        return number
+
+    return mq, echo
+
+
+async def work_until(simulation: Simulation, last: int, concurrency: int = 1) -> None:
+    """Run a worker until it has done the job with this number."""
+    stop = asyncio.Event()
+    mq, _ = application(simulation, lambda number: number == last and stop.set())
+    await simulation.work(mq, concurrency=concurrency, stop=stop)
+
+
+async def steps_per_job(work: Awaitable[object]) -> dict[str, float]:
+    steps = Steps(STEPS, lambda: getattr(party_of(None), "name", "nobody"))
+    earlier = sys.getprofile()
+    sys.setprofile(steps)
+    try:
+        await work
+        await asyncio.sleep(0.3)  # the results are moved to their topic
+    finally:
+        sys.setprofile(earlier)
+    return {step: count / JOB_COUNT for step, count in steps.counts.items()}
+
+
+@pytest.mark.parametrize("concurrency", BACKLOG_BUDGETS)
+@on_one_broker
+async def test_a_job_of_a_backlog_stays_within_its_budget(simulation: Simulation, concurrency: int) -> None:
+    mq, echo = application(simulation)
+
+    async def drain(count: int) -> None:
+        jobs = await mq.enqueue_many([echo.bind(number) for number in range(count)])
+        await simulation.party("worker").start(work_until(simulation, count - 1, concurrency))
+        assert await jobs[-1].result(0) == count - 1
+
+    await drain(10)  # this opens the queue and its results
+    await asyncio.sleep(1)
+
+    check_budget(await steps_per_job(drain(JOB_COUNT)), BACKLOG_BUDGETS[concurrency])
+
+
+@on_one_broker
+async def test_a_job_from_enqueueing_to_its_result_stays_within_its_budget(simulation: Simulation) -> None:
+    _, echo = application(simulation)
+
+    async def round_trips(count: int) -> None:
+        for number in range(count):
+            job = await echo.enqueue(number)
+            assert await job.result() == number
+
+    worker = simulation.party("worker").start(work_until(simulation, JOB_COUNT - 1))
+    await round_trips(10)
+    await asyncio.sleep(1)
+
+    check_budget(await steps_per_job(round_trips(JOB_COUNT)), ROUND_TRIP_BUDGET)
+    await worker

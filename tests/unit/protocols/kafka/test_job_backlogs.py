@@ -94,10 +94,10 @@ async def test_the_limit_on_running_jobs_holds(staged: Stage) -> None:
 
 async def test_a_key_runs_one_job_at_a_time(staged: Stage) -> None:
     await staged.broker.groups.settings.alter("g", {"queue.key.order": "true"})
-    data = encode([BatchRecord(number, NOW_MS, b"key", value) for number, value in enumerate(VALUES)])
+    data = encode([BatchRecord(number, NOW_MS, key, key) for number, key in enumerate([b"a", b"b", b"b", b"c"])])
     await staged.session().ask("produce", 9, **produce_fields("t", data))
     worker = await Worker(staged.session()).start(1)
-    assert await next_values(worker, 2) == [b"1"]
+    assert await next_values(worker, 2) == [b"b", b"c"]
 
 
 async def test_a_job_is_not_sent_to_a_worker_that_lacks_its_task(staged: Stage) -> None:

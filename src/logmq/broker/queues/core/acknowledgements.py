@@ -39,7 +39,7 @@ def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes
     if ack.json is not None and ack.outcome is Outcome.DONE:
         results = {ack.offsets[0]: ack.json}
     if results:
-        queue.check_room_for_results()
+        queue.check_room_for(results.values())
 
     outcomes = queue.outcomes
     for lock, offsets in held.items():

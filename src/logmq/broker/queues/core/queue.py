@@ -739,9 +739,10 @@ class Queue:
 
     # -- running jobs --------------------------------------------------------------------------------------------------
 
-    def check_room_for_results(self) -> None:
-        """Raises: Throttled."""
-        if self.state.unmoved_size > UNMOVED_SIZE_MAX:
+    def check_room_for(self, results: Collection[bytes]) -> None:
+        """A single result may take the queue past its limit, but several may not. Raises: Throttled."""
+        size = sum(map(len, results)) if len(results) > 1 else 0
+        if self.state.unmoved_size + size > UNMOVED_SIZE_MAX:
             problem = self.problems.get("results", "results arrive faster than a quota or the disk allows")
             raise Throttled(f"the queue cannot accept another result yet: {problem}", _RESULT_RETRY_MS)
 

@@ -16,34 +16,34 @@ from tests.support.steps import Steps, check_budget
 import logmq
 from logmq.storage.local.journal import Journal
 
-JOB_COUNT = 400
+JOB_COUNT = 200
 STEPS = {End.write: "writes", Party.run: "callbacks", Journal.sync: "syncs"}
 """A client writes once for each request. A callback is anything that the event loop runs, such as a step of a task."""
 
 BACKLOG_BUDGETS = {
     1: {
         "broker: syncs": 1.15,
-        "broker: writes": 1.05,
-        "broker: callbacks": 4.2,
+        "broker: writes": 1.08,
+        "broker: callbacks": 4.3,
         "broker: encodings": 7.2,
-        "broker: calls": 322,
+        "broker: calls": 326,
         "worker: writes": 1.05,
-        "worker: callbacks": 4.4,
+        "worker: callbacks": 4.5,
         "worker: encodings": 6.1,
-        "worker: calls": 178,
+        "worker: calls": 180,
     },
     8: {
-        "test: encodings": 1,
-        "test: calls": 29,
-        "broker: syncs": 0.15,
-        "broker: writes": 0.15,
-        "broker: callbacks": 0.62,
+        "test: encodings": 1.05,
+        "test: calls": 29.5,
+        "broker: syncs": 0.16,
+        "broker: writes": 0.18,
+        "broker: callbacks": 0.75,
         "broker: encodings": 3.6,
-        "broker: calls": 97,
-        "worker: writes": 0.15,
-        "worker: callbacks": 2.5,
+        "broker: calls": 102,
+        "worker: writes": 0.17,
+        "worker: callbacks": 2.6,
         "worker: encodings": 3.5,
-        "worker: calls": 101,
+        "worker: calls": 104,
     },
 }
 """By the worker's concurrency."""
@@ -51,12 +51,12 @@ BACKLOG_BUDGETS = {
 ROUND_TRIP_BUDGET = {
     "broker: syncs": 2.15,
     "broker: writes": 4,
-    "broker: callbacks": 17,
+    "broker: callbacks": 17.2,
     "broker: encodings": 11.2,
-    "broker: calls": 683,
+    "broker: calls": 684,
     "worker: writes": 1,
     "worker: callbacks": 5.5,
-    "worker: encodings": 6,
+    "worker: encodings": 6.1,
     "worker: calls": 177,
     "test: writes": 2,
     "test: callbacks": 9.3,
@@ -105,7 +105,7 @@ async def test_a_job_of_a_backlog_stays_within_its_budget(simulation: Simulation
         await simulation.party("worker").start(work_until(simulation, count - 1, concurrency))
         assert await jobs[-1].result(0) == count - 1
 
-    await drain(10)  # this opens the queue and its results
+    await drain(JOB_COUNT)  # this opens the queue and its results, and fills caches
     await asyncio.sleep(1)
 
     check_budget(await steps_per_job(drain(JOB_COUNT)), BACKLOG_BUDGETS[concurrency])

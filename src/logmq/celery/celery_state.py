@@ -32,3 +32,9 @@ def waiting_task_count() -> int:
     """The tasks that the worker has received and not yet started."""
     state = worker_state()
     return 0 if state is None else len(state.reserved_requests) - len(state.active_requests)
+
+
+def started_task_count() -> int:
+    """The tasks that the worker has started so far."""
+    state = worker_state()
+    return 0 if state is None else int(state.all_total_count[0])

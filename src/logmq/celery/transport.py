@@ -15,6 +15,7 @@ from kombu.transport import base
 
 import logmq
 from logmq.celery.bindings import EXCHANGE_TYPES
+from logmq.celery.celery_state import started_task_count
 from logmq.celery.channel import Channel
 from logmq.celery.errors import ConnectionFailed, is_hurried, translating_errors
 from logmq.celery.publishing import Publisher
@@ -26,7 +27,7 @@ if find_spec("celery") is not None:  # kombu may be used without it
 
 _CONNECT_TIMEOUT_S = 5.0
 _TURN_S = 0.001
-"""How long one turn of a worker's event loop goes on delivering. The pool `solo` runs each task during its delivery."""
+"""How long one turn of a worker's event loop goes on delivering."""
 
 
 class Doorbell:
@@ -146,10 +147,14 @@ class Transport(base.Transport):
         loop.add_reader(self.doorbell.socket, self._on_ring, self.doorbell)
 
     def _on_ring(self, doorbell: Doorbell) -> None:
-        """Deliver only for a moment, since the loop has acknowledgements and timers to run in between."""
+        """Deliver only for a moment, since the loop has acknowledgements and timers to run in between.
+
+        The pool `solo` runs a task during its delivery. That ends the turn, so that it is acknowledged before the next.
+        """
         end_s = time.monotonic() + _TURN_S
+        started_count = started_task_count()
         while self._deliver():
-            if time.monotonic() >= end_s:
+            if time.monotonic() >= end_s or started_task_count() != started_count:
                 return  # the socket is still readable
         doorbell.wait(0)
         if self._deliver():

@@ -10,6 +10,7 @@ from urllib.request import urlopen
 
 import pytest
 from celery import states
+from celery.worker import state
 from kombu import Consumer, Queue
 from kombu.asynchronous import Hub
 from tests.integration.celery.project import WAIT_S, Project
@@ -107,18 +108,26 @@ def test_a_broker_that_lacks_the_request_is_asked_to_watch(project: Project, mon
     assert project.app.AsyncResult("done").get(WAIT_S) == 7
 
 
-@pytest.mark.parametrize(("turn_s", "delivered_count"), [(WAIT_S, 3), (0, 1)])
+@pytest.mark.parametrize(
+    ("turn_s", "is_solo", "delivered_count"), [(WAIT_S, False, 3), (0, False, 1), (WAIT_S, True, 1)]
+)
 def test_a_turn_of_the_event_loop_delivers_tasks_until_its_time_is_up(
-    project: Project, monkeypatch: pytest.MonkeyPatch, turn_s: float, delivered_count: int
+    project: Project, monkeypatch: pytest.MonkeyPatch, turn_s: float, is_solo: bool, delivered_count: int
 ) -> None:
-    """The next turns deliver the rest."""
+    """The next turns deliver the rest. A task that has run during its delivery must be acknowledged first."""
+
+    def receive(message: object) -> None:
+        messages.append(message)
+        state.all_total_count[0] += is_solo
+
+    monkeypatch.setattr(state, "all_total_count", [0])
     monkeypatch.setattr("logmq.celery.transport._TURN_S", turn_s)
     for number in range(3):
         project.task("echo").delay(number)
 
     messages = []
     hub = Hub()
-    with project.app.connection() as connection, Consumer(connection, Queue("celery"), on_message=messages.append):
+    with project.app.connection() as connection, Consumer(connection, Queue("celery"), on_message=receive):
         connection.register_with_event_loop(hub)
         until(lambda: len(connection.default_channel._taker._ready) == 3)
         until(lambda: hub.run_once() or messages)

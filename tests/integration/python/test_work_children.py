@@ -126,13 +126,19 @@ def test_no_child_inherits_what_the_relay_of_an_outbox_opens(broker: Broker, nam
     assert lines_of(app(text, main)) == ["[]", "[]", "['relay']"]
 
 
-def test_a_child_serves_a_parent_of_an_earlier_release(broker: Broker, name: str, app: Any) -> None:
-    """The package may be upgraded under a running worker. That parent sends whole jobs, and knows no short answer."""
+EARLIER_RELEASES = {
+    "parent": "processes.READS_TUPLES = None; del processes.ProcessExecutor._on_succeeded",
+    "child": "child.READS_TUPLES = 'nothing'; del child.hold_of",
+}
+
+
+@pytest.mark.parametrize("earlier", EARLIER_RELEASES)
+def test_parent_and_child_may_be_of_different_releases(broker: Broker, name: str, app: Any, earlier: str) -> None:
+    """The package may be replaced under a running worker. An earlier release knows no tuples."""
     filled(broker, name, b"a", b"b")
-    text = """
-        from logmq.api.work import processes
-        processes.fields_of = lambda hold: hold
-        del processes.ProcessExecutor._on_succeeded
+    text = f"""
+        from logmq.api.work import child, processes
+        {EARLIER_RELEASES[earlier]}
         def handle(job):
             job.set_result(job.value.decode())
     """

@@ -29,6 +29,7 @@ from logmq.api.work.contexts import JobContexts, Kept, Lifespan, LifespanTask, V
 from logmq.api.work.interrupts import Interrupts, JobInterrupted, Pipes, Reaction
 from logmq.api.work.memory import OwnMemory
 from logmq.api.work.messages import (
+    READS_TUPLES,
     Acknowledge,
     AskStatus,
     Ended,
@@ -215,7 +216,7 @@ class JobRunner(JobHandle):
         return variables
 
     def _run_jobs(self, contexts: JobContexts) -> None:
-        self._send(framed(Ready()))
+        self._send(framed(READS_TUPLES) + framed(Ready()))
         for job_count in count(1):
             if (message := read_message(self._input)) is None:
                 return

@@ -4,6 +4,7 @@ Each message is a pickle, after its size in four bytes:
 
     child                       parent
     Starting      -->           before the program's set-up
+    READS_TUPLES  -->
     Ready         -->           or a Failure, if the set-up has raised an exception
                   <--           the fields of a Hold, or None to make the child exit
     Acknowledge   -->           if the handler calls `job.done()` or the like
@@ -19,8 +20,8 @@ Each message is a pickle, after its size in four bytes:
 If a job succeeds and the child goes on, a tuple with its result stands for both Ended and Ready. That, and the job
 itself, are tuples because a pickle takes several times as long if it names a class.
 
-The child may be of a later release than its parent, if the package was upgraded meanwhile. A parent of release 0.5.0 or
-earlier sends the Hold itself, and gets no tuples.
+A child is of another release than its parent if the package was replaced meanwhile. Up to release 0.5.0, neither side
+knows these tuples. Such a parent ignores READS_TUPLES, and a child that gets the Hold itself answers without a tuple.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ from logmq.wire.jobs import Ack
 from logmq.wire.retries import RetryPolicy
 
 SIZE = struct.Struct("!I")
+READS_TUPLES = "reads tuples"
 
 
 class Starting(Struct):

@@ -33,6 +33,7 @@ from logmq.api.work.blocking import BlockingExecutor
 from logmq.api.work.child import ChildPlan
 from logmq.api.work.interrupts import Interruption
 from logmq.api.work.messages import (
+    READS_TUPLES,
     SIZE,
     Acknowledge,
     AskStatus,
@@ -85,6 +86,7 @@ class _Child(asyncio.Protocol):
         self.start = start
         self.has_loaded = False
         self.has_started = False
+        self.reads_tuples = False
         self.start_timeout: TimeoutError | None = None
         self.start_failure: Failure | None = None
         self.hold: Hold | None = None
@@ -439,7 +441,7 @@ class ProcessExecutor(BlockingExecutor):
         child.hold = hold
         child.job_began_s = monotonic()
         child.process.begin_job()
-        child.send(fields_of(hold))
+        child.send(fields_of(hold) if child.reads_tuples else hold)
         self._dispatcher.start_time_limit(hold)
 
     def interrupt(self, hold: Hold, error: Exception) -> float:
@@ -495,6 +497,8 @@ class ProcessExecutor(BlockingExecutor):
                 child.has_loaded = True
             case Failure():
                 child.start_failure = message
+            case str() if message == READS_TUPLES:
+                child.reads_tuples = True
 
     def _on_retiring(self, child: _Child, message: Retiring) -> None:
         if message.reason:

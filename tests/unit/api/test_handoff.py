@@ -59,3 +59,29 @@ def test_items_wake_one_thread_which_wakes_the_next() -> None:
         finally:
             may_go_on.set()
             handoff.close()
+
+
+@pytest.mark.parametrize("was_woken", [False, True])
+def test_a_thread_that_dies_in_its_sleep_leaves_the_item_to_another(was_woken: bool) -> None:
+    class Signal(threading.Event):
+        def wait(self, timeout: float | None = None) -> bool:
+            sleeping.append(self)
+            if len(sleeping) == 1:
+                return super().wait(timeout)
+            if was_woken:
+                handoff.put("job")
+            raise TimeoutError
+
+    sleeping = []
+    handoff = Handoff[str](Signal)
+    with ThreadPoolExecutor(1) as threads:
+        try:
+            other = threads.submit(handoff.take)
+            until(lambda: sleeping)
+            with pytest.raises(TimeoutError):
+                handoff.take()
+            if not was_woken:
+                handoff.put("job")
+            assert other.result(20) == "job"
+        finally:
+            handoff.close()

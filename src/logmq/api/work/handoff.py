@@ -29,8 +29,10 @@ class Handoff(Generic[T]):
         self._new_signal = new_signal
         self._items: deque[T] = deque()
         self._idle: list[Signal] = []
-        self._is_waking = False
-        """Whether a thread has been woken, and has yet to look for an item."""
+        """Those that have not been set. One may be of a greenlet that an exception has ended in its sleep."""
+        self._sleeping: set[Signal] = set()
+        self._woken: Signal | None = None
+        """While this one is among `_sleeping`, its thread has yet to look for an item."""
         self._is_closed = False
 
     def put(self, item: T) -> None:
@@ -59,20 +61,26 @@ class Handoff(Generic[T]):
                 self._idle.pop().set()
 
     def _wake_one(self) -> None:
-        if self._is_waking:
-            return
-        try:
-            signal = self._idle.pop()
-        except IndexError:
-            return
-        self._is_waking = True  # first, since the thread clears it
-        signal.set()
+        while self._woken not in self._sleeping:
+            try:
+                signal = self._idle.pop()
+            except IndexError:
+                return
+            if signal in self._sleeping:
+                self._woken = signal
+                signal.set()
 
     def _sleep(self) -> None:
         signal = self._new_signal()
-        self._idle.append(signal)
-        if self._items:  # it has arrived just before this thread became idle
-            self._wake_one()
-        while not self._is_closed and not signal.wait(_IDLE_CHECK_S):
-            pass
-        self._is_waking = False
+        self._sleeping.add(signal)
+        try:
+            self._idle.append(signal)
+            if self._items:  # it has arrived just before this thread became idle
+                self._wake_one()
+            while not self._is_closed and not signal.wait(_IDLE_CHECK_S):
+                pass
+        except BaseException:
+            self._sleeping.remove(signal)
+            self._wake_one()  # it may have been woken for an item
+            raise
+        self._sleeping.remove(signal)

@@ -53,6 +53,8 @@ class ThreadExecutor(BlockingExecutor):
         """Those that the program's set-up has set."""
         self._django = django.JobThreads()
         self._thread_count = 0
+        self._lost_count = 0
+        """How many of those have ended before the worker."""
         self._handoff = Handoff[Hold](self._runner.new_signal)
         self._callers: dict[Hold, tuple[int, FrameType]] = {}
         """For each running job, its thread and the frame that has called the handler."""
@@ -93,7 +95,11 @@ class ThreadExecutor(BlockingExecutor):
         return self._needed_count()
 
     def _needed_count(self) -> int:
-        return self._dispatcher.call_count
+        return self._dispatcher.call_count + self._lost_count
+
+    def _replace_thread(self) -> None:
+        self._lost_count += 1
+        self._changes.notify()
 
     def _end(self) -> None:
         self._handoff.close()
@@ -153,10 +159,17 @@ class ThreadExecutor(BlockingExecutor):
     def _serve(self) -> None:
         contexts = JobContexts(self._options.kept, self._variables)
         with suppress(ClientClosed):
-            while (hold := self._handoff.take()) is not None:
+            while (hold := self._next()) is not None:
                 if not hold.given_up_because:
                     contexts.run(partial(self._call, hold))
                 self._runner.call_soon(partial(self._on_ended, hold))
+
+    def _next(self) -> Hold | None:
+        try:
+            return self._handoff.take()
+        except BaseException:  # as from a `gevent.Timeout` that an earlier job has left running
+            self._runner.call_soon(self._replace_thread)
+            raise
 
     def _call(self, hold: Hold) -> None:
         self._callers[hold] = threading.get_ident(), sys._getframe()

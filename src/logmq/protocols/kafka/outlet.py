@@ -11,7 +11,7 @@ from logmq.storage.waiters import set_outcome
 class Outlet:
     """The writing side of a connection. It is closed until the connection calls `open`. Not thread-safe."""
 
-    __slots__ = ("_block_count", "_is_urgent", "_send", "_unblocked", "held", "is_blocked", "is_open")
+    __slots__ = ("_block_count", "_deferred", "_is_urgent", "_send", "_unblocked", "held", "is_blocked", "is_open")
 
     _send: Callable[[bytes], None]
 
@@ -23,8 +23,10 @@ class Outlet:
         self.held = b""
         """What has yet to be sent."""
         self._block_count = 0
+        self._deferred = b""
+        """The deliveries of the current block that wait for its response."""
         self._is_urgent = False
-        """Whether `held` has a delivery."""
+        """Whether the block has made a delivery."""
         self._unblocked: asyncio.Future[None] | None = None
 
     def open(self, send: Callable[[bytes], None], is_open: Callable[[], bool]) -> None:
@@ -33,7 +35,7 @@ class Outlet:
         self.is_open = is_open
 
     def __enter__(self) -> None:
-        """Begin a block whose deliveries are sent at its end."""
+        """Begin a block that writes a response. Deliveries that it makes first are sent right behind that."""
         self._block_count += 1
 
     def __exit__(self, *_: object) -> None:
@@ -43,24 +45,25 @@ class Outlet:
 
     def write(self, data: bytes) -> None:
         """Send what is held, and then a delivery."""
-        self.held += data
+        self._deferred += data
         self._is_urgent = True
         if not self._block_count:
             self.flush()
 
+    def write_soon(self, data: bytes) -> None:
+        """Send a response in the next turn, or with a delivery before that, which saves the client one wakeup."""
+        if not (self.held or self._is_urgent):
+            asyncio.get_running_loop().call_soon(self.flush)
+        self.held += data + self._deferred
+        self._deferred = b""
+
     def flush(self) -> None:
-        """Send what is held."""
-        data = self.held
-        self.held = b""
+        """Send all that has been written."""
+        data = self.held + self._deferred
+        self.held = self._deferred = b""
         self._is_urgent = False
         if data:
             self._send(data)
-
-    def write_soon(self, data: bytes) -> None:
-        """Send a response in the next turn, or with a delivery before that, which saves the client one wakeup."""
-        if not self.held:
-            asyncio.get_running_loop().call_soon(self.flush)
-        self.held += data
 
     def is_ready(self) -> bool:
         """Whether more should be written now."""

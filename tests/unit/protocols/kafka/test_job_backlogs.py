@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from tests.unit.protocols.kafka.kafka_session import NOW_MS, Stage, produce_fields, stage
+from tests.unit.protocols.kafka.kafka_session import NOW_MS, Stage, batch, produce_fields, stage
 from tests.unit.protocols.kafka.stream_worker import AN_HOUR_MS, Worker, counts, send
 
 from logmq.broker.queues.intake import intake
@@ -20,6 +20,7 @@ from logmq.records import job_headers
 from logmq.records.records import BatchRecord, encode
 from logmq.security.rule_filter import EVERY_RULE
 from logmq.wire.acl import parse_rule
+from logmq.wire.job_messages import DELIVERY
 from logmq.wire.jobs import Ack, JobId, JobState, Outcome, TakeRequest, WorkerProfile
 from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
@@ -57,6 +58,7 @@ async def test_the_answer_and_the_next_jobs_share_one_write(staged: Stage, monke
 
     assert await next_values(worker, 2) == [b"2", b"3"]
     assert len(writes) == 1
+    assert int.from_bytes(writes[0][4:8], signed=True) != DELIVERY, "only an answer tells a worker that jobs are fresh"
     assert await counts(staged) == (4, 2)
 
 
@@ -126,6 +128,17 @@ async def test_partitions_take_turns(staged: Stage) -> None:
     for _ in range(5):
         await next_values(worker, 1)
     assert [taken.partition for taken in worker.taken] == [0, 1, 0, 1, 0, 1]
+
+
+async def test_a_worker_of_two_queues_is_served_from_the_one_that_has_waited_longest(staged: Stage) -> None:
+    await staged.broker.topics.create("u", format=Format.BATCH, partition_count=1)
+    await staged.session().ask("produce", 9, **produce_fields("u", batch(*VALUES)))
+    await send(staged, *VALUES)
+    worker = await Worker(staged.session()).start(1)
+    for _ in range(3):
+        (taken,) = await staged.broker.queues.workers.take("g", TakeRequest({"t": None, "u": None}, "both"))
+        assert taken.topic == "u"
+        await next_values(worker, 1)
 
 
 async def test_a_right_that_is_revoked_during_the_commit_stops_the_next_job(tmp_path: Path) -> None:

@@ -79,7 +79,6 @@ class QueueCoordinator:
         """Held while a queue is created, deleted or registered again."""
         self._deleting: Collection[ServedQueue] = ()
         """Workers that ask for one of these wait until it is gone."""
-        self._turn = 0
         self._cancellation_waiters = KeyedWaiters[str, None]()
         """By group."""
 
@@ -639,7 +638,7 @@ class QueueCoordinator:
                 needs_commit |= served.queue.settings.is_ordered
                 if len(handout.taken) > count:
                     needs_commit |= served.queue.has_conditions(handout.taken[count:])
-                    served.queue.served_turn = self._turn = self._turn + 1
+                    served.queue.note_served()
             if handout.failure is not None and not handout.taken:
                 raise handout.failure
             # In a cluster, only a commit proves that no other broker has taken the queue over. With keys in order, the

@@ -7,10 +7,10 @@ date does not affect them; due times are dates.
 from __future__ import annotations
 
 import asyncio
+import itertools
 from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import AbstractContextManager
-from itertools import chain
 from typing import Any, Protocol
 
 from msgspec.structs import replace
@@ -60,6 +60,7 @@ from logmq.sources import RANDOM
 from logmq.wire.jobs import JobId, JobState, Taken, TakeRequest, WorkerProfile
 
 _log = logger(__name__)
+_turns = itertools.count(1)
 
 TOKEN_MIN = 1 << 36
 """Each time a queue is loaded, its tokens continue at a random number above this, whatever state was restored."""
@@ -165,7 +166,7 @@ class Queue:
         self.take_count = 0
         """The requests for jobs that are in progress, whether or not they wait."""
         self.served_turn = 0
-        """When it last handed out jobs, by its coordinator's count."""
+        """When it last handed out ready jobs. A worker of several queues is served first from that with the lowest."""
         self._chores: list[Chore] = []
         self.progress = QueueProgress(context.progress_budget)
         self.job_waiters = KeyedWaiters[JobId, None]()
@@ -551,10 +552,15 @@ class Queue:
         offsets, attempts = jobs.most_urgent()[1].front(count)
         return offsets if len(offsets) == count and not any(attempts) else []
 
+    def note_served(self) -> None:
+        """Let the other queues of its workers go first."""
+        self.served_turn = next(_turns)
+
     def start_ordinary(self, index: int, messages: Selection, demand: Demand, *, is_plain: bool) -> None:
         """Lock the jobs from `next_ordinary_jobs`, and send them to a worker."""
         lock = self._lock_for(demand, index, messages)
         self.apply(Locked(self.state.number, lock))
+        self.note_served()
         demand.receive(self.taken(lock, messages, demand.request, is_plain=is_plain))
 
     def _lock_for(self, demand: Demand, index: int, messages: Selection) -> Lock:
@@ -682,7 +688,7 @@ class Queue:
 
     def has_worker_for(self, task: str) -> bool:
         """Whether a worker that still takes jobs can run a task."""
-        return any(demand.request.profile.can_run(task) for demand in chain(self.roster, self.waiters))
+        return any(demand.request.profile.can_run(task) for demand in itertools.chain(self.roster, self.waiters))
 
     def park_locked(self, lock: Lock, unfit: JobsByTask) -> None:
         """Undo a lock from `lock_jobs`, and park those of its jobs that its worker cannot run."""

@@ -181,16 +181,6 @@ def test_a_slow_job_leaves_no_watch_behind_and_the_next_waits_go_to_the_loop(
         assert (handovers == []) == is_direct
 
 
-def test_a_client_with_workers_waits_on_the_loop(log: logmq.Client, task, handovers: list[object]) -> None:
-    """Its link may keep locks, which a wait that is given up would lose."""
-    job = task.enqueue()
-    with log.topic(TOPIC).jobs(GROUP) as jobs:
-        finish(next(jobs), 42)
-        handovers.clear()
-        assert job.result() == 42
-        assert handovers != []
-
-
 def test_a_broker_without_watches_is_asked_over_http(task, take, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(OWN_APIS, WATCH_KEYS)
     for result in range(2):

@@ -142,3 +142,20 @@ async def test_polling_goes_on_soon_after_a_slow_lookup(simulation: Simulation, 
 
     await mq.topic("t").send(b"value", key="k")
     assert await next_values(wait, 1, 0.5 + ANSWER_S) == [b"value"]
+
+
+@on_one_broker
+async def test_a_frozen_broker_holds_up_a_wait_only_briefly_after_its_timeout(simulation: Simulation) -> None:
+    mq = simulation.client()
+
+    @mq.task(name="never")
+    async def never() -> None:
+        pass
+
+    job = await never.enqueue()
+    simulation.hosts[0].party.freeze()
+    began_s = simulation.now_s
+    with pytest.raises(logmq.TimedOut, match="has not ended within 1 s: its state is unknown"):
+        await job.result(1)
+    assert simulation.now_s - began_s < 3.1
+    simulation.hosts[0].party.thaw()

@@ -84,7 +84,7 @@ SETTINGS: Mapping[str, tuple[str, type]] = {
 """For each attribute of `QueueSettings`, the broker's name for it and its type."""
 
 _OVERTIME_S = 2.0
-"""How long after its deadline a wait may still get a connection for its last request."""
+"""How long after its deadline a wait may still take for its last request."""
 _UNATTENDED_S = 5.0
 """How long a wait lasts before it asks whether the queue has a worker."""
 _WORKER_CHECK_S = 60.0
@@ -238,7 +238,7 @@ class QueueAdmin:
             with self._admin.watches.watching(watch):
                 await self._await_end(watch, None if wait_s is None else wait_s - spent_s)
                 if not watch.outcome.done():
-                    state = await self._last_look(watch)
+                    state = await self._brief_last_look(watch)
 
         if not watch.outcome.done():
             if state == "it is ready" and await self._lacks_workers():  # an older broker gives no reason
@@ -282,6 +282,13 @@ class QueueAdmin:
                 queue = await self._admin.caller(f"describe {self._name}").try_once(DESCRIBE_QUEUE(**self._queue))
                 return bool(queue.ready and not queue.workers)
         return False
+
+    async def _brief_last_look(self, watch: JobWatch) -> str:
+        """As `_last_look`, after the caller's deadline. A silent broker must not hold the caller up for long."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_OVERTIME_S):
+                return await self._last_look(watch)
+        return "its state is unknown"
 
     async def _last_look(self, watch: JobWatch) -> str:
         """End a watch if its job has ended, and otherwise say what keeps it."""

@@ -281,7 +281,7 @@ class Queue(Generic[T]):
         runner = self._runner()
         admin = QueueAdmin(runner.session.admin, self.group, self.topic)
         began_s = monotonic()
-        if (ended := admin.wait_directly(job, wait_s, runner.session.watch_directly)) is None:
+        if (ended := admin.wait_directly(job, wait_s, runner.session.direct_watch.wait)) is None:
             with blocking_wait() as watched:
                 ended = runner.call(watched(admin.wait(job, wait_s, monotonic() - began_s)))
         return ended._typed(self._codec)

@@ -251,9 +251,9 @@ class JobWorker:
 
     @property
     def is_asking(self) -> bool:
-        """Whether the broker has yet to answer the outcomes so far, or to accept the supply's stream."""
+        """Whether a broker that is within reach has yet to answer the outcomes so far, or to accept a stream."""
         if self._stream is None:
-            return self._streamless_at != self.links.loss_count
+            return self._loss_count == self.links.loss_count != self._streamless_at
         return bool(self.state.pending) or not self._stream.has_started
 
     @property

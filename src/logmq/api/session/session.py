@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from logmq.api.jobs.workers import Workers
     from logmq.api.sending.conditional import ConditionalSender
     from logmq.wire.conditions import Condition
-    from logmq.wire.jobs import JobId, JobReport
 
 
 class ClientSession:
@@ -124,12 +123,6 @@ class ClientSession:
         if route is None or self._opening:
             return None
         return self._direct.send(route, attempt)
-
-    def watch_directly(self, group: str, topic: str, job: JobId, wait_s: float | None) -> JobReport | None:
-        """See `DirectWatch.wait`. For the caller's thread."""
-        if "workers" in vars(self):  # the link may keep the locks of their jobs, so a late response must not end it
-            return None
-        return self.direct_watch.wait(group, topic, job, wait_s)
 
     def pause_direct_sends(self) -> None:
         """Keep the next sends from overtaking an interrupted call that the loop is still busy with. For any thread."""

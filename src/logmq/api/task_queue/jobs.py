@@ -491,7 +491,7 @@ class TaskJob(_JobOfTask[R_co]):
         if self._place is None or self._uuid is None:
             return None
         topic, id = self._place
-        job = self._task._log._runner().session.watch_directly(group_of(topic), topic, JobId.parse(id), wait_s)
+        job = self._task._log._runner().session.direct_watch.wait(group_of(topic), topic, JobId.parse(id), wait_s)
         if job is None or job.outcome != "done":
             return None
         is_this_job = job.identity() == (self._task.name[:TASK_NAME_LENGTH_MAX], self._uuid)  # see `_check`

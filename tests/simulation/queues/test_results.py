@@ -61,9 +61,9 @@ def results_only_in_memory(patch: Patch) -> None:
 
 
 def a_late_attempt_overwrites_the_result(patch: Patch) -> None:
-    def acknowledge(queue: Queue, worker: str, ack: Ack) -> None:
+    def acknowledge(queue: Queue, worker: str, ack: Ack, results: Any = None) -> None:
         try:
-            original(queue, worker, ack)
+            original(queue, worker, ack, results)
         except JobFinished:
             if ack.json is not None:
                 key = queue.state.result_key(JobId(ack.partition, ack.offsets[0]))

@@ -126,3 +126,19 @@ async def test_a_job_from_enqueueing_to_its_result_stays_within_its_budget(simul
 
     check_budget(await steps_per_job(round_trips(JOB_COUNT)), ROUND_TRIP_BUDGET)
     await worker
+
+
+@on_one_broker
+async def test_two_slots_that_expect_each_other_share_their_commits(simulation: Simulation) -> None:
+    """Worker processes do so. Their outcomes begin out of step, with one waiting for the answer to the other."""
+
+    async def handle(job: logmq.AsyncJob[bytes]) -> None:
+        worker = job._handle.worker
+        worker.expects_outcome = lambda: any(hold.ack is None for hold in worker.state.held)
+        await asyncio.sleep(0.0015 if job.offset == 1 else 0.0002)
+
+    topic = simulation.client().topic("t")
+    await topic.send_many([b"job"] * JOB_COUNT)
+    simulation.slow_down_storage(0.005)
+    per_job = await steps_per_job(topic.work(handle, "g", concurrency=2, timeout=0))
+    assert per_job["broker: writes"] < 0.65

@@ -151,11 +151,16 @@ class JobStream:
             if self._sends_early and self._sharing_timer is None:
                 self._sharing_timer = self._loop.call_later(_SHARING_S, self._stop_sharing)
             return  # they are sent together after the last answer
-        elif self._worker.expects_outcome():
-            self._gathering_timer = self._gathering_timer or self._loop.call_later(GATHER_S, self._update)
-            return
         self._is_update_due = True
-        self._loop.call_soon(self._update)
+        self._loop.call_soon(self._update_or_gather)
+
+    def _update_or_gather(self) -> None:
+        """This runs after the turn, so that it knows of the jobs that have arrived together with an answer."""
+        if len(self._state.pending) > self._sent_count and self._worker.expects_outcome():
+            self._is_update_due = False
+            self._gathering_timer = self._gathering_timer or self._loop.call_later(GATHER_S, self._update)
+        else:
+            self._update()
 
     def _wanted_limit(self) -> int:
         return self._received_count + self._capacity()

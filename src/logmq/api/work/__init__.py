@@ -16,6 +16,7 @@ signals.py       SIGTERM and Ctrl-C
 first_process.py an init process for a command that runs first in a container
 
 blocking.py      what the executors for threads and for processes share
+quick_jobs.py    lets their outcomes share a sync
 threads.py       the executor that calls a function on threads
 handoff.py       passes its jobs to those threads
 tasks.py         the executor that calls a coroutine function in tasks

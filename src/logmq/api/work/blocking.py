@@ -14,6 +14,7 @@ from logmq.api.jobs.state import WorkPlan
 from logmq.api.waiting import Changes
 from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.options import WorkOptions
+from logmq.api.work.quick_jobs import QuickJobs
 from logmq.api.work.signals import listening_for_signals
 from logmq.client.errors import ClientClosed
 
@@ -46,6 +47,9 @@ class BlockingExecutor(Executor):
         self._dispatching: asyncio.Task[None] | None = None
         self._changes = Changes()
         self._is_over = False
+        self._quick_jobs = QuickJobs()
+        for handle in self._handles.values():
+            handle.worker.expects_outcome = self._quick_jobs.expects_outcome
 
     @property
     def was_signalled(self) -> bool:

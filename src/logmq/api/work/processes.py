@@ -25,7 +25,6 @@ from logmq.api.jobs import observing
 from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.handles import log_failure
 from logmq.api.jobs.state import Hold
-from logmq.api.jobs.stream import GATHER_S
 from logmq.api.session.runner import SessionThread
 from logmq.api.work import buffers, calls
 from logmq.api.work.awaiting import await_executor
@@ -218,9 +217,6 @@ class ProcessExecutor(BlockingExecutor):
         self._confirming = Tasks()
         self._channels = Tasks()
         self._signal_relay = Tasks()
-        self._are_jobs_quick = False
-        for handle in self._handles.values():
-            handle.worker.expects_outcome = self._expects_outcome
 
     # -- the caller's thread -----------------------------------------------------------------------------------------
 
@@ -411,6 +407,7 @@ class ProcessExecutor(BlockingExecutor):
         if (hold := child.hold) is not None:
             child.hold = None
             del self._busy[hold]
+            self._quick_jobs.note_end(hold)
         return hold
 
     def _expect_end(self, child: _Child, within_s: float) -> None:
@@ -440,6 +437,7 @@ class ProcessExecutor(BlockingExecutor):
         child = self._busy[hold] = self._idle.pop()
         child.hold = hold
         child.job_began_s = monotonic()
+        self._quick_jobs.note_start(hold)
         child.process.begin_job()
         child.send(fields_of(hold) if child.reads_tuples else hold)
         self._dispatcher.start_time_limit(hold)
@@ -546,15 +544,7 @@ class ProcessExecutor(BlockingExecutor):
         child.ready_by_s = monotonic() + _EXIT_S
         child.process.end_job()
         self._take_job(child)
-        self._are_jobs_quick = monotonic() - child.job_began_s < GATHER_S
         self._dispatcher.finish(hold)
-
-    def _expects_outcome(self) -> bool:
-        """Whether the job that has started last is likely to end in a moment."""
-        if not (self._are_jobs_quick and self._busy):
-            return False
-        hold, child = next(reversed(self._busy.items()))
-        return hold.ack is None and monotonic() - child.job_began_s < GATHER_S
 
     def _report(self, hold: Hold, error: BaseException) -> None:
         with observing.job_scope(hold), calls.reporting():

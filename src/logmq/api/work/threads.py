@@ -107,6 +107,7 @@ class ThreadExecutor(BlockingExecutor):
     def start(self, hold: Hold) -> None:
         """Leave a job to an idle thread, or to the next one that is started."""
         self._dispatcher.start_time_limit(hold)
+        self._quick_jobs.note_start(hold)
         self._handoff.put(hold)
         if self._needed_count() > self._thread_count:
             self._changes.notify()
@@ -130,6 +131,7 @@ class ThreadExecutor(BlockingExecutor):
 
     def _on_ended(self, hold: Hold) -> None:
         self._timeout_hooks.pop(hold, None)
+        self._quick_jobs.note_end(hold)
         self._dispatcher.finish(hold)
 
     # -- the threads of the jobs -------------------------------------------------------------------------------------

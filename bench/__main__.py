@@ -88,17 +88,20 @@ def parse(words: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--scale", type=float, default=1.0, help="multiplies sizes and durations; 0 is the smallest")
     parser.add_argument("--directory", type=Path, default=results.ROOT / "data", help="where brokers keep their data")
     parser.add_argument("--allow-busy", action="store_true", help="make a trial run on a busy machine")
+    parser.add_argument("--no-fill", action="store_true", help="do not fill free memory with page cache")
     parser.add_argument("--plot", action="store_true", help="also save a PNG next to the results")
     return parser.parse_args(words)
 
 
 def measure(name: str, options: argparse.Namespace, end_s: float = inf) -> None:
-    run = Run(options.directory.resolve(), options.scale)
+    run = Run(options.directory.resolve(), options.scale, may_fill_memory=not options.no_fill)
     run.directory.mkdir(parents=True, exist_ok=True)
     machine.check_real_disk(run.directory)
     round_count = options.rounds or SCENARIOS[name].rounds
     with machine.observed(run.directory, allow_busy=options.allow_busy) as facts:
         rounds = repeat(load(name), run, round_count, end_s)
+    if options.no_fill:
+        facts["no_fill"] = True
     figures = summarise(rounds)
     print(results.table(figures, [name, *results.columns(figures)], figures, ranges=True))
 

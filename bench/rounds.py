@@ -34,6 +34,7 @@ class Run:
     round: int = 0
     versions: dict[str, str] = field(default_factory=dict)
     """The versions of the compared programs, which the scenario adds."""
+    may_fill_memory: bool = True
 
     def count(self, full: int, at_least: int = 1) -> int:
         """A size, reduced for a trial."""
@@ -51,7 +52,7 @@ class Run:
 
     def fill_memory(self) -> None:
         """Fill the page cache, except in a small trial, which would be over sooner."""
-        if self.scale >= 1:
+        if self.may_fill_memory and self.scale >= 1:
             fill_free_memory(self.directory)
 
     def in_turns(self, contenders: Sequence[T]) -> list[T]:

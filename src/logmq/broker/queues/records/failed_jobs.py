@@ -79,8 +79,9 @@ class FailedJobs:
         for end in ends:
             if (record := end.record) is not None and record.outcome == "failed":
                 is_finished = end.is_reported or self._dead_letters.topic_name() is None
-                kind = Kind(cause_of(record.task, record.error or ""), record.release)
-                self._put(self._finished if is_finished else self._dead, end.id, kind, end.time_ms)
+                if is_finished or self._failure_of(*end.id):  # otherwise it has been retried or cancelled since
+                    kind = Kind(cause_of(record.task, record.error or ""), record.release)
+                    self._put(self._finished if is_finished else self._dead, end.id, kind, end.time_ms)
 
     def add_earlier(self, ends: Iterable[StoredEnd]) -> None:
         """The same for records that later ones may have replaced."""

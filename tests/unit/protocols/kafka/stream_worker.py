@@ -9,11 +9,16 @@ from tests.support.waiting import eventually, turns
 from tests.unit.protocols.kafka.kafka_session import KafkaSession, Stage, batch, produce_fields
 
 from logmq.api.kafka.link import framed
+from logmq.model import Format
+from logmq.wire.acl import parse_rule
 from logmq.wire.job_messages import DELIVERY, STREAM_JOBS, JobsRequest, JobsResponse
 from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest
+from logmq.wire.login_method import Method
+from logmq.wire.principals import Principal
 
 FIRST_ID = 1_000
 AN_HOUR_MS = 3_600_000
+ALICES_RULES = ["allow alice read topic:t", "allow alice read group:g", "allow alice write topic:t"]
 
 
 class Worker:
@@ -72,3 +77,13 @@ async def send(staged: Stage, *values: bytes) -> None:
 async def counts(staged: Stage) -> tuple[int, int]:
     (report,) = await staged.broker.queues.reports("g")
     return report.ready, report.running
+
+
+async def sessions_of_alice(staged: Stage) -> list[KafkaSession]:
+    """Create the topic, and two connections of a user who may write to it and work on it."""
+    await staged.broker.topics.create("t", format=Format.BATCH, partition_count=1)
+    await staged.security.rules.add(map(parse_rule, ALICES_RULES))
+    sessions = [staged.session(), staged.session()]
+    for one in sessions:
+        one.connection._context.session.become(Principal("alice"), Method.PASSWORD)
+    return sessions

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 from tests.unit.protocols.kafka.kafka_session import NOW_MS, Stage, batch, produce_fields, stage
-from tests.unit.protocols.kafka.stream_worker import AN_HOUR_MS, Worker, counts, send
+from tests.unit.protocols.kafka.stream_worker import AN_HOUR_MS, Worker, counts, send, sessions_of_alice
 
 from logmq.broker.queues.intake import intake
 from logmq.broker.queues.state.changes import Finished
@@ -19,11 +19,8 @@ from logmq.model import QUEUES_TOPIC, Format, TopicPartition
 from logmq.records import job_headers
 from logmq.records.records import BatchRecord, encode
 from logmq.security.rule_filter import EVERY_RULE
-from logmq.wire.acl import parse_rule
 from logmq.wire.job_messages import DELIVERY
 from logmq.wire.jobs import Ack, JobId, JobState, Outcome, TakeRequest, WorkerProfile
-from logmq.wire.login_method import Method
-from logmq.wire.principals import Principal
 
 VALUES = [b"%d" % number for number in range(8)]
 
@@ -141,14 +138,9 @@ async def test_a_worker_of_two_queues_is_served_from_the_one_that_has_waited_lon
         await next_values(worker, 1)
 
 
-async def test_a_right_that_is_revoked_during_the_commit_stops_the_next_job(tmp_path: Path) -> None:
+async def test_a_revoked_right_stops_the_next_job(tmp_path: Path) -> None:
     async with stage(tmp_path, Config(data_dir=tmp_path, authentication="required")) as staged:
-        await staged.broker.topics.create("t", format=Format.BATCH, partition_count=1)
-        rules = ["allow alice read topic:t", "allow alice read group:g", "allow alice write topic:t"]
-        await staged.security.rules.add(map(parse_rule, rules))
-        producer, session = staged.session(), staged.session()
-        for one in (producer, session):
-            one.connection._context.session.become(Principal("alice"), Method.PASSWORD)
+        producer, session = await sessions_of_alice(staged)
         data = encode([BatchRecord(number, NOW_MS, None, value) for number, value in enumerate(VALUES)])
         await producer.ask("produce", 9, **produce_fields("t", data))
         worker = await Worker(session).start(1)

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from tests.unit.protocols.kafka.kafka_session import Stage, batch, produce_fields, stage
-from tests.unit.protocols.kafka.stream_worker import FIRST_ID, Worker, counts, send
+from tests.unit.protocols.kafka.stream_worker import ALICES_RULES, FIRST_ID, Worker, counts, send, sessions_of_alice
 
 from logmq.broker.queues.storing import state_log
 from logmq.config import Config
@@ -18,8 +18,6 @@ from logmq.security.rule_filter import EVERY_RULE
 from logmq.wire.acl import parse_rule
 from logmq.wire.job_messages import END_OF_STREAM, JobsResponse
 from logmq.wire.jobs import Outcome, Taken, TakeRequest
-from logmq.wire.login_method import Method
-from logmq.wire.principals import Principal
 
 
 @pytest.fixture
@@ -277,18 +275,13 @@ async def test_a_request_without_a_stream_is_refused(staged: Stage) -> None:
 
 async def test_a_revoked_right_ends_the_stream_before_the_next_job(tmp_path: Path) -> None:
     async with stage(tmp_path, Config(data_dir=tmp_path, authentication="required")) as staged:
-        await staged.broker.topics.create("t", format=Format.BATCH, partition_count=1)
-        rules = ["allow alice read topic:t", "allow alice read group:g", "allow alice write topic:t"]
-        await staged.security.rules.add(map(parse_rule, rules))
-        producer, session = staged.session(), staged.session()
-        for one in (producer, session):
-            one.connection._context.session.become(Principal("alice"), Method.PASSWORD)
+        producer, session = await sessions_of_alice(staged)
         worker = await Worker(session).start(2)
         await producer.ask("produce", 9, **produce_fields("t", batch(b"allowed")))
         await worker.values(1)
 
         await staged.security.rules.remove([EVERY_RULE])
-        await staged.security.rules.add(map(parse_rule, rules[1:]))
+        await staged.security.rules.add(map(parse_rule, ALICES_RULES[1:]))
         await producer.ask("produce", 9, **produce_fields("t", batch(b"secret")))
         await worker.until(lambda: len(worker.deliveries) == 2)
         assert worker.deliveries[1].error.kinds[0] == "TopicNotAuthorized"

@@ -84,7 +84,7 @@ function JobDetails({ queue, job, stateOf }: { queue: QueueName; job: JobWithTex
     ["Lock expires", when(job.lock_expires_ms)],
   ];
   const error = job.error ?? (ended?.outcome === "failed" ? ended.error : null);
-  const whyWaiting = !job.waits_for && (job.wait_reason ?? job.snooze_reason); // the facts have `waits_for`, with links
+  const whyWaiting = !job.waits_for && reasonsOf(job); // the facts have `waits_for`, with links
   const history = job.history ?? [];
   return (
     <div class="message job">
@@ -165,4 +165,10 @@ function LastError({ error }: { error: string }) {
       </div>
     </section>
   );
+}
+
+/** Why a job has not started. The broker includes why it was put off only while the job is delayed. */
+function reasonsOf(job: { state: string; wait_reason?: string | null; snooze_reason?: string | null }): string {
+  const putOff = job.state === "delayed" && job.wait_reason ? null : job.snooze_reason;
+  return [job.wait_reason, putOff].filter(Boolean).join("; ");
 }

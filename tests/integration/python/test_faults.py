@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import itertools
 import logging
 import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from pathlib import Path
 
 import httpx
@@ -61,6 +62,26 @@ def test_kills_under_load(kind: str, kill_count: int, tmp_path: Path, name: str)
             check_under_faults(log, name, [kill] * kill_count)
     finally:
         brokers[-1].kill()
+
+
+@pytest.fixture
+def no_garbage_collection() -> Iterator[None]:
+    gc.disable()
+    yield
+    gc.enable()
+
+
+@pytest.mark.usefixtures("no_garbage_collection")
+def test_a_loop_that_ends_with_an_error_leaves_its_group(faulty: Broker) -> None:
+    """Nothing of the client refers to the subscription, so this does not wait for the garbage collector."""
+    topic = faulty.topic("orders")
+    topic.send(b"first")
+    with suppress(logmq.UnknownTopic):
+        for _ in topic.subscribe("billing"):
+            faulty.delete_topic("orders")
+
+    with TextClient(faulty.address) as client:
+        until(lambda: not client.group("billing").members)
 
 
 def test_a_message_whose_answer_is_lost_is_stored_once(faulty: Broker) -> None:

@@ -1,4 +1,4 @@
-"""When a subscription with a `timeout` ends, and when a group's offsets expire."""
+"""When a subscription with a `timeout` ends, what an outage does to it, and when a group's offsets expire."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import asyncio
 import pytest
 from tests.simulation.product.simulation import Simulation, on_one_broker
 
+import logmq
 from logmq.limits import OFFSETS_EXPIRY_INTERVAL_S
 
 
@@ -30,6 +31,55 @@ async def test_waiting_for_partitions_does_not_count_towards_the_idle_timeout(si
         await asyncio.sleep(45)
         assert not reading.done()
     assert await reading == [b"one"]
+
+
+async def interrupted_by_an_outage(simulation: Simulation):
+    """A topic with two partitions, a subscription that has just raised `TimedOut`, and the rest of the outage."""
+    mq = simulation.client(timeout=2)
+    await mq.create_topic("t", partitions=2)
+    topic = mq.topic("t")
+    await topic.send(b"before")
+    messages = topic.subscribe("g", timeout=3)
+    await anext(messages)
+    await asyncio.sleep(2)
+
+    outage = asyncio.create_task(simulation.hosts[0].kill(down_s=20))
+    with pytest.raises(logmq.TimedOut):
+        await anext(messages)
+    return topic, messages, outage
+
+
+async def send_and_read(topic, messages) -> list[bytes]:
+    for partition in (0, 1):
+        await topic.send(b"%d" % partition, partition=partition)
+    async with asyncio.timeout(10):
+        return sorted([message.value async for message in messages])
+
+
+@on_one_broker
+async def test_a_subscription_that_is_closed_in_an_outage_leaves_its_group_afterwards(simulation: Simulation) -> None:
+    topic, old, outage = await interrupted_by_an_outage(simulation)
+    await old.close()
+    await outage
+    assert await send_and_read(topic, topic.subscribe("g", timeout=3)) == [b"0", b"1", b"before"]
+
+
+@on_one_broker
+async def test_a_subscription_that_has_raised_makes_way_until_it_is_read_again(simulation: Simulation) -> None:
+    topic, old, outage = await interrupted_by_an_outage(simulation)
+    await outage
+    assert await send_and_read(topic, topic.subscribe("g", timeout=3)) == [b"0", b"1"]
+    assert not (await simulation.http("GET", "/groups/g")).json["members"]
+
+    assert await send_and_read(topic, old) == [b"0", b"1"]
+
+
+@on_one_broker
+async def test_a_subscription_can_be_read_again_while_it_makes_way(simulation: Simulation) -> None:
+    topic, old, outage = await interrupted_by_an_outage(simulation)
+    await outage
+    await topic.subscribe("g").close()
+    assert await send_and_read(topic, old) == [b"0", b"1"]
 
 
 @on_one_broker(offsets_retention_ms=1_000)

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
+from math import inf
 from typing import Any
 
 from logmq.api.kafka.cluster import GROUP, ClusterClient, CoordinatorClient
 from logmq.api.kafka.link import Links, process_name
 from logmq.api.kafka.requests import HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, Code, RequestType
-from logmq.api.kafka.retry import jittered
+from logmq.api.kafka.retry import Retry, jittered
 from logmq.client.errors import ServerError
 from logmq.errors import LogMQError
 from logmq.sources import uuid4
@@ -50,6 +51,9 @@ class GroupMemberClient:
         self.epoch = _JOINING
         self._has_news = asyncio.Event()
         self._may_be_known = False
+        self._is_leaving = False
+        """Whether it leaves the group once it has released its partitions."""
+        self._resumed = asyncio.Event()
         self.retry = cluster.retry(f"stay in group {group!r}")
         self.session = 0
         """Increases when the member is expelled and joins again."""
@@ -76,14 +80,28 @@ class GroupMemberClient:
             self._take_assignment()
             self._has_news.set()
 
+    def suspend(self) -> None:
+        """Revoke all partitions, leave the group when they have been released, and stay away until `resume`."""
+        self._is_leaving = True
+        self._resumed.clear()
+        self._take_assignment()
+        self._has_news.set()
+        self._on_change()
+
+    def resume(self) -> None:
+        """Let a member that was suspended join again."""
+        self._resumed.set()
+
     def _take_assignment(self) -> None:
-        self.assigned = frozenset(self._assignment.get(self._topic_id, ()))
+        self.assigned = frozenset(() if self._is_leaving else self._assignment.get(self._topic_id, ()))
         self.owned |= self.assigned
 
     async def stay(self) -> None:
         """Join, and send heartbeats until cancelled. Raises: errors that retrying cannot cure."""
         while True:
             try:
+                if self._is_leaving and not self.owned:
+                    await self._leave_until_resumed()
                 interval_s = await self._heartbeat()
             except LogMQError as error:
                 self._has_news.set()  # the answer may be lost, and the broker repeats it for a full heartbeat
@@ -95,6 +113,27 @@ class GroupMemberClient:
                 async with asyncio.timeout(jittered(interval_s)):
                     await self._has_news.wait()
 
+    async def _leave_until_resumed(self) -> None:
+        await self.leave(self.retry.attempt_s)
+        self.retry.restart()
+        self._end_session(keeps_id=False)
+        self.close()
+
+        await self._resumed.wait()
+        self._is_leaving = False
+
+    def _end_session(self, *, keeps_id: bool) -> None:
+        """Forget the membership, so that the next heartbeat joins again."""
+        self.epoch = _JOINING
+        self.assigned = frozenset()
+        self.owned = frozenset()
+        self._assignment = {}
+        if not keeps_id:
+            # A group that was lost repeats its epochs. A commit that is still on its way must not fit again.
+            self._id = str(uuid4())
+            self._may_be_known = False
+        self.session += 1
+
     async def _heartbeat(self) -> float:
         """Send one heartbeat; returns the time until the next."""
         request = self._identity() | {"rebalance_timeout_ms": -1}
@@ -105,14 +144,7 @@ class GroupMemberClient:
         self._may_be_known = True
         answer = await self._coordinator.ask(HEARTBEAT, request, self.retry.attempt_s)
         if answer.code in _EXPELLED and self.has_joined:
-            self.epoch = _JOINING
-            self.assigned = frozenset()
-            self.owned = frozenset()
-            self._assignment = {}
-            if answer.code != Code.FENCED_MEMBER_EPOCH:
-                # A group that was lost repeats its epochs. A commit that is still on its way must not fit again.
-                self._id = str(uuid4())
-            self.session += 1
+            self._end_session(keeps_id=answer.code == Code.FENCED_MEMBER_EPOCH)
             return 0.0
         if answer.code == Code.GROUP_ID_NOT_FOUND:  # a join creates the group, unless it has another type
             raise ServerError("GROUP_IN_USE", answer.reason)
@@ -129,6 +161,11 @@ class GroupMemberClient:
             request = self._identity() | {"member_epoch": _LEAVING, "rebalance_timeout_ms": -1}
             answer = await self._coordinator.ask(HEARTBEAT, request, timeout_s)
             self._coordinator.check(0 if answer.code in _EXPELLED else answer.code, answer.reason)
+
+    async def leave_eventually(self) -> None:
+        """Repeat `leave` until a broker answers, and then `close`. A session does not expire while none is running."""
+        with closing(self), suppress(LogMQError):
+            await Retry(f"leave group {self._group!r}", inf).run(lambda _: self.leave(self.retry.attempt_s))
 
     def close(self) -> None:
         """Close the member's connections."""

@@ -15,6 +15,7 @@ import asyncio
 from collections import deque
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import closing, nullcontext
+from copy import copy
 from itertools import count, islice
 from typing import Any, NamedTuple
 
@@ -164,7 +165,7 @@ class RecordFeed:
                 self.current = cursor
                 return cursor
             if self._failure is not None:
-                raise self._failure
+                raise _copy_of(self._failure)
             wait_s = self._wait_s(max(began_s, self._grown_s))
             if wait_s > 0:
                 await self._changes.wait(min([wait_s, *[due_s - now_s() for due_s in self._filling.values()]]))
@@ -513,3 +514,12 @@ class RecordFeed:
             async with self._cluster.http(timeout_s) as link:  # its error says where reading can continue
                 await offset_at(link, topic, partition, str(offset))
         check(code, f"partition {topic}/{partition}")
+
+
+def _copy_of(failure: Exception) -> Exception:
+    """An error that is raised refers to the reader. If the open feed kept it, the reader would never be finalized."""
+    if not isinstance(failure, LogMQError):  # it may be impossible to copy
+        return failure
+    error = copy(failure).with_traceback(failure.__traceback__)
+    error.__cause__ = failure.__cause__
+    return error

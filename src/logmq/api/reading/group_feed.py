@@ -3,6 +3,9 @@
 Heartbeats run in the background, so a slow reader stays a member. When the group revokes a partition, the reader
 gets no further message of it; once it is done with the one that it has, its offset is committed and the partition is
 released. A rebalance therefore delivers nothing twice.
+
+After an error, a program may go on reading or subscribe again. In the second case, the traceback of an error that it
+has kept may keep the old feed open. So that feed leaves the group to the new one, until it is read again.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from typing import Any
 from logmq.api.kafka.cluster import ClusterClient, Layout
 from logmq.api.kafka.member import GroupMemberClient
 from logmq.api.kafka.retry import Retry, jittered
-from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
+from logmq.api.reading.feed import NO_FILLING, Filling, PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.waiting import Changes
 from logmq.background import Tasks
 from logmq.client.errors import PartitionLost
@@ -44,10 +47,15 @@ class GroupFeed(RecordFeed):
         group: str,
         *,
         auto_commit: bool,
+        leaving: Tasks,
     ) -> None:
+        """If the feed is closed during an outage, a task of `leaving` leaves the group afterwards."""
         super().__init__(cluster, plan, opening, open_feeds)
         self.group = group
         self._auto_commit = auto_commit
+        self._leaving = leaving
+        self._has_raised = False
+        """Whether the last `take` has ended with an error."""
         self._member = GroupMemberClient(cluster, group, plan.topic, self._follow_assignment)
         self._retries.add(self._member.retry)
         self._committing = asyncio.Lock()
@@ -58,6 +66,26 @@ class GroupFeed(RecordFeed):
         self._left_uncommitted: list[int] = []
         self._singly_until: dict[int, int] = {}
         """By partition, for the cursors that read it again."""
+
+    async def take(self, filling: Filling = NO_FILLING) -> PartitionCursor | None:
+        """See `RecordFeed.take`."""
+        if self._has_raised:
+            self._has_raised = False
+            self._member.resume()
+        try:
+            return await super().take(filling)
+        except LogMQError:
+            self._has_raised = True
+            raise
+
+    def make_way(self) -> None:
+        """Leave the group to a new feed of the same program, if the reader has not returned since an error."""
+        if not self._has_raised or self._closing is not None:
+            return
+        if self._failure is None:
+            self._member.suspend()
+        else:
+            self.close_soon()
 
     def cursor(self, cursor_id: int, partition: int) -> PartitionCursor | None:
         """The cursor that delivered a message, if the member still owns its partition. For any thread."""
@@ -273,6 +301,8 @@ class GroupFeed(RecordFeed):
         except (LogMQError, TimeoutError) as error:
             reason = str(error) or f"no answer within {_LEAVE_S:g} s"
             _log.warning("could not leave group %s, which may deliver the last messages again: %s", self.group, reason)
+            await self._membership.cancel()
+            self._leaving.start(self._member.leave_eventually())
         finally:
             await self._membership.cancel()
             self._member.close()

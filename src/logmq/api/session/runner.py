@@ -128,7 +128,8 @@ class SessionThread:
             raise
         if tasks[0].cancelled():
             raise self._closed()
-        return tasks[0].result()
+        # An error refers to this frame. If that still had the task, the cycle would keep the caller's objects open.
+        return tasks.pop().result()
 
     def send(self, topic: str, message: Outgoing) -> Receipt:
         """Send one message, on this thread if possible; returns its place once it is durable."""

@@ -69,6 +69,8 @@ class ClientSession:
         """Single messages whose senders still wait. Closing does not wait for those that were interrupted."""
         self._buffers: set[SendBuffer] = set()
         self._feeds: set[RecordFeed] = set()
+        self._leaving = Tasks()
+        """Members of groups whose feeds were closed during an outage."""
         self.background = Tasks()
         """Work that is cancelled when the session closes, such as that of tables."""
         self.transactions = TransactionRunner(self._cluster, self._new_sender)
@@ -207,7 +209,13 @@ class ClientSession:
         """A new feed, which begins to look up its start."""
         if group is None:
             return RecordFeed(self._cluster, plan, self._opening, self._feeds)
-        return GroupFeed(self._cluster, plan, self._opening, self._feeds, group, auto_commit=auto_commit)
+
+        for feed in self._feeds:
+            if isinstance(feed, GroupFeed) and (feed.group, feed.plan.topic) == (group, plan.topic):
+                feed.make_way()
+        return GroupFeed(
+            self._cluster, plan, self._opening, self._feeds, group, auto_commit=auto_commit, leaving=self._leaving
+        )
 
     def history_feed(self, plan: ReadPlan, key: bytes) -> RecordFeed:
         """A new feed with the messages of one key, which begins to read them."""
@@ -250,6 +258,7 @@ class ClientSession:
                 if isinstance(feed, GroupFeed):
                     feed.abandon_transactions()
             await asyncio.gather(*[feed.close_soon() for feed in list(self._feeds)], return_exceptions=True)
+            await self._leaving.cancel()
             await self._opening.cancel()
             await self._cluster.close()
 

@@ -5,6 +5,9 @@ the workers of other event loops, of which it only uses `plan` and `state`. Whil
 all; then the broker renews the locks (`protocols/kafka/kept_locks.py`). Both stop at a job's time limit, in case
 the event loop that should enforce it is blocked.
 
+A connection may have been dropped silently. So a renewal that has no answer after half its interval is sent again on a
+new one, while half of the lock time is still left.
+
 For a job that waits for a slot, each renewal starts the broker's count of the time limit again. The job thus starts at
 most a third of the lock time after that count, and the broker's last renewal lasts half the lock time beyond it.
 """
@@ -39,6 +42,7 @@ _log = logger("logmq.jobs")
 
 _RENEWALS_PER_LOCK = 3
 _RETRY_S = 0.25
+_HEDGE_MIN_S = 0.5
 _START_S = 60.0
 """How long a job may take to start, besides waiting for the running ones to reach their time limit."""
 
@@ -101,21 +105,21 @@ class LockKeeper:
                 key = (limit_s, hold.is_waiting, hold.topic, hold.partition, hold.token, apart)
                 by_lock.setdefault(key, []).append(hold)
         parts = [by_lock[key] for key in sorted(by_lock)]  # an older broker applies the last limit to the whole lock
-        timeout_s = min(max(2 * interval_s, 2.0), self._cluster.timeout_s)
         while parts:
             count = count_for_one_request(parts)
-            refused = await self._extend(links, worker, parts[:count], timeout_s)
+            refused = await self._extend(links, worker, parts[:count], interval_s)
             parts = refused + parts[count:]
 
     async def _extend(
-        self, links: JobLinks, worker: JobWorker, parts: list[list[Hold]], timeout_s: float
+        self, links: JobLinks, worker: JobWorker, parts: list[list[Hold]], interval_s: float
     ) -> list[list[Hold]]:
         """Extend the lock of each part. A part is refused as a whole, so its jobs are returned to be tried singly."""
         acks = [_extension(part, worker.state) for part in parts]
         request = JobsRequest(worker.plan.group, acks, None, keeps_locks=True)
+        timeout_s = min(max(2 * interval_s, 2.0), self._cluster.timeout_s)
         sent_s = monotonic()
         try:
-            response = await links.ask(request, timeout_s)
+            response = await links.ask_hedged(request, timeout_s, hedge_s=max(interval_s / 2, _HEDGE_MIN_S))
         except (NotAuthorized, NotAuthenticated) as denial:  # the locks will expire
             for hold in [hold for part in parts for hold in part if hold.ack is None]:
                 hold.error = denial

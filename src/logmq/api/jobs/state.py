@@ -432,6 +432,7 @@ class WorkerState:
         """Make a job's outcome pending, unless that has been done."""
         if not hold.is_submitted:
             hold.is_submitted = True
+            hold.deadline_s = None  # the job has ended, and its outcome may take longer than its time limit
             if hold.stopwatch is not None:
                 hold.note_duration()
             self.pending.append(hold)

@@ -23,6 +23,7 @@ from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.direct_link import DirectLink, DirectLinks
 from logmq.api.kafka.link import CLIENT_ID, KafkaLink, connection_lost, open_link
 from logmq.api.kafka.retry import full_attempt_s, is_transient
+from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError, refusal_of
 from logmq.errors import LogMQError, Unavailable, UnknownTopic
@@ -59,6 +60,7 @@ class JobLinks:
         self._idle: dict[Address, list[KafkaLink]] = {}
         self._busy: set[KafkaLink] = set()
         self._retired: set[KafkaLink] = set()
+        self._hedged = Tasks()
         self._keepers: dict[int, KafkaLink] = {}
         """By token, the connection on which each recent lock was last taken or renewed."""
         self.held_tokens: Callable[[], Collection[int]] = tuple
@@ -76,6 +78,22 @@ class JobLinks:
     ) -> JobsResponse:
         """Make one attempt at a request. A wait for jobs ends early once `stop` is done. Raises: LogMQError."""
         return await self._use_link(request.group, timeout_s, partial(self._exchange, request, timeout_s, stop))
+
+    async def ask_hedged(self, request: JobsRequest, timeout_s: float, hedge_s: float) -> JobsResponse:
+        """As `ask`, but after each `hedge_s` without an answer, the request is also sent on a new connection.
+
+        The first outcome counts. The other attempts go on, since the broker may keep locks for their connections.
+        """
+        attempts = []
+        while True:
+            attempt = self._hedged.start(self.ask(request, timeout_s))
+            attempt.add_done_callback(_mark_error_as_retrieved)
+            attempts.append(attempt)
+
+            ended, _ = await asyncio.wait(attempts, timeout=hedge_s, return_when=asyncio.FIRST_COMPLETED)
+            if ended:
+                return ended.pop().result()
+            self._retire_idle()
 
     async def stream(self, group: str, timeout_s: float, run: UseLink) -> None:
         """Lend a connection to a stream of jobs. Raises: LogMQError; UnknownRequest from an old broker."""
@@ -119,6 +137,7 @@ class JobLinks:
 
     def close(self) -> None:
         """Close all connections, so that the broker keeps no locks for them. The next request opens a new one."""
+        self._hedged.cancel_nowait()
         self.direct.close()
         while self._retired:
             self._retired.pop().close()
@@ -136,9 +155,16 @@ class JobLinks:
                 link = idle.pop(0)
                 self.loss_count += not link.is_open
                 self._retired.add(link)
-        if len(self._retired) == retired_count and len(self._keepers) < self._prune_at:
-            return  # going through all held jobs would cost too much for each request
+        if len(self._retired) > retired_count or len(self._keepers) >= self._prune_at:
+            self._close_retired()  # going through all held jobs would cost too much for each request
 
+    def _retire_idle(self) -> None:
+        """Stop using all idle connections. Whatever has dropped one connection has probably dropped these too."""
+        while self._idle:
+            self._retired.update(self._idle.popitem()[1])
+        self._close_retired()
+
+    def _close_retired(self) -> None:
         held = self.held_tokens()
         self._keepers = {token: link for token, link in self._keepers.items() if token in held}
         self._prune_at = _TOKENS_MIN + 2 * len(self._keepers)
@@ -220,6 +246,11 @@ async def _ended_by(
         return await answer
     finally:
         stop.remove_done_callback(end_wait)
+
+
+def _mark_error_as_retrieved(attempt: asyncio.Task[JobsResponse]) -> None:
+    if not attempt.cancelled():
+        attempt.exception()
 
 
 def _key_of(request: JobsRequest) -> int:

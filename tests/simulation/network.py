@@ -154,6 +154,16 @@ class Network:
         since_s, until_s = self._silences.get(party.name, (0, 0))
         self._silences[party.name] = since_s if until_s > now_s else now_s, max(until_s, now_s + seconds)
 
+    def drop_connections(self, party: Party, noticed_s: float = 900) -> None:
+        """Let no packet of a host's open connections arrive any more, as when a NAT forgets them. New ones work.
+
+        After `noticed_s`, the kernels on both sides give those connections up.
+        """
+        for end in self._ends:
+            if party in {end.party, end.peer.party} and end.dropped_s is None:
+                end.dropped_s = self._loop.time()
+                self._loop.call_later(noticed_s, end.close, context=end.context)
+
     def lose_answers(self, party: Party, seconds: float) -> None:
         """For a time, about every second chunk that would reach a party breaks its connection instead."""
         self._losing_until_s[party.name] = self._loop.time() + seconds
@@ -202,12 +212,18 @@ class _PartyEnd(End):
     """An end whose protocol runs in its party, and whose packets meet the faults of the network."""
 
     def __init__(self, network: Network, party: Party, other: Party, protocol: Any) -> None:
-        super().__init__(protocol, Socket(lambda: network.silence_s(party, other)))
+        super().__init__(protocol, Socket(self._silence_s))
         self.party = party
+        self.dropped_s: float | None = None
         self.context = party.context.copy()
         self._network = network
         self._hosts = party.name, other.name
         self._under_way: deque[bytes] = deque()
+
+    def _silence_s(self) -> float:
+        if self.dropped_s is not None:
+            return self._loop.time() - self.dropped_s
+        return self._network.silence_s(self.party, self.peer.party)
 
     def write(self, data: Any) -> None:
         if not self.party.is_dead:  # the power may have been cut earlier in this very callback
@@ -218,8 +234,9 @@ class _PartyEnd(End):
         self._loop.call_later(self._network.delay_s(*self._hosts), self._land, context=self.context)
 
     def _land(self) -> None:
-        self._arriving.append(self._under_way.popleft())
-        self._read()
+        if self.dropped_s is None:
+            self._arriving.append(self._under_way.popleft())
+            self._read()
 
     def receive(self, data: bytes) -> None:
         if self._network.loses_answer_to(self.party):

@@ -22,6 +22,26 @@ def current_party() -> Party:
     return _current.get()
 
 
+class _Timer:
+    """One that is due while its party is frozen can still be cancelled by what runs before it."""
+
+    handle: asyncio.TimerHandle
+
+    def __init__(self, callback: Callable[..., Any], arguments: tuple[Any, ...]) -> None:
+        self._callback = callback
+        self._arguments = arguments
+
+    @property
+    def is_packet(self) -> bool:
+        return isinstance(getattr(self._callback, "__self__", None), asyncio.Transport)
+
+    def run_unless_cancelled(self) -> None:
+        is_cancelled = self.handle.cancelled()
+        del self.handle  # which refers to this timer
+        if not is_cancelled:
+            self._callback(*self._arguments)
+
+
 class Party:
     """One process. Its name is also that of its host."""
 
@@ -37,6 +57,7 @@ class Party:
         self._loop: PartyLoop = asyncio.get_running_loop()
         self._true_clock = LoopClock(self._loop)
         self._held_back: list[tuple[Callable[..., Any], tuple[Any, ...], Context | None]] = []
+        self._overdue: list[tuple[_Timer, Context | None]] = []
         self._loop.parties.append(self)
 
     def now_ms(self) -> int:
@@ -67,6 +88,17 @@ class Party:
         for callback, arguments, context in held_back:
             self._loop.call_soon(callback, *arguments, context=context or self.context.copy())
 
+        overdue, self._overdue = self._overdue, []
+        overdue.sort(key=lambda one: not one[0].is_packet)  # a real event loop reads its sockets first
+        for timer, context in overdue:
+            self._loop.call_soon(timer.run_unless_cancelled, context=context or self.context.copy())
+
+    def run_timer(self, timer: _Timer, context: Context | None) -> None:
+        if self.is_frozen:
+            self._overdue.append((timer, context))
+        else:
+            timer.run_unless_cancelled()
+
     def run(self, callback: Callable[..., Any], arguments: tuple[Any, ...], context: Context | None) -> None:
         if self.is_frozen:
             self._held_back.append((callback, arguments, context))
@@ -89,7 +121,9 @@ class PartyLoop(VirtualLoop):
     def call_at(self, when: float, callback: Callable[..., Any], *arguments: Any, context: Any = None) -> Any:
         if (party := party_of(context)) is None:
             return super().call_at(when, callback, *arguments, context=context)
-        return super().call_at(when, party.run, callback, arguments, context, context=context)
+        timer = _Timer(callback, arguments)
+        timer.handle = super().call_at(when, party.run_timer, timer, context, context=context)
+        return timer.handle
 
     def release_parties(self) -> None:
         """At the end of a run, let the tasks of all parties end when they are cancelled."""

@@ -22,5 +22,6 @@ conversions.py     changes the format of a topic
 queue_registry.py  which queues exist
 producer_ids.py    ids for idempotent producers
 waiting.py         requests that wait for one job or one key
+stalls.py          the clock of locks and sessions, which stops while the broker is stalled
 health.py          whether the broker can do its work
 """

@@ -21,6 +21,7 @@ from logmq.broker.health import Health
 from logmq.broker.migration import MARK
 from logmq.broker.producer_ids import ProducerIds
 from logmq.broker.queue_registry import QueueRegistry
+from logmq.broker.stalls import ServingClock
 from logmq.broker.tables.routing import Peering
 from logmq.broker.topic_logs import TopicLogs
 from logmq.broker.topics import Topics
@@ -79,6 +80,8 @@ class BrokerCore(TopicLogs):
         self.cluster_id = cluster_id
         self._meta = meta
         self._clock = clock
+        self.serving_clock = ServingClock(clock, store, linger_s=0 if self.alone else config.cluster_linger_ms / 1000)
+        """By this clock, locks and the sessions of groups expire. Whoever serves clients starts it."""
         self.started_ms = clock.now_ms()
         self.metrics = Metrics(store.metrics, tls_metrics)
         """Counters since the start; protocols count their requests here."""
@@ -90,7 +93,7 @@ class BrokerCore(TopicLogs):
         router = cluster.router
         settings = GroupSettings(meta, config, self.queue_registry)
         self.groups = Groups(
-            store, self.topics, settings, self.queue_registry, lambda: self.queues, config, clock, router
+            store, self.topics, settings, self.queue_registry, lambda: self.queues, config, self.serving_clock, router
         )
         """The consumer groups that this broker coordinates."""
         self.group_admin = GroupAdmin(self.groups, cluster.node)
@@ -187,6 +190,7 @@ class BrokerCore(TopicLogs):
 
     async def stop(self) -> None:
         """Store what the queues have pending, and stop the background work. Call it before the store is closed."""
+        self.serving_clock.stop()
         self.groups.coordinators.stop_rechecking()
         if "streams" in vars(self):
             await self.streams.coordinators.close()
@@ -251,6 +255,7 @@ class BrokerCore(TopicLogs):
             group_settings=self.groups.settings,
             config=self.config,
             clock=self._clock,
+            lock_clock=self.serving_clock,
             report_group=self.group_admin.report,
             new_producer_id=self.producer_ids.next,
             users=self._users,

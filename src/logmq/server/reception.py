@@ -50,6 +50,7 @@ class Reception:
         tls: TlsContext | None,
     ) -> Reception:
         """Prepare to serve clients; `stack` closes what is opened."""
+        broker.serving_clock.start()
         if config.cluster is not None:
             following = security.follow(engine.membership.on_change, engine.store.metrics.problems)
             stack.callback(asyncio.create_task(following).cancel)

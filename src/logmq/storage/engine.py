@@ -431,6 +431,10 @@ class LogStore(LedRecords, Inspectable, Protocol):
         """Call `callback` once, in a later turn, and as late as possible without delaying what it appends."""
         ...
 
+    def has_waiting_appends(self) -> bool:
+        """Whether an append has been accepted that is not committed yet."""
+        ...
+
     def linger_left_s(self) -> float:
         """For how long an append that is made now would wait for others, before its commit begins."""
         ...

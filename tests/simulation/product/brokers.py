@@ -89,6 +89,14 @@ class Host(ABC):
         self._die(down_s, silence_s=down_s)
         await self.wait_until_listening()
 
+    async def freeze(self, seconds: float) -> None:
+        """Suspend the broker for a time, as SIGSTOP does."""
+        await self.wait_until_listening()
+        party = self.party
+        party.freeze()
+        await asyncio.sleep(seconds)
+        party.thaw()
+
     def _stop(self) -> None:
         self._note_down()
         self._stopping.set()

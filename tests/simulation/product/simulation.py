@@ -73,6 +73,15 @@ class Simulation:
         """From now on, each commit on a disk and each request to the object store takes this much longer."""
         self._loop.disk_delay_s = self.services.faults.store_delay_s = seconds
 
+    async def stall_storage(self, seconds: float) -> None:
+        """For a time, no commit on a disk and no request to the object store ends. The brokers keep running."""
+        usual_s = self._loop.disk_delay_s
+        end_s = self.now_s + seconds
+        while (left_s := end_s - self.now_s) > 0:
+            self.slow_down_storage(usual_s + left_s)
+            await asyncio.sleep(0.1)
+        self.slow_down_storage(usual_s)
+
     def keep_brokers_busy(self, seconds: float) -> None:
         """From now on, work that a broker does in steps waits for up to this long between them."""
         self._loop.busy_s = seconds

@@ -17,7 +17,7 @@ import logmq
 from logmq.storage.local.journal import Journal
 
 JOB_COUNT = 200
-STEPS = {End.write: "writes", Party.run: "callbacks", Journal.sync: "syncs"}
+STEPS = {End.write: "writes", Party.run: "callbacks", Party.run_timer: "callbacks", Journal.sync: "syncs"}
 """A client writes once for each request. A callback is anything that the event loop runs, such as a step of a task."""
 
 BACKLOG_BUDGETS = {

@@ -104,7 +104,7 @@ class GroupCoordinator:
         return self.offsets.closed
 
     def now_ms(self) -> int:
-        """The time by which deadlines are set, in milliseconds of the monotonic clock."""
+        """The time by which deadlines are set, in milliseconds. It stops while the broker is stalled."""
         return int(self._clock.monotonic() * 1000)
 
     # -- the types ---------------------------------------------------------------------------------------------------

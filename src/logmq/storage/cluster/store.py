@@ -373,6 +373,10 @@ class ClusterStore:
         """See `LogStore.request_commit`."""
         self.pipeline.request_commit(callback)
 
+    def has_waiting_appends(self) -> bool:
+        """See `LogStore.has_waiting_appends`."""
+        return self.pipeline.waiting_calls > 0
+
     def linger_left_s(self) -> float:
         """See `LogStore.linger_left_s`."""
         return self.pipeline.linger_left_s()

@@ -181,6 +181,10 @@ class LocalStore:
         """See `LogStore.request_commit`."""
         self._loop.call_soon(callback)
 
+    def has_waiting_appends(self) -> bool:
+        """See `LogStore.has_waiting_appends`."""
+        return self._waiting_calls > 0
+
     def linger_left_s(self) -> float:
         """See `LogStore.linger_left_s`. A single broker does not linger."""
         return 0

@@ -28,6 +28,8 @@ class QueueServices(Struct, frozen=True):
     group_settings: GroupSettings
     config: Config
     clock: Clock
+    lock_clock: Clock
+    """It stops while the broker is stalled."""
     report_group: Callable[[str], Awaitable[GroupReport]]
     """Describes a group of any type. Raises: UnknownGroup."""
     new_producer_id: Callable[[], Awaitable[int]]

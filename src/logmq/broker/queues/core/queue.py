@@ -1,7 +1,7 @@
 """One queue at work: it locks jobs for workers, and moves jobs on as time passes. outcomes.py ends them.
 
-Every decision is made and applied without an `await` in between. Locks expire by the monotonic clock, so setting the
-date does not affect them; due times are dates.
+Every decision is made and applied without an `await` in between. Locks expire by a clock of their own, so neither
+setting the date nor a stall of the broker affects them; due times are dates.
 """
 
 from __future__ import annotations
@@ -175,6 +175,7 @@ class Queue:
         """Whether its topic was missing when it was loaded, without having been deleted."""
         self.closed: LogMQError | None = None
         self._clock = context.clock
+        self._lock_clock = context.lock_clock
         self._result_size_max = _result_size_max(context)
         self._checked_topic: TopicMetadata | None = None
         self._token = RANDOM.randrange(TOKEN_MIN, 1 << 39)
@@ -303,7 +304,7 @@ class Queue:
             if not settings.is_ordered:
                 self._forget_order()
             self.wake()
-        if self._clock.monotonic() >= self._expiry_s:
+        if self._lock_clock.monotonic() >= self._expiry_s:
             self._expire_locks()
         if self._due_ms != NEVER and not self._is_promoting and self.has_due_jobs:
             self._promote()
@@ -337,7 +338,7 @@ class Queue:
     def _on_timer(self) -> None:
         self._timer, self._timer_s = None, float("inf")
         self.advance()
-        delay_s = self._expiry_s - self._clock.monotonic()
+        delay_s = self._expiry_s - self._lock_clock.monotonic()
         if self._due_ms != NEVER:
             delay_s = min(delay_s, _TIMER_MAX_S, (self._due_ms - self._clock.now_ms()) / 1000)
         self._set_timer(max(_TIMER_MIN_S, delay_s))
@@ -388,7 +389,7 @@ class Queue:
         return self._is_promoting and jobs.deadlines.wake_ms() <= self._clock.now_ms()
 
     def _expire_locks(self) -> None:
-        now_s = self._clock.monotonic()
+        now_s = self._lock_clock.monotonic()
         now_ms = self._clock.now_ms()
         locks = [lock for lock in self.state.locks() if lock not in self._undelivered]
         next_s = min([lock.expires_s for lock in locks if lock.expires_s > now_s], default=float("inf"))
@@ -659,7 +660,7 @@ class Queue:
         return lock
 
     def _start_lock(self, lock: Lock) -> None:
-        lock.expires_s = self._clock.monotonic() + lock.duration_ms / 1000
+        lock.expires_s = self._lock_clock.monotonic() + lock.duration_ms / 1000
         if lock.expires_s < self._expiry_s:
             self._expiry_s = lock.expires_s
             self._set_timer(lock.duration_ms / 1000)

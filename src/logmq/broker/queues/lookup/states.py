@@ -106,7 +106,7 @@ def _snooze_reason(queue: Queue, id: JobId) -> str:
 
 
 def _running_report(queue: Queue, id: JobId, message: BatchRecord | None) -> JobReport:
-    clock = queue.context.clock
+    clock = queue.context.lock_clock
     lock = queue.state.partitions[id.partition].running[id.offset]
     return JobReport(
         id,

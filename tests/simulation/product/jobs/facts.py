@@ -17,6 +17,8 @@ ENDS = ("done", "failed", "cancelled", "expired")
 _RECOVERY_S = 12
 """For so long after a fault, besides the lock time, clients may still be reconnecting and jobs be backing off."""
 _RECONNECTION_S = 6
+_LOCK_STORED_S = 2
+"""A single broker hands a job out first, and then stores its lock. That may wait for a snapshot on slow storage."""
 _TICK_S = 0.001
 """A broker rounds a time of arrival down to whole milliseconds."""
 _NOT_CLIENTS = ("broker", "the object store", "everyone")
@@ -46,12 +48,30 @@ class Facts:
         return not any(fault.overlaps(start_s, end_s) for fault in self._faults_of_brokers)
 
     def may_have_lost_lock(self, run: Run, by_s: float) -> bool:
-        """A lock is lost only if a fault keeps its worker from renewing it, or the job from reaching the worker."""
-        return self.was_held_up(run) or any(fault.overlaps(run.started_s, by_s) for fault in self._faults_for(run))
+        """A lock is lost only if a running broker cannot hear its worker, or a crash comes before it is stored."""
+        taken_s = self._earliest_taken_s(run)
+        return any(self._may_cost_lock(fault, run) for fault in self._faults_for(run) if fault.overlaps(taken_s, by_s))
+
+    def _may_cost_lock(self, fault: Period, run: Run) -> bool:
+        if fault.subject in {run.worker, "everyone"}:
+            return fault.kind != "dropped connections"
+        if fault.kind in {"kill", "power cut"} and self.settings.broker_count == 1:
+            return fault.began_s <= self._lock_stored_s(run)
+        return fault.kind == "cut off"
+
+    def _lock_stored_s(self, run: Run) -> float:
+        stored_s = run.started_s + _LOCK_STORED_S
+        for fault in self._faults_of_brokers:
+            if fault.kind in {"freeze", "stalled storage", "busy"} and fault.overlaps(run.started_s, stored_s):
+                stored_s = fault.ended_s + _LOCK_STORED_S
+        return stored_s
+
+    def _earliest_taken_s(self, run: Run) -> float:
+        return run.started_s - self.settings.lock_s - (_RECONNECTION_S if self.settings.prefetch else 0)
 
     def was_held_up(self, run: Run) -> bool:
         """Whether a fault may have kept the job, or news about it, from its worker until just before the run."""
-        start_s = run.started_s - self.settings.lock_s - (_RECONNECTION_S if self.settings.prefetch else 0)
+        start_s = self._earliest_taken_s(run)
         faults = [fault for fault in self._faults_for(run) if fault.overlaps(start_s, run.started_s)]
         return any(self.settings.prefetch or fault.subject == run.worker or fault.kind == "cut off" for fault in faults)
 

@@ -37,6 +37,16 @@ class Faults:
         period.ended_s = history.now_s()
         history.note(f"over: {kind}")
 
+    async def _wait_for_a_long_run(self) -> None:
+        """Most jobs are too short to have their locks renewed. This waits a few seconds for one that is not."""
+        history = self._history
+        for _ in range(50):
+            started_by_s = history.now_s() - history.settings.lock_s / 2
+            runs = [run for job in history.jobs for run in job.runs if run.outcome == "running"]
+            if any(run.started_s < started_by_s for run in runs):
+                return
+            await asyncio.sleep(0.1)
+
     # -- brokers -------------------------------------------------------------------------------------------------------
 
     async def _restart(self, seconds: float) -> None:
@@ -50,6 +60,15 @@ class Faults:
     async def _cut_power(self, seconds: float) -> None:
         with self.during("power cut", (host := self._choose_host()).name):
             await host.cut_power(seconds / 2)
+
+    async def _freeze_broker(self, seconds: float) -> None:
+        await self._wait_for_a_long_run()
+        with self.during("freeze", (host := self._choose_host()).name):
+            await host.freeze(seconds)
+
+    async def _stall_storage(self, seconds: float) -> None:
+        with self.during("stalled storage", "brokers"):
+            await self._simulation.stall_storage(seconds)
 
     async def _cut_off_broker(self, seconds: float) -> None:
         """Clients and other brokers cannot reach it, while it still reaches etcd and the object store."""
@@ -106,6 +125,12 @@ class Faults:
             worker.party.freeze()
             await asyncio.sleep(seconds)
             worker.party.thaw()
+
+    async def _drop_connections_of_worker(self, worker: Worker, seconds: float) -> None:
+        await self._wait_for_a_long_run()
+        with self.during("dropped connections", worker.party.name):
+            self._network.drop_connections(worker.party, seconds)
+            await asyncio.sleep(seconds)
 
     async def _cut_off_worker(self, worker: Worker, seconds: float) -> None:
         with self.during("cut off", worker.party.name):

@@ -183,6 +183,16 @@ def _running_at_start_of(facts: Facts, run: Run) -> list[Run]:
 
 
 @rule
+def a_healthy_worker_keeps_its_job(facts: Facts) -> Findings:
+    """It outlasts a stall or restart of the broker, and the loss of its connections. (reference/python.md#long-jobs)"""
+    for job in facts.jobs:
+        for run, following in pairwise(job.runs):
+            had_lock = not facts.may_have_lost_lock(run, following.started_s)
+            if run.outcome == "return" and had_lock and not facts.may_have_lost_lock(following, following.started_s):
+                yield f"{job} has run again, although {run.worker} had finished it", [job]
+
+
+@rule
 def one_at_a_time(facts: Facts) -> Findings:
     """A job runs on one worker at a time, and so do the jobs with one key. (jobs/order.md, duplicates.md)"""
     for run in facts.runs:

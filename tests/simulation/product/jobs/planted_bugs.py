@@ -9,11 +9,13 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from logmq.api.jobs import locks
 from logmq.broker.queues.gate import parent_watch
 from logmq.broker.queues.gate.conditions import Conditions
 from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.records.job_index import JobIndex
 from logmq.broker.queues.records.results import Results
+from logmq.broker.stalls import ServingClock
 from logmq.protocols.http.handlers import records
 
 Patch = pytest.MonkeyPatch
@@ -44,6 +46,16 @@ def a_long_poll_is_never_woken(patch: Patch) -> None:
         return await wait_for_client(request, asyncio.sleep(int(request.query_params["timeout_ms"]) / 1000))
 
     patch.setattr(records, "wait_for_client", wait_until_timeout)
+
+
+@planted("a_healthy_worker_keeps_its_job", seed=1000)
+def a_stall_counts_against_workers(patch: Patch) -> None:
+    patch.setattr(ServingClock, "start", lambda _: None)
+
+
+@planted("a_healthy_worker_keeps_its_job", seed=1001)
+def a_renewal_waits_for_a_dropped_connection(patch: Patch) -> None:
+    patch.setattr(locks, "_HEDGE_MIN_S", 3600)
 
 
 def a_parent_that_ends_during_its_lookup_is_missed(patch: Patch) -> None:

@@ -18,9 +18,9 @@ NEW_TASK = "load"
 _OPTIONS = ("delay", "priority", "key order", "expiry", "deduplication", *2 * ("parents", "unique", "exclusive"))
 _BEHAVIOURS = ("raise", "reject", "snooze", "hang")
 _OPERATIONS = ("retry", "retry", "retry", "retry task", "hurry", "cancel", "cancel task", "purge", "pause")
-_BROKER_FAULTS = ("restart", "kill broker", "cut power", "lose answers")
+_BROKER_FAULTS = ("restart", "kill broker", "cut power", "lose answers", "freeze broker", "stall storage")
 _CLUSTER_FAULTS = ("refuse writes", "refuse writes", "slow store", "cut off broker")
-_WORKER_FAULTS = ("stop worker", "kill worker", "freeze worker", "cut off worker")
+_WORKER_FAULTS = ("stop worker", "kill worker", "freeze worker", "cut off worker", "drop connections of worker")
 _SURROUNDINGS = (
     "limits",
     "prefetch",

@@ -304,7 +304,7 @@ def test_a_constant_that_was_never_valid_gives_way_if_the_worker_refuses_it(befo
 
 
 @with_both_marks
-@pytest.mark.parametrize(("before", "after"), [((int | None, None), (int, 5)), ((str, "a"), (int, None))])
+@pytest.mark.parametrize(("before", "after"), [((int | str, "a"), (int, 5)), ((str, "a"), (int, None))])
 def test_a_constant_that_was_valid_does_not_give_way(before, after, written):
     stored = written(store(create_model("Report", part=before)()))
     with pytest.raises(ValueError, match="part"):

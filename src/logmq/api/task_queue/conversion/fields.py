@@ -145,6 +145,7 @@ class Place:
         """The name under which its field is usually written."""
         of_models = [one for one in fields if one.info is not None]
         self.has_factory = any(has_factory(one.info) for one in of_models)
+        self.has_default = any(not one.info.is_required() for one in of_models)
         self.defaults_to_none = any(one.info.default is None for one in of_models)
         self.is_exact = all(is_declared_in_full(one.info.annotation) and not _has_hooks(one) for one in of_models)
         """Whether the annotation alone decides on the JSON, and on what is made of that."""

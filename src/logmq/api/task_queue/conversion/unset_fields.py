@@ -3,7 +3,8 @@
 pydantic validates its input, but not defaults. So a constant default is left out of the input, as in the caller's code,
 and the value of a default factory is put in, so that the factory does not run again. Whatever was left out is compared
 with what is stored, and put in if it differs. A stored value therefore arrives, or decoding fails. The exception is a
-constant that was never valid input: it gives way to the reader's default.
+constant that was never valid input: it gives way to the reader's default. After a failure, so does a `None` that
+no longer fits (outdated_nones.py).
 """
 
 from __future__ import annotations
@@ -187,6 +188,7 @@ class _Decoding:
                 replaced |= invalid
 
         if value is not first:
+            self._check_nones_kept(first, value)
             _copy_fields_set(first, value)
         if self._given:
             self._unset_given(value)
@@ -236,6 +238,13 @@ class _Decoding:
         marked = {unset for key, unset in unset_in(self._tree) if key in keys and unset.mark is Mark.INVALID}
         parts = _marked_parts(self._tree, value)
         return marked | {unset for unset, part in parts if part.key in keys and _looks_invalid(unset, part)}
+
+    def _check_nones_kept(self, first: object, value: object) -> None:
+        """A union does not refuse a `None` that its model refuses, but chooses another member. Raises: ValueError."""
+        kept = {unset for unset, _ in _marked_parts(self._tree, value)}
+        for unset, part in _marked_parts(self._tree, first):
+            if unset.tree is None and part.value is not None and unset not in kept:
+                raise ValueError(f"{type(part.model).__name__}.{part.name} does not accept None")
 
     def _differing_in(self, value: object) -> set[Unset]:
         """The unset fields for which a value does not have what is stored."""

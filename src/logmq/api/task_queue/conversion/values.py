@@ -22,6 +22,7 @@ from logmq.api.task_queue.conversion.changes import Change, find_change, find_dr
 from logmq.api.task_queue.conversion.fields import Place, has_set
 from logmq.api.task_queue.conversion.fields import by_name as _by_name
 from logmq.api.task_queue.conversion.marked_json import set_part
+from logmq.api.task_queue.conversion.outdated_nones import UnsetNones
 from logmq.api.task_queue.conversion.secrets import declares_secrets, may_have_secrets, revealed_json, secret_paths
 from logmq.api.task_queue.conversion.unset_fields import as_inexact, decode_marked, with_marks
 from logmq.wire.masking import JsonPath
@@ -93,7 +94,7 @@ class ValueType:
 
     def _encoders_for(self, encode: Callable[..., bytes]) -> list[Callable[[Any], bytes]]:
         return [
-            library.checking(Conversions(partial(encode, dump, self.decode), self.decode)).encode
+            library.checking(Conversions(partial(encode, dump, self._decode_as_stored), self._decode_as_stored)).encode
             for library in self._libraries
             for dump in (map(_Dump.revealing, library.dumps) if self.may_have_secrets else library.dumps)
         ]
@@ -138,6 +139,14 @@ class ValueType:
 
     def decode(self, stored: bytes) -> Any:
         """The value with this JSON. Raises: whatever a validator raises."""
+        try:
+            return self._decode_as_stored(stored)
+        except Exception:
+            if not (nones := UnsetNones(stored, self._place)):
+                raise
+        return nones.decode_without_misfits(self._decode_as_stored)
+
+    def _decode_as_stored(self, stored: bytes) -> Any:
         if len(self._libraries) == 1:
             return _load(self._libraries[0], self._place, stored)
         return next(_successes([partial(_load_whole, library, self._place) for library in self._libraries], stored))

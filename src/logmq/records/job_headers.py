@@ -14,6 +14,7 @@ logmq-job-even-if-failed  `true` lets it run once they have ended in any way
 logmq-job-unique          a key. Of the jobs of its task that have this key and have not started, only one is kept
 logmq-job-exclusive       a key. The jobs of its task that have this key run one at a time
 logmq-job-max-per-key     a number from 1 to 10,000. So many jobs with its exclusive key may run at once
+logmq-job-line            another exclusive key. The jobs with its own key count as jobs with that one
 
 The broker adds the last header to a job whose producer has set its timestamp, in two cases: the job is due at once and
 expires after a duration, or it has a deduplication id and a timestamp that is far from the broker's clock.
@@ -46,8 +47,9 @@ EVEN_IF_FAILED = "logmq-job-even-if-failed"
 UNIQUE = "logmq-job-unique"
 EXCLUSIVE = "logmq-job-exclusive"
 MAX_PER_KEY = "logmq-job-max-per-key"
+LINE = "logmq-job-line"
 ARRIVED = "logmq-job-arrived"
-_CONDITIONS = frozenset({EXPIRES, AFTER, EVEN_IF_FAILED, UNIQUE, EXCLUSIVE, MAX_PER_KEY})
+_CONDITIONS = frozenset({EXPIRES, AFTER, EVEN_IF_FAILED, UNIQUE, EXCLUSIVE, MAX_PER_KEY, LINE})
 
 _DEAD_LETTER = "__dlq.errors.topic"
 """Every dead letter has this header. Its deduplication id is that of its job, which several groups may have failed."""
@@ -83,6 +85,7 @@ class Conditions(NamedTuple):
     unique: bytes | None = None
     exclusive: bytes | None = None
     max_per_key: int = 1
+    line: bytes | None = None
 
     @property
     def involve_other_jobs(self) -> bool:
@@ -218,6 +221,7 @@ def read_conditions(headers: Iterable[tuple[str, bytes | None]], due_ms: int) ->
         _parse_key(UNIQUE, values[UNIQUE]) if UNIQUE in values else None,
         _parse_key(EXCLUSIVE, values[EXCLUSIVE]) if EXCLUSIVE in values else None,
         _parse_max_per_key(values[MAX_PER_KEY], has_key=EXCLUSIVE in values) if MAX_PER_KEY in values else 1,
+        _parse_key(LINE, values[LINE]) if LINE in values and EXCLUSIVE in values else None,
     )
 
 

@@ -13,11 +13,13 @@ import msgspec
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
-from logmq.records.job_headers import EXCLUSIVE, UNIQUE
+from logmq.records.job_headers import EXCLUSIVE, LINE, UNIQUE
 from logmq.records.records import BatchRecord
 from logmq.wire.celery_messages import hides_arguments
 
 MASK = "**********"
+_KEYS = frozenset({UNIQUE, EXCLUSIVE, LINE})
+"""These headers are hashes of the arguments, against which a guessed password could be checked."""
 
 JsonPath: TypeAlias = tuple[str | int, ...]
 """The keys and indexes that lead to a part of some JSON."""
@@ -43,8 +45,7 @@ def masked(message: BatchRecord, *, in_doubt: bool = True) -> BatchRecord:
     if not (paths := _secrets_in(value)):
         return message
 
-    # These keys are hashes of the arguments, against which a guessed password could be checked.
-    headers = [(name, MASK.encode() if name in {UNIQUE, EXCLUSIVE} else field) for name, field in message.headers]
+    headers = [(name, MASK.encode() if name in _KEYS else field) for name, field in message.headers]
     return replace(message, value=_masked_json(value, paths), headers=tuple(headers))
 
 

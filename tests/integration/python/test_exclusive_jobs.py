@@ -5,6 +5,7 @@ from collections import defaultdict
 
 import pytest
 import sqlalchemy as sa
+from pydantic import BaseModel
 from tests.integration.outbox.shop import new_shop, relay_batch
 
 import logmq
@@ -112,6 +113,24 @@ def test_the_jobs_of_an_exclusive_key_share_a_partition_however_they_are_sent(br
         partitions[job.headers[EXCLUSIVE]].add(job.partition)
     assert [len(found) for found in partitions.values()] == [1] * len(numbers)
     assert len(set.union(*partitions.values())) > 1
+
+
+class Account(BaseModel):
+    id: int
+    region: str = "eu"
+
+
+@pytest.mark.parametrize("options", [{"exclusive": lambda call: (call.arguments["account"],)}, {"unique": True}])
+def test_equal_models_exclude_each_other_and_share_a_partition(broker, options):
+    @broker.task(name="deposit", **options)
+    def deposit(account: Account) -> None: ...
+
+    broker.create_topic(TOPIC, 4)
+    for id in range(5):
+        jobs = [deposit.enqueue(Account(id=id)), deposit.enqueue(Account(id=id, region="eu"))]
+        assert len({job.id.partition("-")[0] for job in jobs}) == 1
+    info = broker.queue("tasks", TOPIC).info()
+    assert (info.ready, info.delayed) == (5, 5)
 
 
 def test_a_message_key_or_a_partition_takes_precedence_over_the_exclusive_key(broker):

@@ -1,4 +1,7 @@
-"""Two calls have the same unique and exclusive keys if, and only if, the task gets equal arguments."""
+"""Two calls have the same unique and exclusive keys if, and only if, the task gets equal arguments.
+
+Keys that differ only in their spelling share a line.
+"""
 
 import dataclasses
 import enum
@@ -16,7 +19,7 @@ from pydantic import BaseModel, Field, HttpUrl
 
 import logmq
 from logmq.api.task_queue.enqueueing import BoundTask, enqueueing
-from logmq.records.job_headers import EXCLUSIVE
+from logmq.records.job_headers import EXCLUSIVE, LINE
 
 NOTHING = object()
 
@@ -52,7 +55,21 @@ class Event(msgspec.Struct, tag=True, rename="camel"):
     amounts: set[Decimal]
 
 
-def key(kind, value, default=NOTHING, **options):
+class Tag(BaseModel, frozen=True):
+    color: str = "red"
+    name: str
+
+
+def key(*arguments, **options):
+    return headers_of(*arguments, **options)[EXCLUSIVE].decode()
+
+
+def line(*arguments, **options):
+    headers = headers_of(*arguments, **options)
+    return headers.get(LINE, headers[EXCLUSIVE]).decode()
+
+
+def headers_of(kind, value, default=NOTHING, **options):
     def function(value): ...
 
     function.__annotations__ = {"value": kind}
@@ -60,7 +77,7 @@ def key(kind, value, default=NOTHING, **options):
     with logmq.Client("127.0.0.1:1") as mq:  # which is never asked
         call = BoundTask(mq.task(function, **(options or {"unique": True})), [] if value is NOTHING else [value], {})
         with enqueueing(mq, [call]) as (message,):
-            return dict(message.headers)[EXCLUSIVE].decode()
+            return dict(message.headers)
 
 
 @pytest.mark.parametrize("options", [{"unique": True}, {"exclusive": True}, {"unique": lambda call: call.arguments}])
@@ -155,3 +172,32 @@ def test_a_default_counts_as_the_task_gets_it(kind, default, given, is_same):
 def test_ordinary_calls_have_the_keys_of_release_0_2_0(kind, value, expected):
     """Otherwise exclusive jobs could run at the same time during a deployment."""
     assert key(kind, value) == expected
+    assert LINE not in headers_of(kind, value)
+
+
+@pytest.mark.parametrize("option", ["exclusive", "unique"])
+@pytest.mark.parametrize("rule", [True, lambda call: call.arguments["value"]])
+@pytest.mark.parametrize(
+    ("kind", "one", "other"),
+    [
+        (Patch, Patch(), Patch(Name=None)),
+        (Patch, Patch(Name=None), Patch(shelves=set())),
+        (Query, Query(), Query(states=["open"], color=Color.RED)),
+        (Order, Order(id=UUID(int=1)), Order(id=UUID(int=1), patch=Patch(Name=None))),
+        (dict[int, tuple[Page]], {1: (Page(patch=Patch()),)}, {1: (Page(patch=Patch(Name=None)),)}),
+        (set[Tag], {Tag(name="a"), Tag(name="b")}, {Tag(name="a", color="red"), Tag(name="b")}),
+    ],
+)
+def test_equal_keys_share_a_line(kind, one, other, option, rule):
+    assert key(kind, one, **{option: rule}) != key(kind, other, **{option: rule})
+    assert line(kind, one, **{option: rule}) == line(kind, other, **{option: rule})
+
+
+def test_a_default_that_is_passed_shares_the_line_of_one_that_is_left_out():
+    assert line(Any, NOTHING, Color.RED) == line(Any, "red", Color.RED)
+    assert line(Patch, NOTHING, Patch()) == line(Patch, Patch(Name=None), Patch())
+
+
+def test_unequal_keys_share_no_line():
+    assert line(Tag, Tag(name="a", color="red")) != line(Tag, Tag(name="b", color="red"))
+    assert line(float | None, NOTHING, math.inf) != line(float | None, None, math.inf)

@@ -97,7 +97,8 @@ class ValueCodec:
             if type(headers) is OptionalHeaders and key is None and value_size is not NULL:
                 optional_size = len(encoded_headers)
             if key is None and encoded_headers.rfind(_EXCLUSIVE_NAME) >= 0:  # saves most messages the next step
-                exclusive_key = dict(header_bytes(headers)).get(job_headers.EXCLUSIVE)
+                by_name = dict(header_bytes(headers))
+                exclusive_key = by_name.get(job_headers.LINE) or by_name.get(job_headers.EXCLUSIVE)
         body = b"".join((key_size, key or b"", value_size, value, encoded_headers))
 
         if partition is not None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias, cast
 from uuid import UUID
 
 from logmq.api.arguments.values import Duration, duration_ms, milliseconds
-from logmq.api.task_queue.keys import key_of
+from logmq.api.task_queue.keys import Key, key_of
 from logmq.api.task_queue.signature import TaskSignature
 from logmq.arguments import check_count, checked
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_PARENTS_MAX, JOBS_PER_KEY_MAX
@@ -98,7 +98,9 @@ class JobConditions(NamedTuple):
         unique = _key_of(self.unique, call, stored)
         exclusive = unique if self.exclusive is None else _key_of(self.exclusive, call, stored)
         keys = [(job_headers.UNIQUE, unique), (job_headers.EXCLUSIVE, exclusive)]
-        headers += [(name, key) for name, key in keys if key is not None]
+        headers += [(name, key.own) for name, key in keys if key is not None]
+        if exclusive is not None and exclusive.line != exclusive.own:
+            headers.append((job_headers.LINE, exclusive.line))
         if self.exclusive and self.max_per_key > 1:
             headers.append((job_headers.MAX_PER_KEY, b"%d" % self.max_per_key))
         return headers
@@ -149,7 +151,7 @@ def _checked_rule(rule: KeyRule, name: str) -> KeyRule:
     return rule
 
 
-def _key_of(rule: KeyRule | None, call: TaskCall, stored: Call | None) -> bytes | None:
+def _key_of(rule: KeyRule | None, call: TaskCall, stored: Call | None) -> Key | None:
     if rule is None or rule is False:
         return None
     signature = cast(TaskSignature, call._task._signature)  # only tasks have conditions

@@ -2,6 +2,10 @@
 
 A key is a hash, so that it takes little room. Its input is stored data, since the jobs of two releases must agree: JSON
 with sorted objects and sets. A difference that JSON would hide is written as `{"\\u0000<remark>": value}`.
+
+Values can be equal although they are spelled differently, such as a model that sets a field to its default and one that
+does not. A task can tell them apart, so their keys differ. To exclude each other, their jobs share a *line*: the key
+without the remarks on spelling.
 """
 
 from __future__ import annotations
@@ -9,11 +13,11 @@ from __future__ import annotations
 import dataclasses
 import hashlib
 import os
-from collections.abc import Set
+from collections.abc import Iterable, Set
 from contextlib import suppress
 from inspect import Parameter
 from math import isfinite
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -26,12 +30,47 @@ _KEY_SIZE = 16
 _NO_FORM = (TypeError, ValueError, RecursionError)
 _CONTAINERS = (dict, list, tuple)
 _EXACT_TYPES = frozenset({type(None), bool, int, str})
+_REMARKS_ON_SPELLING = frozenset({"\0given", "\0set", "\0unset"})
+_START_OF_REMARKS = b'{"\\u0000'
 
 
-def key_of(value: object) -> bytes:
+class Key(NamedTuple):
+    """The hashes of a value."""
+
+    own: bytes
+    line: bytes
+    """The same as `own` for the usual spelling."""
+
+
+class _SortedAsJson(list[Any]):
+    """The items of a set whose members have no order. Remarks affect their places."""
+
+    def __init__(self, items: Iterable[Any]) -> None:
+        super().__init__(sorted(items, key=msgspec.json.encode))
+
+
+def key_of(value: object) -> Key:
     """The key of a value. Raises: TypeError, RecursionError."""
-    encoded = msgspec.json.encode(_canonical_form(value))
+    form = _canonical_form(value)
+    encoded = msgspec.json.encode(form)
+    own = _hash(encoded)
+    if _START_OF_REMARKS not in encoded:
+        return Key(own, own)
+    return Key(own, _hash(msgspec.json.encode(_without_spelling(form))))
+
+
+def _hash(encoded: bytes) -> bytes:
     return hashlib.blake2b(encoded, digest_size=_KEY_SIZE).hexdigest().encode()
+
+
+def _without_spelling(form: Any) -> Any:
+    if isinstance(form, list):
+        return type(form)(map(_without_spelling, form))
+    if not isinstance(form, dict):
+        return form
+    if len(form) == 1 and form.keys() <= _REMARKS_ON_SPELLING:
+        return _without_spelling(*form.values())
+    return {name: _without_spelling(part) for name, part in form.items()}
 
 
 def argument_input(received: object, stored: bytes, default: object) -> object:
@@ -111,6 +150,8 @@ def _canonical(plain: Any, value: object) -> Any:
     if isinstance(plain, dict):
         return {key: _part(plain[key], parts.get(key)) for key in sorted(plain)}
     items = [_part(item, parts.get(index)) for index, item in enumerate(plain)]
+    if isinstance(value, _SortedAsJson):  # from `argument_input`
+        return _SortedAsJson(items)
     value = without_root(value)
     return _sorted(items, value) if isinstance(value, Set) else items
 
@@ -152,4 +193,4 @@ def _sorted(items: list[Any], members: Set[Any]) -> Any:
     if not has_set(list(members)):  # sorting does not fail for sets, but `<` only finds subsets
         with suppress(TypeError):
             return _canonical_form(sorted(members))
-    return sorted(items, key=msgspec.json.encode)
+    return _SortedAsJson(items)

@@ -8,6 +8,7 @@ from contextlib import suppress
 from itertools import count
 from typing import NamedTuple
 
+from pydantic import BaseModel
 from tests.simulation.parties import Party, current_party
 from tests.simulation.product.jobs.history import History, Job, Period, Run
 from tests.simulation.product.jobs.program import DAY_S, NEW_TASK, TASKS, Call, Program
@@ -39,6 +40,18 @@ class Worker(NamedTuple):
     working: asyncio.Task[None]
     stop: asyncio.Event
     queues: Sequence[str]
+
+
+class ExclusiveKey(BaseModel):
+    """Equal keys come in three spellings."""
+
+    name: str
+    region: str = "eu"
+    shard: int = 0
+
+    @classmethod
+    def of(cls, name: str, spelling: int) -> ExclusiveKey:
+        return [cls(name=name), cls(name=name, region="eu"), cls(name=name, shard=0)][spelling % 3]
 
 
 class Application:
@@ -136,7 +149,7 @@ class Application:
             after=[parent.uuid for parent in job.parents] or None,
             even_if_failed=call.even_if_failed or None,
             unique=call.unique,
-            exclusive=call.exclusive,
+            exclusive=call.exclusive and (lambda _: ExclusiveKey.of(call.exclusive, call.number)),
             max_per_key=call.max_per_key if call.exclusive else None,
             key=call.key,
             expires=call.expires_s,

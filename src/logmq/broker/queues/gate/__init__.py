@@ -6,5 +6,6 @@ dependencies.py   a job waits for its parents
 parent_watch.py   learns how parents end; verdicts.py says what that means for their children
 uniqueness.py     equal calls are merged
 exclusion.py      a job waits until it is due, and until its exclusive key has room
+shared_lines.py   which exclusive keys count as one
 jobs.py           where a job is, and what its message asks for
 """

@@ -192,7 +192,8 @@ class Conditions:
             unique = Columns.of(
                 [(job.offset, short_hash(job.call), 0) for job in some if job.call and job in mergeable]
             )
-            queue.apply(Cleared(queue.state.number, index, cleared.pack(), unique.pack()))
+            lines = Columns.of([(job.offset, job.line, 0) for job in some if job.line != NO_KEY])
+            queue.apply(Cleared(queue.state.number, index, cleared.pack(), unique.pack(), lines.pack()))
             self.uniqueness.add(source, unique)
             self.exclusion.add(source, cleared)
             self._count_as_due_now(

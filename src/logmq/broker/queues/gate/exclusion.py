@@ -2,10 +2,13 @@
 
 All of this follows from the state: a cleared job holds its key unless it is gated, and the place of a gated one is its
 due time. So a key is held by a job and never outlives it, whatever happens to a worker or to the broker.
+
+The key for which a job waits is that of its line, which is its *own key* unless shared_lines.py says otherwise.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import count, takewhile
@@ -13,6 +16,7 @@ from itertools import count, takewhile
 from logmq.broker.queues.core.key_lines import KeyLines, Row
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate.jobs import NO_KEY, Source
+from logmq.broker.queues.gate.shared_lines import SharedLines
 from logmq.broker.queues.state.changes import Requeued
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, Entry, JobList
 from logmq.clock import Clock
@@ -43,6 +47,11 @@ class Exclusion:
         """The keys that have more than holders in their lines."""
         self._stuck = set[int]()
         """The keys that no job in line can borrow, until one joins it or any job ends."""
+        self._shared = SharedLines()
+        self._unmoved = set[int]()
+        """The keys that have begun to share a line, and still have jobs in their own."""
+        self._moving: tuple[int, ...] = ()
+        """The two lines between which jobs are being moved. They admit no job meanwhile."""
         self._sources: dict[int, Source] = {}
         self._freed: list[int] = []
         self._admitted = defaultdict[Source, list[Entry]](list)
@@ -53,18 +62,27 @@ class Exclusion:
         self.early.clear()
         self._contended.clear()
         self._turns.clear()
+        self._shared = SharedLines()
         self._lines = KeyLines(_ROW_WIDTH)
 
     def add(self, source: Source, cleared: Columns) -> None:
         """Take in jobs of `PartitionState.cleared`, or note that they have other due times."""
         self._sources[source.number] = source
+        if source.jobs.lines.count:
+            for offset, own_key, _ in cleared.entries():
+                if (named := source.jobs.lines.get(offset)) is not None:
+                    self._shared.assign(own_key, source, offset, named[1])
+                    self._note_unmoved(own_key)
+
         gated = source.jobs.gated.get_many(cleared.offsets.tolist())
         self.early.setdefault(source, DueList()).update(gated)
         if len(gated.offsets) < len(cleared.offsets):
             waiting = set(gated.offsets)
-            for offset, key, _ in cleared.entries():
-                if key != NO_KEY and offset not in waiting:
-                    self._lines.add(_holder(key, source, offset))
+            for offset, own_key, _ in cleared.entries():
+                if own_key != NO_KEY and offset not in waiting:
+                    self._lines.add(_holder(self._shared.line_of_job(own_key, source, offset), source, offset))
+                    if self._shared.line_of_key(own_key) != own_key:
+                        self._note_unmoved(own_key)
 
     def remove(self, source: Source, offsets: list[int]) -> None:
         """Forget jobs. Call it while the state still has them, and `pass_keys_on` afterwards."""
@@ -72,7 +90,8 @@ class Exclusion:
             self.early[source].remove(offsets)
         self._stuck.clear()
         turns = self._turns[source]
-        for offset, key, _ in filter(None, map(source.jobs.cleared.get, offsets)):
+        for offset, own_key, _ in filter(None, map(source.jobs.cleared.get, offsets)):
+            key = self._shared.remove(own_key, source, offset)
             if key in self._contended:  # also if it has only waited: the next job may have a higher limit
                 self._freed.append(key)
             if turns.count and (waiting := turns.get(offset)) is not None:
@@ -90,7 +109,9 @@ class Exclusion:
     def holder_before(self, source: Source, offset: int) -> tuple[Source, int] | None:
         """A job that holds the key for which this one is in line."""
         entry = source.jobs.cleared.get(offset)
-        row = None if entry is None or entry[1] == NO_KEY else self._lines.first_from((entry[1],))
+        if entry is None or entry[1] == NO_KEY:
+            return None
+        row = self._lines.first_from((self._shared.line_of_job(entry[1], source, offset),))
         if row is None or row[1] != _HOLDING or source.due_ms(offset) > self._clock.now_ms():
             return None
         return self._job_in(row)
@@ -103,6 +124,9 @@ class Exclusion:
 
     async def start_due(self) -> None:
         """Release the jobs that have become due, or put them in line."""
+        while self._unmoved:
+            await self._move_to_shared_line(self._unmoved.pop())
+
         now_ms = self._clock.now_ms()
         while self.due_ms() <= now_ms:
             due = self._pop_due(now_ms)
@@ -126,7 +150,8 @@ class Exclusion:
     def _line_up(self, source: Source, offset: int, due_ms: int) -> None:
         if (cleared := _still_waiting(source, offset, due_ms)) is None:
             return
-        _, key, limit = cleared
+        _, own_key, limit = cleared
+        key = self._shared.assign(own_key, source, offset)
         if key == NO_KEY or (key not in self._contended and self._holder_count(key) < limit):
             self._admit(key, source, offset)
         else:
@@ -147,6 +172,30 @@ class Exclusion:
         self._turns[source].pop_one(offset)
         self._lines.discard(row)
 
+    # -- sharing a line ------------------------------------------------------------------------------------------------
+
+    def _note_unmoved(self, own_key: int) -> None:
+        if self._lines.first_from((own_key,)) is not None:
+            self._unmoved.add(own_key)
+
+    async def _move_to_shared_line(self, own_key: int) -> None:
+        """Move the jobs of a key that have named no line. They keep their places, also those that hold the key."""
+        keys = (own_key, self._shared.line_of_key(own_key))
+        self._moving = keys
+        for number, row in enumerate(self._rows_from((own_key,)), 1):
+            source, offset = self._job_in(row)
+            if (cleared := source.jobs.cleared.get(offset)) is not None and cleared[1] == own_key:
+                self._lines.discard(row)
+                self._lines.add((self._shared.assign(own_key, source, offset), *row[1:]))
+            if number % _JOBS_PER_TURN == 0:
+                await asyncio.sleep(0)
+        self._moving = ()
+
+        self._contended.update(dict.fromkeys(keys))
+        self._stuck.clear()
+        self._freed += keys
+        self.pass_keys_on()
+
     # -- getting a key -------------------------------------------------------------------------------------------------
 
     def _holder_count(self, key: int) -> int:
@@ -157,6 +206,8 @@ class Exclusion:
 
     def _admit_from_line(self, key: int) -> None:
         """Admit each job at the front while fewer jobs hold the key than its own limit."""
+        if key in self._moving:
+            return
         while (row := self._lines.first_from((key, _WAITING))) is not None:
             source, offset = self._job_in(row)
             if (cleared := _still_waiting(source, offset, row[1] - _WAITING)) is not None:
@@ -192,6 +243,8 @@ class Exclusion:
         """Walk a line once, and give the places of these holders to the first jobs that key order does not hold up."""
         self._stuck.add(key)
         for row in self._rows_from((key, _WAITING)):
+            if key in self._moving:
+                return
             other, offset = self._job_in(row)
             if _still_waiting(other, offset, row[1] - _WAITING) and not other.queue.chains.is_follower(
                 other.partition, offset

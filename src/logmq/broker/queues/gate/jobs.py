@@ -71,12 +71,14 @@ class Job(Struct, eq=False, gc=False):
     """For a unique job, a digest of its task, its key and its parents. Only jobs with the same one are merged."""
     exclusive_key: int
     max_per_key: int
+    line: int
+    """The exclusive key whose line it shares, or `NO_KEY`."""
 
     @classmethod
     def of(cls, source: Source, message: BatchRecord, conditions: Conditions) -> Job:
         """The job of a message that has these conditions."""
         task, uuid = identity_of(message)
-        unique, exclusive = conditions.unique, conditions.exclusive
+        unique = conditions.unique
         return cls(
             source,
             message.offset,
@@ -84,14 +86,19 @@ class Job(Struct, eq=False, gc=False):
             has_parents=bool(conditions.after),
             has_message_key=message.key is not None,
             call=None if unique is None else _digest(b"%a %b %b" % (task, conditions.after, unique)),
-            exclusive_key=NO_KEY if exclusive is None else short_hash(_digest(b"%a %b" % (task, exclusive))),
+            exclusive_key=_hash_of_key(task, conditions.exclusive),
             max_per_key=conditions.max_per_key,
+            line=_hash_of_key(task, conditions.line),
         )
 
     @property
     def id(self) -> JobId:
         """Its id in its queue."""
         return JobId(self.source.partition, self.offset)
+
+
+def _hash_of_key(task: str | None, key: bytes | None) -> int:
+    return NO_KEY if key is None else short_hash(_digest(b"%a %b" % (task, key)))
 
 
 def _digest(data: bytes) -> bytes:

@@ -191,11 +191,12 @@ class DeadlinesMoved(PartitionNote, frozen=True):
 
 
 class Cleared(PartitionNote, frozen=True):
-    """Jobs with conditions wait for no parents any more, and are no duplicates. Both fields are packed `Columns`."""
+    """Jobs with conditions wait for no parents any more, and are no duplicates. All fields are packed `Columns`."""
 
     jobs: bytes
     """For `PartitionState.cleared`."""
     unique_keys: bytes = b""
+    lines: bytes = b""
 
 
 class AttemptsEnded(PartitionNote, frozen=True):

@@ -38,6 +38,7 @@ class PartitionState:
         "failed",
         "gaps",
         "gated",
+        "lines",
         "parked",
         "priorities",
         "ready",
@@ -89,6 +90,8 @@ class PartitionState:
         its due time is its place in the line for that key."""
         self.unique_keys = JobList()
         """Those of `cleared` into which later calls can be merged, each with the hash of its `Job.call`."""
+        self.lines = JobList()
+        """Those of `cleared` that name the line of another exclusive key, each with the hash of that key."""
         self.deadlines = DueList()
         """When jobs expire, unless they have started."""
 
@@ -105,7 +108,7 @@ class PartitionState:
     @property
     def facts(self) -> tuple[JobList, ...]:
         """The lists that say more about some jobs, other than those in `dead`."""
-        return self.priorities, self.conditional, self.cleared, self.unique_keys, self.deadlines
+        return self.priorities, self.conditional, self.cleared, self.unique_keys, self.lines, self.deadlines
 
     @property
     def waiting_count(self) -> int:
@@ -212,6 +215,7 @@ class PartitionState:
         if self.cleared.count:
             self.cleared.remove(offsets)
             self.unique_keys.remove(offsets)
+            self.lines.remove(offsets)
 
     def forget_waiting(self, start: int, end: int, facts: JobList) -> None:
         """Remove the offsets in `[start, end)` from a list of facts about jobs, except for running and failed jobs."""

@@ -172,6 +172,7 @@ class QueueState:
             case Cleared():
                 _set_values(jobs.cleared, change.jobs)
                 _set_values(jobs.unique_keys, change.unique_keys)
+                _set_values(jobs.lines, change.lines)
             case DeadlinesMoved():
                 _set_values(jobs.deadlines, change.deadlines)
             case Searched():

@@ -69,6 +69,7 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     deadlines: bytes = b""
     cleared: bytes = b""
     unique_keys: bytes = b""
+    lines: bytes = b""
 
 
 def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
@@ -105,7 +106,7 @@ def _with_partition_note(row: Scanned, change: PartitionNote) -> Scanned:
         case Searched():
             row = replace(row, stretches=change.stretches)
         case Cleared():
-            row = replace(row, cleared=change.jobs, unique_keys=change.unique_keys)
+            row = replace(row, cleared=change.jobs, unique_keys=change.unique_keys, lines=change.lines)
         case DeadlinesMoved():
             row = replace(row, deadlines=change.deadlines)
         case DeadFactsKept():
@@ -159,8 +160,8 @@ def changes_in(row: Scanned) -> Iterator[Untagged]:
         yield AttemptsEnded(queue, row.partition, row.endings)
     if row.cancellations:
         yield Cancelled(queue, row.partition, row.cancellations)
-    if row.cleared or row.unique_keys:
-        yield Cleared(queue, row.partition, row.cleared, row.unique_keys)
+    if row.cleared or row.unique_keys or row.lines:
+        yield Cleared(queue, row.partition, row.cleared, row.unique_keys, row.lines)
     if row.stretches:
         yield Searched(queue, row.partition, row.stretches)
     if row.dead_priorities or row.dead_conditional:

@@ -116,6 +116,7 @@ def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterato
         (DeadFactsKept(number, index, conditional=piece) for piece in jobs.dead_conditional.packed()),
         (Cleared(number, index, piece) for piece in jobs.cleared.packed()),
         (Cleared(number, index, b"", piece) for piece in jobs.unique_keys.packed()),
+        (Cleared(number, index, b"", lines=piece) for piece in jobs.lines.packed()),
         (read(deadlines=piece) for piece in jobs.deadlines.packed()),
         (Cancelled(number, index, piece) for piece in jobs.cancellations.packed()),
     )

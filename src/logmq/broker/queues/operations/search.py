@@ -32,6 +32,7 @@ from logmq.broker.queues.lookup.states import report_of
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.tools.admin import bring_up_to_date
+from logmq.broker.queues.tools.chosen_jobs import changeable_states
 from logmq.broker.queues.tools.search_logs import Place, SearchedLog, Unfinished
 from logmq.broker.queues.tools.search_records import Ended
 from logmq.broker.queues.tools.selection import JobSelection
@@ -49,11 +50,19 @@ _PREVIEW = re.compile(r"([0-9]{1,15})\.([0-9]{1,15})\.([A-Za-z0-9_-]*)")
 _DESCRIBED_PER_TURN = 10
 
 
-class _Matches:
-    """Jobs of one queue in little memory. They are added the newest first, and come back the oldest first."""
+class _Match(NamedTuple):
+    time_ms: int
+    is_child: bool
+    topic: str
+    id: JobId
 
-    def __init__(self, topic: str) -> None:
+
+class _Matches:
+    """Jobs of one queue in little memory. They are added the newest first."""
+
+    def __init__(self, topic: str, *, are_children: bool) -> None:
         self.topic = topic
+        self._are_children = are_children
         self._numbers = array("q")
 
     def __len__(self) -> int:
@@ -62,10 +71,24 @@ class _Matches:
     def add(self, job: FoundJob) -> None:
         self._numbers.extend([job.time_ms or 0, *JobId.parse(job.id)])
 
-    def __iter__(self) -> Iterator[tuple[int, str, JobId]]:
-        for position in reversed(range(0, len(self._numbers), 3)):
-            time_ms, index, offset = self._numbers[position : position + 3]
-            yield time_ms, self.topic, JobId(index, offset)
+    def __iter__(self) -> Iterator[_Match]:
+        """The oldest first."""
+        return map(self._at, reversed(range(0, len(self._numbers), 3)))
+
+    def __reversed__(self) -> Iterator[_Match]:
+        return map(self._at, range(0, len(self._numbers), 3))
+
+    def _at(self, position: int) -> _Match:
+        time_ms, index, offset = self._numbers[position : position + 3]
+        return _Match(time_ms, self._are_children, self.topic, JobId(index, offset))
+
+
+class _Ties(NamedTuple):
+    """What makes the jobs of a page wait for other jobs: parents, exclusive keys, or key order."""
+
+    exist: bool
+    children: list[str]
+    """The ids of those that may wait for parents."""
 
 
 class _Preview(NamedTuple):
@@ -211,29 +234,47 @@ class JobSearch:
     async def _change_all(
         self, group: str, topics: Sequence[str], wanted: JobSelection, seen: _Preview | None, *, is_retry: bool
     ) -> int:
-        """Finds all jobs first, so that the oldest are changed first, and none is changed again after it has run.
-
-        Jobs that have failed without an attempt are retried last, by their age across all queues. Each may have failed
-        with an older one, and would fail again at once if it were retried before that parent.
-        """
-        first = [_Matches(topic) for topic in topics]
-        last = [_Matches(topic) for topic in topics]
-        for others, children in zip(first, last, strict=True):
-            async for found in self._pages(group, others.topic, wanted, "" if seen is None else seen.cursor):
+        """Finds all jobs first, since changing some of them changes the states of others."""
+        children = [_Matches(topic, are_children=True) for topic in topics]
+        others = [_Matches(topic, are_children=False) for topic in topics]
+        have_ties = False
+        for topic, its_children, its_others in zip(topics, children, others, strict=True):
+            async for found in self._pages(group, topic, wanted, "" if seen is None else seen.cursor):
+                if is_retry:
+                    child_ids = _failed_unstarted(found)
+                else:
+                    ties = await self._ties_of(group, topic, found)
+                    child_ids = set(ties.children)
+                    have_ties |= ties.exist
                 for job in found:
-                    (children if is_retry and job.state == "failed" and not job.attempts else others).add(job)
+                    (its_children if job.id in child_ids else its_others).add(job)
 
-        found_count = sum(map(len, first + last))
+        found_count = sum(map(len, children + others))
         if seen is not None and found_count > seen.job_count:  # older jobs have come into the wanted states
             counts = f"{found_count:,} jobs match now, but only {seen.job_count:,} were counted"
             raise InvalidJobRequest(f"{counts}, so none was changed; count them again")
 
-        held_as = sorted(wanted.job_states())
-        count = 0
-        for topic, jobs in groupby(chain(*first, merge(*last, key=itemgetter(0))), itemgetter(1)):
-            while ids := [id for _, _, id in islice(jobs, JOBS_PER_STEP)]:
-                count += await self._change(group, topic, ids, held_as, is_retry)
-        return count
+        if have_ties:
+            held_as = changeable_states(wanted.job_states(), is_retry=False)
+            steps = _newest_first(children + others)
+        else:
+            held_as = wanted.job_states()
+            steps = _oldest_first(children, others)
+        return sum([await self._change(group, topic, ids, sorted(held_as), is_retry) for topic, ids in steps])
+
+    async def _ties_of(self, group: str, topic: str, jobs: list[FoundJob]) -> _Ties:
+        waiting = [job.id for job in jobs if job.waits_for]
+        if jobs:
+            with suppress(RequestError):  # a coordinator of an earlier release cannot tell
+                return await self._ties(group, topic, waiting)
+        return _Ties(bool(waiting), waiting)
+
+    @routed("queues.ties")
+    async def _ties(self, group: str, topic: str, waiting: list[str]) -> _Ties:
+        queue = self.coordinators.of(group).find(group, topic).queue
+        partitions = queue.state.partitions
+        children = [str(id) for id in map(JobId.parse, waiting) if not partitions[id.partition].cleared.get(id.offset)]
+        return _Ties(bool(waiting) or queue.settings.is_ordered, children)
 
     @routed("queues.change_found", once=True)
     async def _change(self, group: str, topic: str, ids: list[JobId], states: list[JobState], is_retry: bool) -> int:
@@ -287,6 +328,42 @@ async def _with_reason(served: ServedQueue, job: FoundJob) -> FoundJob:
     if report.state is not JobState.DEAD:  # it has moved on since it was found
         return job
     return replace(job, error=(await with_message(served, report)).error or None)
+
+
+# -- the order of changes ----------------------------------------------------------------------------------------------
+
+
+def _failed_unstarted(jobs: list[FoundJob]) -> set[str]:
+    """The ids of those that may have failed with a parent."""
+    return {job.id for job in jobs if job.state == "failed" and not job.attempts}
+
+
+def _oldest_first(children: list[_Matches], others: list[_Matches]) -> Iterator[tuple[str, list[JobId]]]:
+    """Children are retried last, by their age across all queues, or they would fail again at once."""
+    for topic, jobs in groupby(chain(*others, merge(*children, key=attrgetter("time_ms"))), attrgetter("topic")):
+        while ids := [job.id for job in islice(jobs, JOBS_PER_STEP)]:
+            yield topic, ids
+
+
+def _newest_first(matches: list[_Matches]) -> Iterator[tuple[str, list[JobId]]]:
+    """In this order, no job starts because the one before it was cancelled.
+
+    Each step costs a commit, so the queues take turns only where a child may have its parent in another.
+    """
+    pending: dict[str, list[JobId]] = {}
+    with_children = None
+    for job in merge(*map(reversed, matches), reverse=True):
+        if with_children is not None and with_children != job.topic:
+            if ids := pending.pop(with_children, None):
+                yield with_children, ids
+            with_children = None
+
+        pending.setdefault(job.topic, []).append(job.id)
+        if job.is_child:
+            with_children = job.topic
+        if len(pending[job.topic]) == JOBS_PER_STEP:
+            yield job.topic, pending.pop(job.topic)
+    yield from pending.items()
 
 
 # -- cursors -----------------------------------------------------------------------------------------------------------

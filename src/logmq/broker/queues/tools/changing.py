@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from itertools import groupby, starmap
 from operator import attrgetter
 
@@ -12,7 +12,8 @@ from logmq.broker.queues.intake.held_back import HeldJobs
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Buried, MessagesRead, Purged, Requeued
 from logmq.broker.queues.state.job_list import NEVER, Columns
-from logmq.broker.queues.tools.admin import bring_up_to_date, lists_of
+from logmq.broker.queues.tools.admin import bring_up_to_date
+from logmq.broker.queues.tools.chosen_jobs import ChosenJobs
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_CANCELLED_WITH_RECORDS_MAX
 from logmq.wire.jobs import JobId, JobState
@@ -78,7 +79,8 @@ async def cancel(
     if is_everything and not _records_all_cancellations(served):
         count = await _purge(served)
     count += await _change(served, ids, states, _CANCELLED, _drop, skips_others)
-    served.queue.counters.cancelled += count
+    if skips_others and ids is not None:  # an earlier step of the same request may have cancelled their parents
+        return max(count, sum([id in served.queue.cancelled for id in ids]))
     return count
 
 
@@ -101,6 +103,7 @@ def _drop(served: ServedQueue, index: int, offsets: list[int]) -> None:
     queue = served.queue
     running = queue.state.partitions[index].running
     queue.cancelled.add(index, offsets)
+    queue.counters.cancelled += len(offsets)
     waiting = [offset for offset in offsets if offset not in running]
     queue.outcomes.finish(index, waiting, queue.records.of_cancelled(index, waiting), "cancelled")
     served.intake.held_back.drop(index, offsets)
@@ -116,7 +119,9 @@ async def _purge(served: ServedQueue) -> int:
         for index, partition in enumerate(topic.partitions()):
             jobs = queue.state.partitions[index]
             bounds = queue.context.logs.records.bounds(partition)
-            count += jobs.waiting_count + intake.backlog.count(topic, index)
+            purged_count = jobs.waiting_count + intake.backlog.count(topic, index)
+            count += purged_count
+            queue.counters.cancelled += purged_count
             queue.apply(Purged(queue.state.number, index, NEVER))
             queue.apply(MessagesRead(queue.state.number, index, max(jobs.cursor, intake.backlog.end_of(bounds))))
     return count
@@ -176,53 +181,31 @@ async def _change(
         if 0 <= index < served.queue.topic().partition_count:
             await intake.read_jobs(index, [id.offset for id in named])
     lasts = _last_offsets(served, ids, states, action)
+    chosen = ChosenJobs(served, states, JOBS_PER_STEP, is_retry=action == _RETRIED)
     while True:  # again if a transaction has ended meanwhile, and the jobs behind it have yet to be read
         for index, offset in lasts.items():
             await intake.read_through(index, offset)
         async with intake.lock, served.dead_letters.lock:
             served.queue.topic()
             if ids is None:
-                count += await _change_all(served, states, action, change)
+                count += await _change_all(served, chosen, change)
             if not any(starmap(intake.can_read, lasts.items())):
                 for index, offsets in _named(served, ids or [], states, action, skips_others).items():
                     change(served, index, offsets)
                     count += len(offsets)
                 served.queue.wake()
-                return count
+                return count + chosen.cancelled_with_parents_count
 
 
 async def _change_all(
-    served: ServedQueue,
-    states: Collection[JobState],
-    action: str,
-    change: Callable[[ServedQueue, int, list[int]], None],
+    served: ServedQueue, chosen: ChosenJobs, change: Callable[[ServedQueue, int, list[int]], None]
 ) -> int:
     count = 0
     with served.queue.gate.gathering(served.queue):
-        for index, offsets in _all_in(served, states, action):
+        async for index, offsets in chosen.steps():
             change(served, index, offsets)
             count += len(offsets)
-            served.queue.wake()
-            await asyncio.sleep(0)
     return count
-
-
-def _all_in(served: ServedQueue, states: Collection[JobState], action: str) -> Iterator[tuple[int, list[int]]]:
-    """Partitions and offsets of the jobs in these states. The queue may change between two steps."""
-    state = served.queue.state
-    for index in range(served.queue.topic().partition_count):
-        jobs = state.partitions[index]
-        start = 0
-        end = jobs.cursor if action == _RETRIED else NEVER
-        while some := sorted(
-            [offset for one in lists_of(served, index, states) for offset in one.offsets_in(start, end, JOBS_PER_STEP)]
-        )[:JOBS_PER_STEP]:
-            yield index, some
-            start = some[-1] + 1
-        if JobState.DEAD in states:
-            moving = state.move.offsets if state.move is not None and state.move.partition == index else ()
-            failed = sorted(jobs.failed.keys() - moving)
-            yield from ((index, failed[at : at + JOBS_PER_STEP]) for at in range(0, len(failed), JOBS_PER_STEP))
 
 
 def _named(

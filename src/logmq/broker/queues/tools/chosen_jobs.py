@@ -1,0 +1,125 @@
+"""All jobs of a queue in some states, noted before any of them is retried or cancelled.
+
+Changing a job changes others: it passes its keys on, and ends or releases its children. So the choice is made first,
+and the newest jobs are cancelled first, or a worker could start one of them between two steps.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from array import array
+from collections import defaultdict
+from collections.abc import AsyncIterator, Collection, Iterator
+from heapq import merge
+from itertools import chain, islice, repeat
+
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.values import Range
+from logmq.broker.queues.tools.admin import held_jobs, lists_of
+from logmq.wire.jobs import JobState
+
+
+def changeable_states(chosen: Collection[JobState], *, is_retry: bool) -> set[JobState]:
+    """The states in which a chosen job is still changed. Cancelling one delayed job can make another ready."""
+    return {*chosen, JobState.READY} if JobState.DELAYED in chosen and not is_retry else set(chosen)
+
+
+class ChosenJobs:
+    """The jobs of one request. Not thread-safe."""
+
+    def __init__(self, served: ServedQueue, states: Collection[JobState], step_count: int, *, is_retry: bool) -> None:
+        self.cancelled_with_parents_count = 0
+        """Those that were cancelled before their step, as when a producer's clock makes a child seem older."""
+        self._served = served
+        self._states = states
+        self._step_count = step_count
+        self._is_retry = is_retry
+        self._unread: dict[int, list[Range]] = {}
+        """By partition, the messages that the queue had not read when jobs were last chosen."""
+
+    async def steps(self) -> AsyncIterator[tuple[int, list[int]]]:
+        """Partitions and ascending offsets. A later call has only jobs that the queue has read since.
+
+        It needs the locks of the queue's intake and dead letters. Raises: UnknownTopic, Unavailable.
+        """
+        queue = self._served.queue
+        partitions = [await self._choose(index) for index in range(queue.topic().partition_count)]
+        jobs = chain(*partitions) if self._is_retry else merge(*partitions, reverse=True)
+
+        while step := list(islice(jobs, self._step_count)):
+            queue.topic()
+            by_partition = defaultdict[int, list[int]](list)
+            for _, index, offset in step:
+                by_partition[index].append(offset)
+            for index, offsets in sorted(by_partition.items()):
+                if changeable := self._still_changeable(index, sorted(set(offsets))):
+                    yield index, changeable
+            queue.wake()
+            await asyncio.sleep(0)
+
+    async def _choose(self, index: int) -> Iterator[tuple[int, int, int]]:
+        """The jobs of a partition in the order of their change, each as a time, the partition and its offset.
+
+        The times ascend with the offsets. Across partitions, a gated job has a later one than those that it waits for.
+        """
+        jobs = self._served.queue.state.partitions[index]
+        offsets = array("q")
+        times_ms = array("q")
+        time_ms = 0
+        for some in self._offsets(index):
+            gated_ms = _gated_since_ms(jobs, some, self._served.queue.context.clock.now_ms())
+            offsets.extend(some)
+            for offset in some:
+                if offset in gated_ms:
+                    time_ms = max(time_ms, gated_ms[offset])
+                times_ms.append(time_ms)
+            await asyncio.sleep(0)
+
+        self._unread[index] = [*jobs.gaps, Range(jobs.cursor, NEVER)]
+        if not self._is_retry:
+            offsets.reverse()
+            times_ms.reverse()
+        return zip(times_ms, repeat(index), offsets)
+
+    def _offsets(self, index: int) -> Iterator[list[int]]:
+        """The queue may change between two lists."""
+        jobs = self._served.queue.state.partitions[index]
+        count = self._step_count
+        for start, end in self._unread.get(index, [Range(0, NEVER)]):
+            position = start
+            stop = min(end, jobs.cursor) if self._is_retry else end
+            while position < stop:
+                lists = lists_of(self._served, index, self._states)
+                if not (some := sorted(chain(*[one.offsets_in(position, stop, count) for one in lists]))[:count]):
+                    break
+                yield some
+                position = some[-1] + 1
+
+            if JobState.DEAD in self._states:
+                failed = sorted([offset for offset in jobs.failed if start <= offset < end])
+                yield from (failed[at : at + count] for at in range(0, len(failed), count))
+
+    def _still_changeable(self, index: int, offsets: list[int]) -> list[int]:
+        state = self._served.queue.state
+        states = changeable_states(self._states, is_retry=self._is_retry)
+        lists = lists_of(self._served, index, states)
+        if any(one.offsets_in(offsets[0], NEVER, len(offsets)) == offsets for one in lists):  # saves a lookup for each
+            return offsets
+
+        jobs = state.partitions[index]
+        held = held_jobs(self._served, index)
+        if not self._is_retry:
+            cancelled = jobs.cancellations.get_many(offsets).offsets
+            self.cancelled_with_parents_count += sum([jobs.state_of(one) is None for one in cancelled])
+
+        moving = set(state.move.offsets if state.move is not None and state.move.partition == index else ())
+        return [one for one in offsets if (jobs.state_of(one) or held.state_of(one)) in states and one not in moving]
+
+
+def _gated_since_ms(jobs: PartitionState, offsets: list[int], now_ms: int) -> dict[int, int]:
+    """Since when those of these jobs wait that wait for parents or for a key."""
+    gated = jobs.gated.get_many(offsets)
+    arrivals = jobs.conditional.get_many(gated.offsets.tolist())
+    return {offset: time_ms for offset, time_ms, _ in chain(gated.entries(), arrivals.entries()) if time_ms <= now_ms}

@@ -13,6 +13,7 @@ module must stay light. docs/adr/0017-celery.md has the reasons for the design.
     worker.py                  hooks in Celery's worker; starting.py makes a task wait for its acknowledgement
     reporting.py               tells the broker how tasks have run, for their records and counts
     sending.py                 a hook in Celery's sender, for `retry=False` and against duplicates
+    descriptions.py            whether a task's `argsrepr` and `kwargsrepr` hide a secret
     time_limits.py             when a silent worker counts as frozen
     celery_state.py            what the other modules need to know of Celery, which may not be installed
     messages.py                kombu's messages as records

@@ -19,10 +19,11 @@ from kombu.transport import base
 import logmq
 from logmq.celery.bindings import EXCHANGE_TYPES, TEMPORARY, Binding, Bindings
 from logmq.celery.consuming import JobTaker
+from logmq.celery.descriptions import with_secrets_hidden
 from logmq.celery.durable import DurableQueues
 from logmq.celery.errors import ConnectionFailed, translating_errors
 from logmq.celery.expiry import QueueExpiry
-from logmq.celery.messages import Outgoing, with_secrets_hidden
+from logmq.celery.messages import Outgoing
 from logmq.celery.publishing import Publisher
 from logmq.celery.reporting import Report
 from logmq.celery.revocations import Verdict, tell_worker
@@ -200,9 +201,8 @@ class Channel(base.StdChannel):
         """Put a message together for `basic_publish`."""
         properties = {} if properties is None else properties
         properties["priority"] = priority
-        headers = with_secrets_hidden(headers or {})
-        envelope = {"content_type": content_type, "content_encoding": content_encoding, "headers": headers}
-        return Outgoing(body, {**envelope, "properties": properties})
+        envelope = {"content_type": content_type, "content_encoding": content_encoding, "headers": headers or {}}
+        return Outgoing(body, {**with_secrets_hidden(envelope), "properties": properties})
 
     @translating_errors
     def basic_publish(self, message: Outgoing, exchange: str = "", routing_key: str = "", **_: Any) -> None:

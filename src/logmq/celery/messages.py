@@ -15,9 +15,9 @@ from typing import Any
 import kombu
 from kombu.utils import json
 
-from logmq.celery.celery_state import running_request
+from logmq.celery.descriptions import HID_ARGUMENTS
 from logmq.limits import JOB_PRIORITY_MAX
-from logmq.wire.celery_messages import describes
+from logmq.wire.celery_messages import HIDES_ARGUMENTS
 
 _ENVELOPE = "celery"
 _TRANSIENT = 1
@@ -54,18 +54,6 @@ class Outgoing:
         """The time until the ETA of a task. Unlike a due time, it does not depend on the broker's clock."""
         delay = _time_to_eta(self.envelope["headers"])
         return min(delay, _DELAY_MAX) if delay > timedelta(0) else None
-
-
-def with_secrets_hidden(headers: dict[str, Any]) -> dict[str, Any]:
-    """Celery describes the arguments of a retry anew, which would reveal what the first descriptions have hidden."""
-    request = running_request()
-    if request is None or (headers.get("id"), headers.get("task")) != (request.id, request.get("task")):
-        return headers
-    kept = {}
-    for name, arguments in (("argsrepr", list(request.args or ())), ("kwargsrepr", request.kwargs)):
-        if isinstance(description := request.get(name), str) and not describes(description, arguments):
-            kept[name] = description
-    return headers | kept
 
 
 def priority_of(properties: Mapping[str, Any]) -> int:
@@ -110,6 +98,9 @@ def incoming(body: bytes | None, headers: Mapping[str, str | None], *, redeliver
     try:
         envelope = json.loads(headers.get(_ENVELOPE) or "")
         properties = dict(envelope["properties"])
+        properties.pop(HID_ARGUMENTS, None)  # a republished message has that of its original
+        if HIDES_ARGUMENTS in envelope:
+            properties[HID_ARGUMENTS] = envelope[HIDES_ARGUMENTS]
         delivery_info = {**envelope["delivery_info"], "redelivered": redelivered}
         return kombu.Message(
             body or b"",

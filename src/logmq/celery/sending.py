@@ -1,8 +1,8 @@
 """Makes a task that is sent with `retry=False` fail at once if the broker is down, and one that is retried arrive once.
 
 The transport normally waits for the broker by itself, and kombu tells it neither whether the sender wants that, nor
-whether a message is a repetition. So importing this module wraps the function with which Celery sends tasks. Other
-transports are not affected.
+whether a message is a repetition, nor what its arguments were. So importing this module wraps the function with which
+Celery sends tasks. Other transports are not affected.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Any
 
 from celery.app.amqp import AMQP
 
+from logmq.celery.descriptions import sending_task
 from logmq.celery.errors import failing_at_once
 from logmq.celery.publishing import sending_once
 
@@ -25,10 +26,10 @@ def _create_sender(amqp: AMQP) -> Callable[..., Any]:
     send = _celery_sender.__get__(amqp, type(amqp))
     default_retry = amqp.app.conf.task_publish_retry
 
-    def send_task_message(*args: Any, **options: Any) -> Any:
+    def send_task_message(producer: Any, name: str, message: Any, *args: Any, **options: Any) -> Any:
         retry = default_retry if options.get("retry") is None else options["retry"]
-        with sending_once(), nullcontext() if retry else failing_at_once():
-            return send(*args, **options)
+        with sending_once(), sending_task(amqp, message), nullcontext() if retry else failing_at_once():
+            return send(producer, name, message, *args, **options)
 
     return send_task_message
 

@@ -2,6 +2,7 @@
 
 Celery's transport puts the envelope of a message into the header `celery`, as JSON. With Celery's protocol 2, that has
 the task, its id and a description of its arguments. With protocol 1, the call is in the message's value.
+Since 0.6.0, the sender adds the field `hides_arguments` if it knows whether that description hides a secret.
 
 A Celery worker acknowledges a task whether or not it succeeds, and reports the outcome of the run afterwards. To retry
 a task, it sends a new message with the same id.
@@ -15,12 +16,13 @@ from itertools import chain, islice
 from typing import Any, Generic, TypeAlias, TypeVar
 
 import msgspec
-from msgspec import Struct
+from msgspec import Raw, Struct
 
 T = TypeVar("T")
 _Headers: TypeAlias = Iterable[tuple[str, bytes | None]]
 
 CELERY_HEADER = "celery"
+HIDES_ARGUMENTS = "hides_arguments"
 _REPR_LENGTH_MAX = 4_096
 """Celery shortens its descriptions to 1024 characters by default."""
 _REPR_TOKENS = re.compile(r"""'(?:[^'\\]|\\.)*'?|"(?:[^"\\]|\\.)*"?|[][(){},]""")
@@ -29,6 +31,7 @@ _CUT_LENGTH_MIN = 1_000
 _DESCRIBED_DEPTH = 3
 """Celery writes `...` for the collections below this level."""
 _PUNCTUATION = re.compile(r"""(?:b['"]|[][(){}'",: ]|None|True|False)*""")
+_WRAPPED_UUID = re.compile(r'{"__type__": "uuid", "__value__": {"hex": "(\w{8})(\w{4})(\w{4})(\w{4})(\w{12})"}}')
 _REPR_KEY = re.compile(r"""^['"](\w+)['"]: """)
 
 
@@ -44,10 +47,12 @@ class _Arguments(Struct, gc=False):
 
 class _Envelope(Struct, Generic[T], gc=False):
     headers: T
+    hides_arguments: Any = None
 
 
 _CALL_DECODER = msgspec.json.Decoder(_Envelope[_Call])
 _ARGUMENTS_DECODER = msgspec.json.Decoder(_Envelope[_Arguments])
+_BODY_DECODER = msgspec.json.Decoder(tuple[list[Raw], dict[str, Raw], Raw])
 
 
 def run_is_reported(headers: _Headers) -> bool:
@@ -57,30 +62,55 @@ def run_is_reported(headers: _Headers) -> bool:
 
 def call_in(headers: _Headers) -> tuple[str, object] | None:
     """The task and the id in a message's envelope; None if it has none, or they are in its value."""
-    call = _from_envelope(headers, _CALL_DECODER)
-    return None if call is None else (call.task, call.id)
+    envelope = _envelope_in(headers, _CALL_DECODER)
+    return None if envelope is None else (envelope.headers.task, envelope.headers.id)
 
 
 def arguments_in(headers: _Headers) -> list[str] | None:
     """Likewise, the text of each argument, such as `7` or `copy=True`."""
-    if (arguments := _from_envelope(headers, _ARGUMENTS_DECODER)) is None:
+    if (envelope := _envelope_in(headers, _ARGUMENTS_DECODER)) is None:
         return None
+    arguments = envelope.headers
     named = [_REPR_KEY.sub(r"\1=", item) for item in _items_of(arguments.kwargsrepr)]
     return _items_of(arguments.argsrepr) + named
+
+
+def whole_arguments_in(headers: _Headers, body: bytes) -> tuple[list[Raw], dict[str, Raw]] | None:
+    """The arguments in a body of JSON, if their descriptions are shortened and their sender has hidden nothing."""
+    envelope = _envelope_in(headers, _ARGUMENTS_DECODER)
+    if envelope is None or envelope.hides_arguments is not False:
+        return None
+    if "..." not in envelope.headers.argsrepr and "..." not in envelope.headers.kwargsrepr:
+        return None
+    try:
+        return _BODY_DECODER.decode(body)[:2]
+    except (ValueError, msgspec.DecodeError, RecursionError):
+        return None
+
+
+def with_plain_uuids(json: str) -> str:
+    """A part of a body with its UUIDs as people write them. kombu wraps them, and leaves out the hyphens."""
+    return _WRAPPED_UUID.sub(r'"\1-\2-\3-\4-\5"', json)
 
 
 def hides_arguments(headers: _Headers, body: bytes, *, if_unknown: bool) -> bool:
     """Whether the body of a message has something that the descriptions of its arguments leave out on purpose.
 
-    Nothing says whether an application has replaced Celery's own descriptions, so they are compared with the body. That
-    cannot be done with a pickled or compressed one, for which this returns `if_unknown`.
+    If the sender does not say, the descriptions are compared with the body. For a pickled or compressed body this
+    returns `if_unknown`, unless the sender has hidden nothing.
     """
-    if (described := _from_envelope(headers, _ARGUMENTS_DECODER)) is None:
+    if (envelope := _envelope_in(headers, _ARGUMENTS_DECODER)) is None:
         return False
     if b'argsrepr"' in body:  # a later task of a chain, or a callback, has a description of its own
         return True
+    if envelope.hides_arguments is False:
+        return False
+
+    described = envelope.headers
     try:
         args, kwargs, *_ = msgspec.json.decode(body, type=list)
+        if envelope.hides_arguments:
+            return True
         return not (describes(described.argsrepr, args) and describes(described.kwargsrepr, kwargs))
     except (ValueError, msgspec.DecodeError, RecursionError):
         return if_unknown
@@ -116,11 +146,11 @@ def _texts_in(value: object, depth: int) -> Iterator[str]:
             yield from _texts_in(part, depth - 1)
 
 
-def _from_envelope(headers: _Headers, decoder: msgspec.json.Decoder[_Envelope[T]]) -> T | None:
+def _envelope_in(headers: _Headers, decoder: msgspec.json.Decoder[_Envelope[T]]) -> _Envelope[T] | None:
     for name, value in headers:
         if name == CELERY_HEADER and value:
             try:
-                return decoder.decode(value).headers
+                return decoder.decode(value)
             except (ValueError, msgspec.DecodeError, RecursionError):
                 return None
     return None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from pathlib import Path
+from uuid import uuid4
 
 import celery
 import pytest
@@ -125,3 +126,14 @@ def test_a_retry_keeps_hidden_what_the_first_call_has_hidden(url: str, namespace
         until(lambda: outcomes(log, namespace)["flaky", "done"], WAIT_S)
         assert [job.arguments for job in log.search_jobs(group=namespace)] == ["password='***'"] * 3
         assert log.search_jobs("hunter2", group=namespace) == []
+
+
+@pytest.mark.slow
+def test_retries_hide_a_secret_uuid_and_show_long_arguments(url: str, namespace: str, log: logmq.Client) -> None:
+    token = uuid4()
+    with Project(url, result_backend=None) as project:
+        project.task("flaky").apply_async([token], argsrepr="***")
+        project.task("flaky").delay([*(uuid4() for _ in range(30)), "last"])
+        project.worker(pool="solo")
+        until(lambda: outcomes(log, namespace)["flaky", "done"] == 2, WAIT_S)
+        assert [len(log.search_jobs(text, group=namespace)) for text in (str(token), "***", "last")] == [0, 3, 3]

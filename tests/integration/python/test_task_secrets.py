@@ -4,7 +4,7 @@ import json
 import subprocess
 import sys
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import date, datetime
 from decimal import Decimal
 from typing import Any
 from uuid import uuid4
@@ -13,12 +13,17 @@ import celery
 import httpx
 import msgspec
 import pytest
+from celery.contrib.migrate import republish
+from celery.signals import before_task_publish
+from celery.utils.saferepr import saferepr
 from pydantic import BaseModel, Field, RootModel, SecretBytes, SecretStr, field_serializer, field_validator
 from tests.integration import broker as processes
 from tests.integration.broker import environment
 from tests.unit.cli.logmq_command import logmq as command
 
 import logmq
+from logmq.celery.descriptions import HID_ARGUMENTS
+from logmq.celery.messages import incoming
 from logmq.records.records import BatchRecord
 from logmq.results.namespace import _NAMESPACES
 from logmq.wire.masking import MASK, masked
@@ -289,6 +294,13 @@ def test_the_local_variables_that_sentry_gets_have_no_secret(broker):
     assert PASSWORD not in run.stdout + run.stderr
 
 
+def test_the_line_of_a_job_with_secrets_is_masked_like_its_key(broker):
+    task, _ = task_of(broker, Login, "log_in", exclusive=True)
+    job = task.enqueue(LOGIN)
+    headers = get(broker, f"/groups/tasks/jobs/{job.uuid}").json()["record"]["headers"]
+    assert {"name": "logmq-job-line", "value": MASK} in headers
+
+
 # -- Celery ------------------------------------------------------------------------------------------------------------
 
 CELERY_QUEUE = ("shop", "shop.queue.celery", "ready")
@@ -325,10 +337,23 @@ def test_programs_still_get_a_pickled_body_but_people_do_not(broker, app, capsys
     assert PASSWORD not in shown
 
 
-def test_only_celery_calls_that_hide_something_are_masked(broker, app):
+def celery_jobs(broker):
+    broker.queue(*CELERY_QUEUE[:2]).create()
+    return get(broker, "/groups/shop/queues/shop.queue.celery/jobs", state="ready", secrets="false").json()["jobs"]
+
+
+def which_are_masked(broker):
+    return [job.get("masked", False) for job in celery_jobs(broker)]
+
+
+@pytest.mark.parametrize("is_producer_older", [False, True])
+def test_only_celery_calls_that_hide_something_are_masked(broker, app, monkeypatch, is_producer_older):
+    if is_producer_older:
+        monkeypatch.setattr("logmq.celery.channel.with_secrets_hidden", dict)
     long = "x" * 2000
     ordinary: list[dict[str, Any]] = [
         {},
+        {"args": [7], "argsrepr": "order 7"},
         {"args": [1, -2.5, 1e30, None, True, "", 'it\'s "é"\n\\', b"bytes"], "kwargs": {"a": {"b": [1, (2, 3)], 7: 8}}},
         {"args": [uuid4(), datetime.now().astimezone(), Decimal("1.5")]},
         {"args": [[[[[["deep"]]]]]], "kwargs": {"a": {"b": {"c": {"d": {"e": "deep"}}}}}},
@@ -349,6 +374,66 @@ def test_only_celery_calls_that_hide_something_are_masked(broker, app):
     for options in ordinary + hiding:
         app.send_task("log_in", **options)
 
-    broker.queue(*CELERY_QUEUE[:2]).create()
-    jobs = get(broker, "/groups/shop/queues/shop.queue.celery/jobs", state="ready", secrets="false").json()["jobs"]
-    assert [job.get("masked", False) for job in jobs] == [False] * len(ordinary) + [True] * len(hiding)
+    assert which_are_masked(broker) == [False] * len(ordinary) + [True] * len(hiding)
+
+
+UUIDS = [uuid4() for _ in range(30)]
+ROWS = [{"day": date(2030, 1, 2), "name": f"row{number}"} for number in range(50)]
+
+
+def test_long_arguments_without_a_secret_are_shown_and_found(broker, app, capsys):
+    app.send_task("report", [UUIDS, "last"], {"rows": ROWS})
+    assert not any(MASK in view for view in views_of(broker, capsys, *CELERY_QUEUE))
+    assert found_by(broker, "row49", *CELERY_QUEUE) == [1, 1]
+    assert len(broker.search_jobs(str(UUIDS[-1]), group="shop")) == 1
+
+    for options in ({"serializer": "pickle"}, {"compression": "zlib"}, {"link": app.signature("next", [ROWS])}):
+        app.send_task("report", [UUIDS, "last"], **options)
+    for length in range(60):  # Celery cuts the description off in each part of a row
+        app.send_task("report", ["x" * length, ROWS])
+    assert not any(which_are_masked(broker))
+
+
+def test_every_way_of_hiding_an_argument_is_noticed(broker, app):
+    def add_token(body, **_):
+        body[1]["token"] = PASSWORD
+
+    def hide(headers, **_):
+        headers["argsrepr"] = saferepr([UUIDS, "***"], 1024)
+
+    later = app.signature("next", [PASSWORD], argsrepr="***")
+    app.send_task("log_in", [uuid4()], argsrepr="***")
+    app.send_task("log_in", [PASSWORD], headers={"argsrepr": "***", "hides_arguments": False})
+    app.send_task("log_in", [UUIDS, PASSWORD], argsrepr=saferepr([UUIDS, "***"], 1024))
+    app.send_task("log_in", [SECRET], serializer="pickle")
+    app.send_task("report", [UUIDS], link=later, serializer="pickle")
+    app.send_task("report", [UUIDS], link_error=later, compression="zlib")
+    app.send_task("report", [UUIDS], chord=later)
+    (app.signature("report", [UUIDS]) | later).delay()
+    app.send_task("celery.chord_unlock", ["group", later])
+    for receiver, args in ((add_token, []), (hide, [UUIDS, PASSWORD])):
+        before_task_publish.connect(receiver)
+        try:
+            app.send_task("log_in", args)
+        finally:
+            before_task_publish.disconnect(receiver)
+    app.amqp.argsrepr_maxsize = 5
+    app.send_task("log_in", ["ada lovelace", PASSWORD])
+
+    assert which_are_masked(broker) == [True] * 12
+    assert PASSWORD not in json.dumps(celery_jobs(broker))
+    assert found_by(broker, PASSWORD, *CELERY_QUEUE) == [0, 0]
+
+
+def test_a_copy_of_a_message_does_not_inherit_that_it_has_no_secret(broker, app):
+    def last_message():
+        *_, record = broker.topic(CELERY_QUEUE[1]).read()
+        return incoming(record.value, record.headers, redelivered=False)
+
+    app.send_task("log_in", ["ada"])
+    message = last_message()
+    message.body = message.body.replace(b"ada", PASSWORD.encode())
+    with app.producer_or_acquire() as producer:
+        republish(producer, message)
+    assert which_are_masked(broker) == [False, True]
+    assert HID_ARGUMENTS not in last_message().properties

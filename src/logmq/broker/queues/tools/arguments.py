@@ -15,7 +15,7 @@ from msgspec import Raw, Struct
 
 from logmq.limits import JOB_ARGUMENT_SEARCHED_SIZE, JOB_ARGUMENTS_SEARCHED_MAX
 from logmq.records.records import BatchRecord
-from logmq.wire.celery_messages import arguments_in
+from logmq.wire.celery_messages import arguments_in, whole_arguments_in, with_plain_uuids
 from logmq.wire.masking import masked
 
 _ARGUMENT_SHOWN_LENGTH = 200
@@ -47,8 +47,18 @@ def arguments_of(message: BatchRecord) -> list[str]:
         return []
     if (call.args, call.kwargs, call.id) == (None, None, None):  # an application's own JSON can have a field "task" too
         return [_readable(value)]
-    positional = islice(call.args or (), JOB_ARGUMENTS_SEARCHED_MAX)
-    by_name = islice((call.kwargs or {}).items(), JOB_ARGUMENTS_SEARCHED_MAX)
+    return _texts_of(call.args or [], call.kwargs or {})
+
+
+def unshortened_arguments(message: BatchRecord | None) -> list[str]:
+    """What a search matches besides: the arguments of a Celery task without secrets, if Celery has shortened them."""
+    arguments = None if message is None else whole_arguments_in(message.headers, message.value or b"")
+    return [] if arguments is None else list(map(with_plain_uuids, _texts_of(*arguments)))
+
+
+def _texts_of(args: list[Raw], kwargs: dict[str, Raw]) -> list[str]:
+    positional = islice(args, JOB_ARGUMENTS_SEARCHED_MAX)
+    by_name = islice(kwargs.items(), JOB_ARGUMENTS_SEARCHED_MAX)
     return [*map(_readable, positional), *[f"{name}={_readable(one)}" for name, one in by_name]]
 
 

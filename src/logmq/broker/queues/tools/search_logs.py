@@ -23,7 +23,7 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.tools.admin import lists_of
-from logmq.broker.queues.tools.arguments import arguments_of, shown
+from logmq.broker.queues.tools.arguments import arguments_of, shown, unshortened_arguments
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import OffsetOutOfRange
 from logmq.limits import KIB, READ_SIZE
@@ -251,7 +251,8 @@ class Unfinished(SearchedLog):
 
         job = report_of(self.served, id, message)
         arguments = [] if message is None else arguments_of(message)
-        if not wanted.has_words(id, uuid, task, [*arguments, summary_of(letter_error or job.error)]):
+        texts = [*arguments, *unshortened_arguments(message), summary_of(letter_error or job.error)]
+        if not wanted.has_words(id, uuid, task, texts):
             return None
         state = found_state(self.served.queue.state.group, job)
         if job.state is None or not wanted.has_state(state):

@@ -19,7 +19,7 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import RESULTS_LOG, Range
 from logmq.broker.queues.storing.stored_ends import REPORTED, StoredEnd, stored_end_of
-from logmq.broker.queues.tools.arguments import arguments_of, shown
+from logmq.broker.queues.tools.arguments import arguments_of, shown, unshortened_arguments
 from logmq.broker.queues.tools.search_logs import Place, SearchedLog
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import Damaged, Unavailable
@@ -217,7 +217,8 @@ class Ended(SearchedLog):
         record = end.record
         assert record is not None
         arguments = [] if message is None else arguments_of(message)
-        if not self._wanted.has_words(end.id, record.uuid, record.task, [*arguments, summary_of(record.error or "")]):
+        texts = [*arguments, *unshortened_arguments(message), summary_of(record.error or "")]
+        if not self._wanted.has_words(end.id, record.uuid, record.task, texts):
             return None
         if not self._wanted.has_message(message) or not self.served.results.belongs_to(end, message):
             return None

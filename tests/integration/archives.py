@@ -27,6 +27,10 @@ def client_of(name: str, source: str, date: datetime, directory: Path) -> Iterat
     """A client of a broker on an archive's "data", or on its restored "backup". Both have this UTC date."""
 
     class ClientOfThatDay(logmq.Client):
+        @property
+        def port(self):
+            return broker.port
+
         def _time_source(self):
             return lambda: int(date.timestamp() * 1000)
 

@@ -8,6 +8,7 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, on_both_engines, on_one_b
 from tests.unit.broker.queues.test_gate import call, numbers, prepare, run_all
 
 from logmq.broker.queues.gate import exclusion
+from logmq.broker.queues.gate.shared_lines import SharedLines
 from logmq.broker.queues.storing import state_log
 from logmq.wire.jobs import JobId, Outcome
 
@@ -72,11 +73,16 @@ async def test_no_job_starts_while_a_line_is_half_moved(rig, monkeypatch):
     await rig.send(*map(call, range(50)), **EARLIER)
     running = await rig.take(wait_ms=1000)
     monkeypatch.setattr(exclusion, "_JOBS_PER_TURN", 1)
-    await rig.send(call(50), **SPELLED)
     outcomes = rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.outcomes
-    for offset in range(49, 19, -1):  # a request would wait for the gate
-        outcomes.finish(0, [offset], [], "cancelled")
-        await asyncio.sleep(0)
+    assign = SharedLines.assign
+
+    def assign_and_cancel(self, key, source, offset, *named):
+        if offset == 3:  # the holder has been moved
+            asyncio.get_running_loop().call_soon(outcomes.finish, 0, list(range(20, 50)), [], "cancelled")
+        return assign(self, key, source, offset, *named)
+
+    monkeypatch.setattr(SharedLines, "assign", assign_and_cancel)
+    await rig.send(call(50), **SPELLED)
     assert await rig.take(wait_ms=1000) == []
     await rig.ack(*running)
     assert await run_all(rig) == [[number] for number in [*range(1, 20), 50]]

@@ -2,9 +2,9 @@
 
     claim the oldest rows -> send their jobs -> delete the rows
 
-A relay may die between any two steps, and another one takes over when its claim expires. Two things keep that from
-making a second job. A claim records the time of a row's first try, and a later try searches the topic from that time
-on, however long ago it was. And each job has a deduplication id, for a slow relay that sends beside its successor.
+A relay may die or stall at any point, and another one takes over when its claim expires. The successor first revokes
+the topic's fencing tokens, so that the broker refuses whatever the earlier relay still sends. Then it searches the
+topic from the time of the rows' first try, and sends what is missing. Decision 37 has the reasons.
 
 Only the oldest rows can be claimed, so relays take turns and the jobs keep their order. The table is polled, which
 works with every database, driver and connection pooler. Each step is a single statement: see outbox_databases.py.
@@ -16,9 +16,12 @@ import asyncio
 import threading
 from abc import ABC, abstractmethod
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
+from functools import partial
+from itertools import count
 from math import inf
 from time import sleep
 from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, Protocol, TypeVar
@@ -29,18 +32,19 @@ from logmq.api import hooks, job_features
 from logmq.api.arguments.values import header_bytes
 from logmq.api.outbox_databases import is_conflict
 from logmq.api.record import Record
-from logmq.api.sending.sender import REQUEST_OVERHEAD_SIZE, RequestTooLarge
+from logmq.api.sending.sender import REQUEST_OVERHEAD_SIZE, RequestTooLarge, Sender
 from logmq.api.session.handles import TopicHandle
+from logmq.api.topic import Buffer, Topic
 from logmq.client.errors import SendError, ServerError
 from logmq.clock import monotonic
 from logmq.errors import RequestError, UnknownTopic
 from logmq.log_relay import logger
 from logmq.records.job_headers import DEDUP_ID
 from logmq.sources import random_below
+from logmq.wire.fencing import TokenRevoked, TokensRequest
 
 if TYPE_CHECKING:
     from logmq.api.session.runner import SessionThread
-    from logmq.api.topic import Topic
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -50,7 +54,7 @@ _log = logger("logmq.outbox")
 OUTBOX_BATCH_COUNT_MAX = 200
 """Rows that a relay claims at once, and holds in memory."""
 OUTBOX_CLAIM_MS = 5000
-"""How long the jobs wait for a relay that has died. A slower relay only has its work repeated."""
+"""How long the jobs wait for a relay that has died."""
 OUTBOX_RETRY_MS = 30_000
 """The wait before a job that the broker has refused is tried again."""
 _POLL_MIN_S = 0.025
@@ -59,6 +63,12 @@ _POLL_SHARE = 0.02
 """Between those limits, a relay pauses for this share of the time since it last saw a row."""
 _CLAIM_SPREAD_MS = 500
 """A claim is shorter by a random part of this, so that its end tells it from one that is made at the same moment."""
+_RENEWAL_MS = 1000
+"""How often a relay renews its claim."""
+_CLOCK_SKEW_MS = 5000
+"""A search after a takeover begins earlier by this much, since a topic may date its messages by the broker's clock."""
+_SENDERS_MAX = 1000
+"""Topics for which a relay keeps its fencing tokens."""
 _CONFLICT_RETRIES = 2
 _CONFLICT_PAUSE_S = 0.01
 _OUTBOX_ID = "logmq-outbox-id"
@@ -167,19 +177,22 @@ class Table(Protocol):
         """The `claimed_until_ms` of the rows with the lowest ids, by id, without those that are postponed."""
 
     def claim(self, ids: Sequence[int], seen_until_ms: int, now_ms: int, until_ms: int) -> int:
-        """Claim those of the rows that have no later claim, and count a try for each. Returns their number."""
+        """Claim those of the rows that have no later claim, and count a try for each. Returns their number.
 
-    def release(self, ids: Sequence[int], claimed_until_ms: int) -> None:
-        """End this claim on those of the rows that have it."""
+        `until_ms` identifies the claim, so a row that has this value already is left out.
+        """
 
-    def rows(self, ids: Sequence[int]) -> list[Row]:
-        """Those of the rows that exist, in order."""
+    def move_claim(self, ids: Sequence[int], claimed_until_ms: int, until_ms: int) -> int:
+        """Give this claim another end, on those of the rows that have it. Returns their number."""
+
+    def rows(self, ids: Sequence[int], claimed_until_ms: int) -> list[Row]:
+        """Those of the rows that have this claim, in order."""
 
     def postpone(self, ids: Sequence[int], claimed_until_ms: int, retry_ms: int, *, forget_tries: bool) -> None:
         """Hide those of the rows that still have this claim until `retry_ms`."""
 
-    def delete(self, ids: Sequence[int]) -> None:
-        """Delete those of the rows that exist."""
+    def delete(self, ids: Sequence[int], claimed_until_ms: int) -> None:
+        """Delete those of the rows that still have this claim. After TRUNCATE, new rows may have their ids."""
 
     def disconnect(self) -> None:
         """Close the relay's connection. A later call connects again."""
@@ -198,6 +211,105 @@ class RelayClient(Protocol):
         """A function that returns the time for new messages, in milliseconds since 1970."""
 
 
+class _ClaimLostError(Exception):
+    """Another relay has taken over some of the rows, or they have been deleted."""
+
+
+class _Claim:
+    """A relay's hold on the rows of one batch. The time at which it ends tells it from other claims."""
+
+    def __init__(self, table: Table, execute: Callable[..., Any], now_ms: Callable[[], int], ids: list[int]) -> None:
+        self._table = table
+        self._execute = execute
+        self._now_ms = now_ms
+        self._ids = ids
+        """The rows that have been neither deleted nor postponed."""
+        self._renewed_ms = 0
+        self._until_ms = 0
+        self._try_count = 0
+
+    def take(self, seen_until_ms: int, seen_ms: int) -> list[Row]:
+        """Claim the rows, which were the oldest at `seen_ms`, and return them. Raises: _ClaimLostError."""
+        self._renewed_ms = seen_ms
+        self._until_ms = _end_of_claim(seen_ms)
+        self._check(self._execute(self._table.claim, self._ids, seen_until_ms, seen_ms, self._until_ms))
+
+        if (now_ms := self._now_ms()) >= self._until_ms:  # after such a pause, the ids may be those of newer rows
+            oldest = self._execute(self._table.oldest, now_ms, 1)
+            if self._ids[0] not in oldest:
+                self._give_up()
+
+        rows: list[Row] = self._execute(self._table.rows, self._ids, self._until_ms)
+        self._check(len(rows))
+        self._try_count = max(row.try_count for row in rows)
+        return rows
+
+    def renew(self) -> None:
+        """Extend the claim, which proves that nobody has taken over so far. Raises: _ClaimLostError."""
+        self._renewed_ms = self._now_ms()
+        until_ms = _end_of_claim(self._renewed_ms)
+        held_count = self._execute(self._table.move_claim, self._ids, self._until_ms, until_ms)
+        self._until_ms = until_ms
+        self._check(held_count)
+
+    def during(self, step: Callable[[], T]) -> T:
+        """Run a step that waits for the broker, and keep the claim meanwhile, for longer with each try.
+
+        Relays that are all slower than a claim would otherwise fence each other off for ever. Raises: _ClaimLostError.
+        """
+        self._renew_if_due()
+        if self._try_count <= 1:
+            return step()
+
+        deadline_ms = self._now_ms() + (self._try_count - 1) * OUTBOX_CLAIM_MS
+        outcome = Future[T]()
+        thread = threading.Thread(target=_run_step, args=(step, outcome), name="logmq-outbox-step", daemon=True)
+        thread.start()
+        try:
+            while thread.is_alive() and self._now_ms() < deadline_ms:
+                self._renew_if_due()
+                thread.join(_POLL_MAX_S)
+        finally:
+            thread.join()
+        return outcome.result()
+
+    def delete(self, ids: list[int]) -> None:
+        """Delete rows, unless another relay has taken them over."""
+        self._execute(self._table.delete, ids, self._until_ms)
+        self._ids = sorted(set(self._ids).difference(ids))
+
+    def postpone(self, ids: list[int], *, forget_tries: bool) -> None:
+        """Leave rows for a later try, unless another relay has taken them over."""
+        retry_ms = self._now_ms() + OUTBOX_RETRY_MS
+        self._execute(self._table.postpone, ids, self._until_ms, retry_ms, forget_tries=forget_tries)
+        self._ids = sorted(set(self._ids).difference(ids))
+
+    def _renew_if_due(self) -> None:
+        if self._now_ms() >= self._renewed_ms + _RENEWAL_MS:
+            self.renew()
+
+    def _check(self, held_count: int) -> None:
+        if not held_count:
+            raise _ClaimLostError
+        if held_count < len(self._ids):  # another relay has got the others, whose jobs may have to go first
+            self._give_up()
+
+    def _give_up(self) -> None:
+        self._execute(self._table.move_claim, self._ids, self._until_ms, 0)
+        raise _ClaimLostError
+
+
+def _end_of_claim(now_ms: int) -> int:
+    return now_ms + OUTBOX_CLAIM_MS - random_below(_CLAIM_SPREAD_MS)
+
+
+def _run_step(step: Callable[[], T], outcome: Future[T]) -> None:
+    try:
+        outcome.set_result(step())
+    except BaseException as error:
+        outcome.set_exception(error)
+
+
 class Relay(ABC):
     """Relays the jobs of one table. A subclass knows the queues that they belong to."""
 
@@ -207,6 +319,8 @@ class Relay(ABC):
         self._poll_interval_s = poll_interval_s
         self._now_ms = log._time_source()
         self._has_asked_for_limit = False
+        self._senders: dict[tuple[SessionThread, str], Sender] = {}
+        """By topic. Each has got its fencing tokens before the current claim was made or renewed."""
         self._row_seen_s = -inf
         self._statement_began_s = inf
 
@@ -320,50 +434,76 @@ class Relay(ABC):
         if any(now_ms < until_ms <= now_ms + 2 * OUTBOX_CLAIM_MS for until_ms in claims.values()):
             return False
 
-        ids = list(claims)
-        until_ms = now_ms + OUTBOX_CLAIM_MS - random_below(_CLAIM_SPREAD_MS)
-        claimed_count = self._execute(self._table.claim, ids, max(claims.values()), now_ms, until_ms)
-        if claimed_count < len(ids):
-            if claimed_count:  # another relay has got the others, whose jobs may have to go first
-                self._execute(self._table.release, ids, until_ms)
+        claim = _Claim(self._table, self._execute, self._now_ms, list(claims))
+        try:
+            self._relay_claimed(claim.take(max(claims.values()), now_ms), claim)
+        except _ClaimLostError:
             return False
+        return True
 
+    def _relay_claimed(self, claimed: list[Row], claim: _Claim) -> None:
         by_topic = defaultdict[str, list[Row]](list)
-        for row in self._execute(self._table.rows, ids):
+        for row in claimed:
             try:
                 decode_message(row.message)
             except (msgspec.DecodeError, UnicodeDecodeError) as error:
                 _log.error("cannot decode the jobs in rows %s of the outbox, which stay there: %s", [row.id], error)
-                self._postpone([row.id], until_ms, forget_tries=False)
+                claim.postpone([row.id], forget_tries=False)
             else:
                 by_topic[row.topic].append(row)
         for topic, rows in by_topic.items():
-            self._relay_rows(topic, rows, until_ms)
-        return True
+            self._relay_rows(topic, rows, claim)
 
-    def _relay_rows(self, topic: str, rows: list[Row], claimed_until_ms: int) -> None:
+    def _relay_rows(self, topic: str, rows: list[Row], claim: _Claim) -> None:
         def postpone(refused: list[Row], error: BaseException, *, forget_tries: bool) -> None:
             ids = [row.id for row in refused]
             _log.error("topic %r refuses the jobs in rows %s of the outbox, which stay there: %s", topic, ids, error)
-            self._postpone(ids, claimed_until_ms, forget_tries=forget_tries)
+            claim.postpone(ids, forget_tries=forget_tries)
 
         try:
-            self.prepare(topic, rows[0].message)
-            stored = self.stored_jobs(topic, [row for row in rows if row.try_count > 1])
-            self._learn_request_limit(rows)
-            refusals = self._send(topic, _unsent(rows, stored))
+            claim.during(partial(self.prepare, topic, rows[0].message))
+            claim.during(partial(self._learn_request_limit, rows))
+            refusals = self._store(topic, rows, claim)
             sent = [row for row in rows if row.id not in refusals]
-            self.on_sent(topic, sent)
+            claim.during(partial(self.on_sent, topic, sent))
         except RequestError as error:
             postpone(rows, error, forget_tries=False)
             return
 
         if sent:
-            self._execute(self._table.delete, [row.id for row in sent])
+            claim.delete([row.id for row in sent])
         for row in rows:
             if (refusal := refusals.get(row.id)) is not None:
                 # If it is certainly not in the topic, later tries need not search ever further back.
                 postpone([row], refusal, forget_tries=isinstance(refusal, RequestError))
+
+    def _store(self, topic: str, rows: list[Row], claim: _Claim) -> dict[int, BaseException]:
+        """Send what the topic lacks, and return the errors of the rows that the broker does not take, by id."""
+        tried = [row for row in rows if row.try_count > 1]
+        request = TokensRequest(topic, revoke=bool(tried))
+        while True:
+            sender = self._sender(request, claim)
+            stored = claim.during(partial(self.stored_jobs, topic, tried))
+            with suppress(TokenRevoked):
+                return claim.during(partial(self._send, topic, rows, stored, sender))
+
+            # The cause may be a restart or another outbox. Revoking the tokens in turn could go on for ever.
+            request = TokensRequest(topic, settle=True)
+            rows = tried = [row._replace(try_count=row.try_count + 1) for row in rows]
+
+    def _sender(self, request: TokensRequest, claim: _Claim) -> Sender | None:
+        """A sender that any successor will fence off; None if the broker is too old for that."""
+        runner = self._log._runner()
+        sender = self._senders.pop((runner, request.topic), None)
+        if sender is None or request.revoke or request.settle:
+            sender = claim.during(lambda: runner.call(runner.session.fenced_senders.open(request)))
+            claim.renew()  # if a successor had taken over by now, these could be its tokens
+
+        if sender is not None:
+            self._senders[runner, request.topic] = sender
+            if len(self._senders) > _SENDERS_MAX:
+                del self._senders[next(iter(self._senders))]
+        return sender
 
     def _learn_request_limit(self, rows: list[Row]) -> None:
         """Without it, a request that is too large looks like an outage. A try may have failed because it changed."""
@@ -372,10 +512,6 @@ class Relay(ABC):
             runner.call(runner.session.look_up_request_limit())
             self._has_asked_for_limit = True
 
-    def _postpone(self, ids: list[int], claimed_until_ms: int, *, forget_tries: bool) -> None:
-        retry_ms = self._now_ms() + OUTBOX_RETRY_MS
-        self._execute(self._table.postpone, ids, claimed_until_ms, retry_ms, forget_tries=forget_tries)
-
     def stored_jobs(self, topic: str, rows: Sequence[Row]) -> dict[int, Record[bytes]]:
         """The first message of each of these rows that has one in the topic, by the row's id."""
         found: dict[int, Record[bytes]] = {}
@@ -383,7 +519,8 @@ class Relay(ABC):
             return found
 
         wanted = {decode_message(row.message).id: row.id for row in rows}
-        start = _time(min(row.first_try_ms for row in rows))
+        skew_ms = _CLOCK_SKEW_MS if any(row.try_count > 1 for row in rows) else 0
+        start = _time(min(row.first_try_ms for row in rows) - skew_ms)
         with suppress(UnknownTopic), self._topic(topic).read(start=start) as records:
             for record in records:
                 if (row_id := wanted.pop(record.headers.get(_OUTBOX_ID) or "", None)) is not None:
@@ -392,18 +529,29 @@ class Relay(ABC):
                     break
         return found
 
-    def _send(self, topic: str, rows: list[Row]) -> dict[int, BaseException]:
-        """Send the jobs in order, and return the errors of those that the broker does not take, by the row's id."""
+    def _send(
+        self, topic: str, rows: list[Row], stored: Mapping[int, Record[bytes]], sender: Sender | None
+    ) -> dict[int, BaseException]:
+        """Send the rows that are not `stored`, in order. Returns as `_store`. Raises: TokenRevoked."""
         # The search relies on this, even if our clock is behind that of the relay that tried first.
         timestamp_ms = max([self._now_ms(), *(row.first_try_ms for row in rows)])
-        messages = [decode_message(row.message) for row in rows]
+        messages = {row.id: decode_message(row.message) for row in rows}
+        missing = [row.id for row in rows if row.id not in stored]
         runner = self._log._runner()
-        too_new = runner.call(job_features.refusals(runner.session, messages))
+        too_new = runner.call(job_features.refusals(runner.session, [messages[id] for id in missing]))
+        refusals: dict[int, BaseException] = {missing[index]: error for index, error in too_new.items()}
 
-        indexes = [index for index in range(len(rows)) if index not in too_new]
-        refused = send_all(self._topic(topic), [messages[index] for index in indexes], _time(timestamp_ms))
-        errors = {**too_new, **{indexes[number]: error for number, error in refused.items()}}
-        return {rows[index].id: error for index, error in errors.items()}
+        sent: set[int] = set()
+        while True:
+            ids = [row.id for row in _unsent(rows, stored, refusals) if row.id not in sent]
+            try:
+                _send_within_limit(self._topic(topic), [messages[id] for id in ids], _time(timestamp_ms), sender)
+            except SendError as error:
+                number, refusal = _refusal_in(error)
+                refusals[ids[number]] = refusal
+                sent.update(ids[number] for number in error.stored)
+            else:
+                return refusals
 
     def _topic(self, name: str) -> Topic[bytes]:
         topic = self._log.topic(name)
@@ -411,22 +559,26 @@ class Relay(ABC):
         return topic
 
 
-def _unsent(rows: list[Row], stored: Collection[int]) -> list[Row]:
-    """The rows to send, given the ids of those that were found in the topic.
+def _unsent(rows: list[Row], stored: Mapping[int, Record[bytes]], refused: Container[int]) -> list[Row]:
+    """The rows to send, given those that were found in the topic and those that the broker does not take.
 
     Compaction may have removed an event that was sent. The later ones of its key then have to follow it again.
     """
+    rows = [row for row in rows if row.id not in refused]
     if not stored:
         return rows
 
     unsent = []
-    keys = set()
+    missing_since: dict[bytes | None, int] = {}
     for row in rows:
         message = decode_message(row.message)
-        if row.id not in stored or message.key in keys:
+        since_ms = missing_since.get(message.key)
+        if row.id not in stored:
             unsent.append(row)
-            if isinstance(message, Event) and message.key is not None:
-                keys.add(message.key)
+            if isinstance(message, Event) and message.key is not None and row.try_count > 1:
+                missing_since[message.key] = min(row.first_try_ms, since_ms or row.first_try_ms)
+        elif since_ms is not None and since_ms <= max(row.first_try_ms, stored[row.id].timestamp_ms or 0):
+            unsent.append(row)  # but not after an event that was committed only when this one had been sent
     return unsent
 
 
@@ -443,22 +595,38 @@ def send_all(
         try:
             _send_within_limit(topic, [message for _, message in unsent], time)
         except SendError as error:
-            cause = error.__cause__ or error
-            unsent = [one for number, one in enumerate(unsent) if number not in error.stored]
-            index, _ = unsent.pop(0)
-            if not _is_caused_by_one_message(cause):
-                raise cause from None
-            refusals[index] = cause
+            number, refusal = _refusal_in(error)
+            refusals[unsent[number][0]] = refusal
+            unsent = [one for later, one in enumerate(unsent) if later > number and later not in error.stored]
         else:
             break
     return refusals
 
 
-def _send_within_limit(topic: Topic[bytes], messages: Sequence[Message | Event], time: datetime | None) -> None:
+def _refusal_in(error: SendError) -> tuple[int, BaseException]:
+    """The number of the message that the broker does not take, and why. Raises: the cause of any other failure."""
+    cause = error.__cause__ or error
+    number = next(number for number in count() if number not in error.stored)
+    if error.unknown - {number}:  # they may still arrive, so they must not simply be sent again
+        raise error
+    if not _is_caused_by_one_message(cause):
+        raise cause from None
+    return number, cause
+
+
+def _send_within_limit(
+    topic: Topic[bytes], messages: Sequence[Message | Event], time: datetime | None, sender: Sender | None = None
+) -> None:
     """Send no more at once than fits in a request, so that a larger message goes alone. Raises: SendError."""
-    request_limit = topic._runner().session.request_limit
+    runner = topic._runner()
+    if sender is None:
+        buffer = topic.buffered()
+    else:
+        buffer = Buffer(runner.session.buffer_of(sender, topic._codec, runner.call_soon), runner, topic)
+
+    request_limit = runner.session.request_limit
     buffered_size = 0
-    with topic.buffered() as buffer:
+    with buffer:
         for message in messages:
             size = _request_size(message)
             if buffered_size + size > request_limit:

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from logmq.broker.consuming.key_watcher import KeyWatcher
     from logmq.broker.moved_keys.surveys import Surveys
     from logmq.broker.producing.conditional import ConditionalAppends
+    from logmq.broker.producing.fences import Fences
     from logmq.broker.producing.placement import KeyPlacement
     from logmq.broker.queues.core.users import QueueUsers
     from logmq.broker.queues.operations.queues import Queues
@@ -384,6 +385,13 @@ class BrokerCore(TopicLogs):
         from logmq.broker.producing.conditional import ConditionalAppends  # noqa: PLC0415
 
         return ConditionalAppends(self, self.key_indexes, self.key_placement, self.queue_registry, self._clock)
+
+    @cached_property
+    def fences(self) -> Fences:
+        """The fencing tokens for the relays of outboxes. Loaded when the first one asks."""
+        from logmq.broker.producing.fences import Fences  # noqa: PLC0415
+
+        return Fences(self, self._own_store)
 
     # -- transactions ------------------------------------------------------------------------------------------------
 

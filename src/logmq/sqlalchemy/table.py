@@ -82,39 +82,41 @@ class OutboxTable:
         """Claim the rows that have no later claim."""
         columns = self._table.c
         update = self._table.update().where(columns.id.in_(ids), columns.claimed_until_ms <= seen_until_ms)
-        update = update.values(
+        update = update.where(columns.claimed_until_ms != until_ms).values(
             claimed_until_ms=until_ms,
             try_count=columns.try_count + 1,
             first_try_ms=sa.func.coalesce(columns.first_try_ms, now_ms),
         )
         return self._connection.write(update)
 
-    def release(self, ids: Sequence[int], claimed_until_ms: int) -> None:
-        """End this claim."""
-        self._connection.write(self._update_claimed(ids, claimed_until_ms).values(claimed_until_ms=0))
+    def move_claim(self, ids: Sequence[int], claimed_until_ms: int, until_ms: int) -> int:
+        """Give this claim another end."""
+        update = self._table.update().where(self._has_claim(ids, claimed_until_ms))
+        return self._connection.write(update.values(claimed_until_ms=until_ms))
 
-    def rows(self, ids: Sequence[int]) -> list[Row]:
-        """The rows, in order."""
+    def rows(self, ids: Sequence[int], claimed_until_ms: int) -> list[Row]:
+        """The rows that have this claim, in order."""
         columns = self._table.c
         select = sa.select(columns.id, columns.topic, columns.message, columns.first_try_ms, columns.try_count)
-        return [Row(*row) for row in self._connection.read(select.where(columns.id.in_(ids)).order_by(columns.id), {})]
+        select = select.where(self._has_claim(ids, claimed_until_ms)).order_by(columns.id)
+        return [Row(*row) for row in self._connection.read(select, {})]
 
     def postpone(self, ids: Sequence[int], claimed_until_ms: int, retry_ms: int, *, forget_tries: bool) -> None:
         """Hide the rows that still have this claim."""
-        update = self._update_claimed(ids, claimed_until_ms).values(retry_ms=retry_ms)
+        update = self._table.update().where(self._has_claim(ids, claimed_until_ms)).values(retry_ms=retry_ms)
         if forget_tries:
             update = update.values(try_count=0, first_try_ms=None)
         self._connection.write(update)
 
-    def delete(self, ids: Sequence[int]) -> None:
-        """Delete rows."""
-        delete = self._table.delete().where(self._table.c.id.in_(ids))
+    def delete(self, ids: Sequence[int], claimed_until_ms: int) -> None:
+        """Delete the rows that still have this claim."""
+        delete = self._table.delete().where(self._has_claim(ids, claimed_until_ms))
         self._connection.write(delete.prefix_with(mysql_delete_hint(self._table.name), dialect="mysql"))
 
     def disconnect(self) -> None:
         """Close the relay's connection."""
         self._connection.close()
 
-    def _update_claimed(self, ids: Sequence[int], claimed_until_ms: int) -> sa.Update:
+    def _has_claim(self, ids: Sequence[int], claimed_until_ms: int) -> sa.ColumnElement[bool]:
         columns = self._table.c
-        return self._table.update().where(columns.id.in_(ids), columns.claimed_until_ms == claimed_until_ms)
+        return sa.and_(columns.id.in_(ids), columns.claimed_until_ms == claimed_until_ms)

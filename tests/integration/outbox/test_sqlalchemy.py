@@ -134,11 +134,11 @@ def test_a_slow_relay_and_its_successor_make_one_job(shop):
     shop.order(1, 2)
     slow = shop.outbox._relay(shop.log)
     slow.prepare = lambda *_: take_over()  # which it calls just before it sends
-    assert slow.relay_batch()
+    slow.relay_batch()
     slow._table.disconnect()
 
     assert shop.work() == [1, 2, 3]
-    assert len(list(shop.log.topic(TOPIC).read())) == 5
+    assert len(list(shop.log.topic(TOPIC).read())) == 3
 
 
 def test_a_claim_from_a_wrong_clock_is_ignored(shop):

@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from logmq.api.kafka.fields import INT32, STRING, array, response_reader, structure
 from logmq.records.batches import CHOSEN_TIMES_TAG, ORIGINAL_SIZE_TAG
+from logmq.wire.fencing import TOKENS_TAG
 from logmq.wire.kafka_writer import uvarint
 from logmq.wire.refusal_causes import CAUSE_TAG
 
@@ -59,10 +60,11 @@ def produce_request(
     timeout_s: float,
     transactional_id: str | None = None,
     with_chosen_times: Container[str] = (),
+    fencing_tokens: Mapping[int, bytes] | None = None,
 ) -> bytes:
     """The request for some topics, each with index, batch and size before compression of some partitions.
 
-    The topics in `with_chosen_times` get the `CHOSEN_TIMES_TAG`.
+    The topics in `with_chosen_times` get the `CHOSEN_TIMES_TAG`. `fencing_tokens` are those of one topic, by partition.
     """
     limits = _LIMITS.pack(_ALL_REPLICAS, int(timeout_s * 1000))
     parts = [b"\x00", _string(transactional_id), limits, uvarint(len(batches) + 1)]
@@ -71,7 +73,13 @@ def produce_request(
         for index, batch, original_size in partitions:
             parts += _INDEX.pack(index), uvarint(len(batch) + 1), batch, _tags(batch, original_size)
         parts.append(_CHOSEN_TIMES if topic in with_chosen_times else b"\x00")
-    parts.append(b"\x00")
+
+    if fencing_tokens is None:
+        parts.append(b"\x00")
+    else:
+        indexes = [index for partitions in batches.values() for index, _, _ in partitions]
+        tokens = b"".join([fencing_tokens.get(index, b"") for index in indexes])  # a new partition has none
+        parts += b"\x01", uvarint(TOKENS_TAG), uvarint(len(tokens)), tokens
     return b"".join(parts)
 
 

@@ -43,6 +43,7 @@ from logmq.limits import KIB, MIB
 from logmq.records import frames
 from logmq.records.batches import Compression
 from logmq.records.records import varint_at
+from logmq.wire.fencing import TokenRevoked
 from logmq.wire.kafka_reader import MalformedMessage
 
 _BATCH_SIZE_MAX = 768 * KIB
@@ -245,6 +246,8 @@ class Sender:
         self._getting_id = asyncio.Lock()
         self.producer: ClientProducer | None = None
         """Requested when it is needed; a transaction sets its own."""
+        self.fencing_tokens: dict[int, bytes] | None = None
+        """By partition, if the sender is for one topic and may be fenced off (fencing.py)."""
 
     @property
     def is_idle(self) -> bool:
@@ -582,7 +585,9 @@ class Sender:
                     request.sent[lane.route.topic, lane.partition] = lane
                     if lane.may_lose_times:
                         with_chosen_times.add(lane.route.topic)
-            body = produce_request(batches, self._attempt_s, self._transactional_id, with_chosen_times)
+            body = produce_request(
+                batches, self._attempt_s, self._transactional_id, with_chosen_times, self.fencing_tokens
+            )
             link.post(PRODUCE_KEY, PRODUCE_VERSION, body, self._attempt_s, next(iter(request.sent), None), request)
         except Exception as error:
             self._attempted(lanes, dict.fromkeys(lanes, error))
@@ -648,6 +653,9 @@ class Sender:
             return None
         error = refusal(answer.code, f"partition {lane}", answer.reason, answer.cause)
         retry = _retry_of(lane)
+        if answer.code == Code.FENCED_INSTANCE_ID:
+            retry.in_doubt = False  # no earlier attempt can be stored any more, so the caller can look for it
+            return TokenRevoked(str(lane))
         if answer.code in _CAUSED_BY_A_MESSAGE:
             batch = lane.take()
             if len(batch) > 1:

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
     from logmq.api.jobs.workers import Workers
     from logmq.api.sending.conditional import ConditionalSender
+    from logmq.api.sending.fencing import FencedSenders
     from logmq.wire.conditions import Condition
 
 
@@ -114,6 +115,13 @@ class ClientSession:
             return self.request_limit
 
         return ConditionalSender(self._cluster, self._opening, request_limit)
+
+    @shared_property
+    def fenced_senders(self) -> FencedSenders:
+        """The senders for the relays of outboxes. Any thread may get it, and pass its calls to the event loop."""
+        from logmq.api.sending.fencing import FencedSenders  # noqa: PLC0415 - most programs have no outbox
+
+        return FencedSenders(self._cluster, self._new_sender)
 
     async def send_if(self, topic: str, messages: list[Outgoing], condition: Condition) -> Receipt:
         """Send messages that are stored together, if the condition holds; returns the place of the last one."""
@@ -205,6 +213,13 @@ class ClientSession:
         """A new buffer. For any thread that passes the `call_soon` with which it reaches the loop."""
         return SendBuffer(codec, self._sender, self._buffers, call_soon)
 
+    def buffer_of(
+        self, sender: Sender, codec: ValueCodec, call_soon: Callable[[Callable[[], None]], object]
+    ) -> SendBuffer:
+        """As `buffer`, for one of the `fenced_senders`. Closing the session does not wait for its messages."""
+        sender.request_limit = self.request_limit
+        return SendBuffer(codec, sender, set(), call_soon)
+
     def feed(self, plan: ReadPlan, group: str | None = None, *, auto_commit: bool = True) -> RecordFeed:
         """A new feed, which begins to look up its start."""
         if group is None:
@@ -245,6 +260,8 @@ class ClientSession:
         finally:
             if "conditional_sender" in vars(self):
                 await self.conditional_sender.close(flush=flush)
+            if "fenced_senders" in vars(self):
+                await self.fenced_senders.close()
             await self.background.cancel()
             await self.key_watches.close()
             if "admin" in vars(self):

@@ -11,6 +11,7 @@
     placement.py      which hash places the keys of a topic
     conditional.py    appends that are stored only if a key or a partition is unchanged
     verdicts.py       judges their conditions
+    fences.py         appends that are stored only while their fencing token is valid
 
 `values`, `contents` and `batches` check records and turn them into an append. Front ends reach them through
 protocols/ingest.py, which first makes sure that the partition exists and that the client may write to it.

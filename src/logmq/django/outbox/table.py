@@ -101,7 +101,7 @@ class _RelayTable:
             return dict(rows.values_list("id", "claimed_until_ms")[:count_max])
 
     def claim(self, ids: Sequence[int], seen_until_ms: int, now_ms: int, until_ms: int) -> int:
-        rows = self._rows.filter(id__in=ids, claimed_until_ms__lte=seen_until_ms)
+        rows = self._rows.filter(id__in=ids, claimed_until_ms__lte=seen_until_ms).exclude(claimed_until_ms=until_ms)
         with self._connection.writing():
             count: int = rows.update(
                 claimed_until_ms=until_ms,
@@ -110,27 +110,33 @@ class _RelayTable:
             )
         return count
 
-    def release(self, ids: Sequence[int], claimed_until_ms: int) -> None:
+    def move_claim(self, ids: Sequence[int], claimed_until_ms: int, until_ms: int) -> int:
         with self._connection.writing():
-            self._rows.filter(id__in=ids, claimed_until_ms=claimed_until_ms).update(claimed_until_ms=0)
+            count: int = self._claimed(ids, claimed_until_ms).update(claimed_until_ms=until_ms)
+        return count
 
-    def rows(self, ids: Sequence[int]) -> list[Row]:
-        rows = self._rows.filter(id__in=ids).order_by("id")
+    def rows(self, ids: Sequence[int], claimed_until_ms: int) -> list[Row]:
+        rows = self._claimed(ids, claimed_until_ms).order_by("id")
         with self._connection.reading():
             return [Row(*row) for row in rows.values_list("id", "topic", "message", "first_try_ms", "try_count")]
 
     def postpone(self, ids: Sequence[int], claimed_until_ms: int, retry_ms: int, *, forget_tries: bool) -> None:
         tries = {"try_count": 0, "first_try_ms": None} if forget_tries else {}
         with self._connection.writing():
-            self._rows.filter(id__in=ids, claimed_until_ms=claimed_until_ms).update(retry_ms=retry_ms, **tries)
+            self._claimed(ids, claimed_until_ms).update(retry_ms=retry_ms, **tries)
 
-    def delete(self, ids: Sequence[int]) -> None:
+    def delete(self, ids: Sequence[int], claimed_until_ms: int) -> None:
         """This is SQL, because `QuerySet.delete` opens a transaction."""
         with self._connection.writing(), connections[self._database].cursor() as cursor:
             name = self._rows.model._meta.db_table
             hint = mysql_delete_hint(name) if cursor.db.vendor == "mysql" else ""
             places = ", ".join("%s" for _ in ids)
-            cursor.execute(f"DELETE {hint} FROM {cursor.db.ops.quote_name(name)} WHERE id IN ({places})", ids)
+            condition = f"id IN ({places}) AND claimed_until_ms = %s"
+            statement = f"DELETE {hint} FROM {cursor.db.ops.quote_name(name)} WHERE {condition}"
+            cursor.execute(statement, [*ids, claimed_until_ms])
 
     def disconnect(self) -> None:
         connections[self._database].close()
+
+    def _claimed(self, ids: Sequence[int], claimed_until_ms: int) -> Any:
+        return self._rows.filter(id__in=ids, claimed_until_ms=claimed_until_ms)

@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from logmq.protocols.rights import Rights, needs
 from logmq.wire.conditions import APPEND_IF
+from logmq.wire.fencing import GET_FENCING_TOKENS
 from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, STREAM_JOBS, TAKE_JOBS
 from logmq.wire.key_messages import LOOK_UP_KEY, WATCH_KEYS
 
@@ -175,6 +176,7 @@ OWN_APIS: Mapping[int, Api] = {
         (LOOK_UP_KEY, "keys", "look_up_key", needs("read topic")),
         (WATCH_KEYS, "keys", "watch_keys", needs("read topic", remark="a job also needs `describe group`")),
         (APPEND_IF, "conditions", "append_if", needs("write topic", remark="and `read` for a condition on a key")),
+        (GET_FENCING_TOKENS, "fencing", "get_fencing_tokens", needs("write topic")),
     )
 }
 """LogMQ's own requests for its Python API, which `wire/` describes. They are not advertised."""

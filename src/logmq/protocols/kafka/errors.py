@@ -17,6 +17,7 @@ from logmq.protocols.kafka.messages import MalformedKafkaRequest
 from logmq.records.batches import CorruptBatch, InvalidBatch, UnsupportedMagic
 from logmq.records.compression import CannotDecompress
 from logmq.records.records import MalformedRecord
+from logmq.wire.fencing import TokenRevoked
 
 
 class ApiError(errors.RequestError):
@@ -113,6 +114,7 @@ CODES: Mapping[type[errors.LogMQError], ErrorCode] = {
     errors.RetriableError: ErrorCode.kafka_storage_error,
     errors.OutOfOrderSequence: ErrorCode.out_of_order_sequence_number,
     errors.ProducerFenced: ErrorCode.invalid_producer_epoch,
+    TokenRevoked: ErrorCode.fenced_instance_id,
     errors.TransactionFenced: ErrorCode.producer_fenced,
     errors.UnknownProducer: ErrorCode.invalid_producer_id_mapping,
     errors.UnknownTransaction: ErrorCode.transactional_id_not_found,

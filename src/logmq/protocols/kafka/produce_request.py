@@ -18,6 +18,7 @@ from logmq.model import Octets
 from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.messages import MalformedKafkaRequest
 from logmq.records.batches import CHOSEN_TIMES_TAG, ORIGINAL_SIZE_TAG
+from logmq.wire.fencing import TOKEN_SIZE, TOKENS_TAG
 from logmq.wire.kafka_reader import ItemLimitExceeded, KafkaReader, MalformedMessage
 
 _FLEXIBLE = 9
@@ -57,6 +58,8 @@ class ProduceRequest(Struct, frozen=True):
     topics: list[TopicData]
     records_position: int = 0
     """Where in the frame's data the length of the last records stands."""
+    fencing_tokens: frozenset[bytes] | None = None
+    """Only the relay of an outbox has them."""
 
 
 class TooManyItems(MalformedKafkaRequest):
@@ -101,8 +104,15 @@ def _read_request(reader: KafkaReader, *, has_ids: bool) -> ProduceRequest:
         has_chosen_times = reader.tagged(CHOSEN_TIMES_TAG) is not None
         topics.append(TopicData(name, partitions, topic_id, has_chosen_times))
 
-    reader.skip_tags()
-    return ProduceRequest(transactional_id, acks, timeout_ms, topics, records_position)
+    field = reader.tagged(TOKENS_TAG)
+    tokens = None if field is None else _tokens_in(field, topics)
+    return ProduceRequest(transactional_id, acks, timeout_ms, topics, records_position, tokens)
+
+
+def _tokens_in(field: bytes, topics: list[TopicData]) -> frozenset[bytes]:
+    if len(field) > TOKEN_SIZE * sum(len(topic.partitions) for topic in topics):
+        raise MalformedMessage("there are more fencing tokens than partitions")
+    return frozenset(field[start : start + TOKEN_SIZE] for start in range(0, len(field), TOKEN_SIZE))
 
 
 def _read_records(reader: KafkaReader) -> Octets:

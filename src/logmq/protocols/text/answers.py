@@ -19,6 +19,7 @@ from logmq.protocols.text import errors as text
 from logmq.records.batches import CorruptBatch, InvalidBatch, UnsupportedMagic
 from logmq.records.compression import CannotDecompress, ExpandsTooMuch
 from logmq.records.records import MalformedRecord
+from logmq.wire.fencing import TokenRevoked
 
 REASON_SIZE_MAX = 512
 """Characters of a reason: some reasons repeat what the client sent."""
@@ -100,6 +101,7 @@ CODES: Mapping[type[LogMQError], str] = {
     errors.ProducerError: "INTERNAL",
     errors.OutOfOrderSequence: "INTERNAL",
     errors.ProducerFenced: "INTERNAL",
+    TokenRevoked: "INTERNAL",
     # Text clients have no transactions.
     errors.TransactionFenced: "INTERNAL",
     errors.UnknownProducer: "INTERNAL",

@@ -196,7 +196,7 @@ async def _append_in_turns(frame: Frame, context: KafkaContext) -> Response | No
         results = [Throttled("a topic was deleted while the request was checked")] * len(appends)
     elif appends:
         try:
-            results = await context.broker.records.append(appends)
+            results = await _store(request, context, appends)
         except LogMQError as refused:
             results = [refused] * len(appends)
     if request.acks == _NO_ACKS:
@@ -231,9 +231,15 @@ def _append(
     if not appends:
         return finished([])
     try:
-        return _Appending(context.broker.records.append(appends), finished)
+        return _Appending(_store(request, context, appends), finished)
     except LogMQError as refused:
         return finished([refused] * len(appends))
+
+
+def _store(request: ProduceRequest, context: KafkaContext, appends: list[Append]) -> Appending:
+    if request.fencing_tokens is None:
+        return context.broker.records.append(appends)
+    return context.broker.fences.append(appends, request.fencing_tokens)
 
 
 def _prepare(request: ProduceRequest, context: KafkaContext, admission: Admission) -> tuple[list[Append], Topics]:

@@ -1,0 +1,135 @@
+"""Fencing tokens, by which the relay of an outbox shuts out the relays before it (decision 37).
+
+The leader of a partition keeps one random token for it, in memory. An append that comes with a token is stored only if
+that is the current one. So forgetting a token is always safe, and a restart or a change of leaders revokes it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Container, Iterable, Sequence
+from dataclasses import dataclass
+
+from logmq.background import Tasks
+from logmq.broker.topic_logs import TopicLogs
+from logmq.errors import LogMQError, Throttled
+from logmq.model import TopicMetadata, TopicPartition
+from logmq.sources import random_bytes
+from logmq.storage.engine import Append, Appended, AppendResult, Guard, LogStore
+from logmq.storage.guards import Overtaken
+from logmq.wire.fencing import TOKEN_SIZE, TokenRevoked, TokensRequest, TokensResponse
+
+_READABLE_WAIT_S = 0.25
+"""The client asks again after this time, which is below its shortest timeout."""
+
+
+@dataclass(slots=True)
+class _Fence:
+    log_id: int
+    token: bytes
+    end: int
+    """All records that were stored with a token, also by earlier leaders, are before this offset."""
+
+
+class Fences:
+    """The tokens of the partitions that this broker leads. Not thread-safe."""
+
+    def __init__(self, logs: TopicLogs, store: LogStore) -> None:
+        self._logs = logs
+        self._fences: dict[TopicPartition, _Fence] = {}
+        self._topics_version = logs.topics.version
+        self._appending = Tasks()
+        store.on_led(lambda _, lost: self._forget(lost))
+
+    async def tokens(self, request: TokensRequest) -> TokensResponse:
+        """Answer a client that may write to the topic. Raises: RequestError, RetriableError, Unavailable."""
+        topics = self._logs.topics
+        if request.revoke and not self._logs.alone:
+            await topics.refresh()  # the earlier relay may know of more partitions than this broker
+        await topics.find(request.topic)
+        topic = self._logs.check_producible(TopicPartition(request.topic, 0), keyed=True)
+
+        self._forget_dropped()
+        fences = {one: self._fence(topic, one) for one in topic.partitions() if self._logs.leads_all([one])}
+        if request.revoke:
+            for fence in fences.values():
+                fence.token = random_bytes(TOKEN_SIZE)
+        tokens = {partition.index: fence.token for partition, fence in fences.items()}
+
+        if fences and (request.revoke or request.settle):
+            await self._wait_for_commits(fences)
+            await self._wait_until_readable(fences)
+        return TokensResponse(tokens, topic.partition_count)
+
+    def append(self, appends: Sequence[Append], tokens: Container[bytes]) -> asyncio.Task[list[AppendResult]]:
+        """As `RecordStore.append`, but the result is TokenRevoked unless a partition's token is among `tokens`.
+
+        Ordering: none between calls, so a producer must have only one batch in flight for each partition.
+        """
+        return self._appending.start(self._append(appends, tokens))
+
+    async def _append(self, appends: Sequence[Append], tokens: Container[bytes]) -> list[AppendResult]:
+        try:
+            appends = await self._logs.compressor.compress(appends)
+        except LogMQError as error:
+            return [error] * len(appends)
+
+        # Nothing may come between the check and the append, so that goes straight to this broker's own store.
+        self._forget_dropped()
+        admitted = {}
+        for number, append in enumerate(appends):
+            fence = self._fences.get(append.partition)
+            if fence is not None and fence.token in tokens:
+                admitted[number] = fence
+        stored = await self._logs.led.append([appends[number] for number in admitted]) if admitted else []
+
+        results: list[AppendResult] = [TokenRevoked(str(append.partition)) for append in appends]
+        for (number, fence), result in zip(admitted.items(), stored, strict=True):
+            results[number] = result
+            if isinstance(result, Appended):
+                fence.end = max(fence.end, result.next_offset)
+        return results
+
+    def _fence(self, topic: TopicMetadata, partition: TopicPartition) -> _Fence:
+        if partition not in self._fences:
+            end = self._logs.led.bounds(partition).high_watermark
+            self._fences[partition] = _Fence(topic.log_ids[partition.index], random_bytes(TOKEN_SIZE), end)
+        return self._fences[partition]
+
+    async def _wait_for_commits(self, fences: dict[TopicPartition, _Fence]) -> None:
+        """Pass an append through the engine that its guard always refuses.
+
+        The engine answers it after all earlier appends, and in a cluster only if this broker is still the leader.
+        """
+        barriers = [
+            Append(partition, b"", (), (), 0, timestamp_ms=0, guard=Guard(fence.log_id, None, 0, Overtaken()))
+            for partition, fence in fences.items()
+        ]
+        for result in await self._logs.led.append(barriers):
+            assert isinstance(result, LogMQError)
+            if not isinstance(result, Overtaken):
+                raise result
+
+    async def _wait_until_readable(self, fences: dict[TopicPartition, _Fence]) -> None:
+        """A sync interval, or the open transaction of another producer, hides records that are stored."""
+        led = self._logs.led
+        for partition, fence in fences.items():
+            is_hidden = led.bounds(partition).last_stable_offset < fence.end
+            if is_hidden and not await led.wait_any({partition: fence.end - 1}, _READABLE_WAIT_S):
+                raise Throttled(f"the last records of {partition} wait for a sync, or for an open transaction to end")
+
+    def _forget_dropped(self) -> None:
+        """Forget the tokens of logs that were deleted, or replaced by a conversion."""
+        topics = self._logs.topics
+        if self._topics_version == topics.version:
+            return
+        self._topics_version = topics.version
+        for partition, fence in list(self._fences.items()):
+            topic = topics.by_name.get(partition.topic)
+            log_ids = () if topic is None else topic.log_ids
+            if partition.index >= len(log_ids) or log_ids[partition.index] != fence.log_id:
+                del self._fences[partition]
+
+    def _forget(self, partitions: Iterable[TopicPartition]) -> None:
+        for partition in partitions:
+            self._fences.pop(partition, None)

@@ -1,5 +1,6 @@
 """What a project's own tests can do. They run with and without the outbox."""
 
+from contextlib import contextmanager
 from io import StringIO
 from unittest import skipUnless
 
@@ -8,7 +9,7 @@ from django.conf import settings
 from django.core.checks import run_checks
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
-from django.db import transaction
+from django.db import close_old_connections, connections, transaction
 from django.template import Context, Engine
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 from django.utils.translation import gettext_lazy
@@ -87,6 +88,31 @@ class TransactionTests(WithBroker, TestCase):
             mq.work(timeout=0)
         self.assertIn("IntegrityError", failing.status().error)
         self.assertEqual(later.result(timeout=30), "Ulysses")
+
+    def test_a_job_cannot_close_the_connection_of_the_test(self):
+        class Closing(logmq.Middleware):
+            @contextmanager
+            def running(self, call):
+                close_old_connections()
+                yield
+                connections.close_all()
+
+        client = self.enterContext(logmq.Client(self.broker.address))
+        client.middleware = [Closing()]
+
+        @client.task(name="async_titles")
+        async def async_titles():
+            await sync_to_async(close_old_connections)()
+            return await sync_to_async(titles)()
+
+        Book.objects.create(title="Emma")
+        job = client.task(name="titles")(titles).enqueue()
+        client.work(timeout=0, raise_errors=True)
+        self.assertEqual((job.result(timeout=30), titles()), (["Emma"], ["Emma"]))
+
+        job = async_titles.enqueue()
+        client.work(timeout=0, raise_errors=True)
+        self.assertEqual((job.result(timeout=30), titles()), (["Emma"], ["Emma"]))
 
     def test_the_strings_of_django_are_arguments(self):
         rendered = Engine().from_string("<b>{{ name }}</b>").render(Context({"name": "<"}))

@@ -6,7 +6,7 @@ No other connection sees the rows in the test's transaction, and with SQLite no 
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Any
@@ -83,15 +83,37 @@ def loan_to_jobs() -> Loan | None:
     return _loan_to_jobs.get()
 
 
+class _GuardedClose:
+    """Replaces the method `close` of a connection, and does nothing on the threads that have borrowed it.
+
+    Closing would end the test's transaction, and `close_old_connections` closes any connection that is in one.
+    """
+
+    def __init__(self, close: Callable[[], None]) -> None:
+        self._close = close
+        self.borrowers: list[int] = []
+
+    def __call__(self) -> None:
+        if threading.get_ident() not in self.borrowers:
+            self._close()
+
+
 @contextmanager
 def using(connection: Any) -> Iterator[None]:
-    """Within this block, this thread uses another thread's connection."""
+    """Within this block, this thread uses another thread's connection, and cannot close it."""
+    if not isinstance(connection.close, _GuardedClose):
+        connection.close = _GuardedClose(connection.close)
+    borrowers = connection.close.borrowers
+    thread = threading.get_ident()
+
     own = db.connections[connection.alias]
     connection.inc_thread_sharing()
     db.connections[connection.alias] = connection
+    borrowers.append(thread)
     try:
         yield
     finally:
+        borrowers.remove(thread)
         db.connections[connection.alias] = own
         connection.dec_thread_sharing()
 

@@ -26,6 +26,7 @@ OWNERS = {
     "_max_workers": "concurrent.futures.thread",
     "_maybe_set_cache": "celery.result",
     "_parent_pid": "multiprocessing.process",
+    "_recycle": "sqlalchemy.pool.base",
     "_register_atexit": "threading",
     "_registered_with_atexit": "weakref",
     "_registry": "weakref",

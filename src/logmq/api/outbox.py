@@ -194,6 +194,9 @@ class Table(Protocol):
     def delete(self, ids: Sequence[int], claimed_until_ms: int) -> None:
         """Delete those of the rows that still have this claim. After TRUNCATE, new rows may have their ids."""
 
+    def is_disconnect(self, error: Exception) -> bool:
+        """Whether a statement has raised this error because its connection was open, but has been lost."""
+
     def disconnect(self) -> None:
         """Close the relay's connection. A later call connects again."""
 
@@ -426,7 +429,7 @@ class Relay(ABC):
     def relay_batch(self) -> bool:
         """Relay the oldest rows, unless another relay is doing that. Returns whether there were any."""
         now_ms = self._now_ms()
-        claims = self._execute(self._table.oldest, now_ms, OUTBOX_BATCH_COUNT_MAX)
+        claims = self._poll(now_ms)
         if not claims:
             return False
         self._row_seen_s = monotonic()
@@ -440,6 +443,16 @@ class Relay(ABC):
         except _ClaimLostError:
             return False
         return True
+
+    def _poll(self, now_ms: int) -> dict[int, int]:
+        """The claims on the oldest rows. This query doubles as the health check of the connection."""
+        try:
+            return self._execute(self._table.oldest, now_ms, OUTBOX_BATCH_COUNT_MAX)
+        except Exception as error:
+            if not self._table.is_disconnect(error):
+                raise
+        self._table.disconnect()
+        return self._execute(self._table.oldest, now_ms, OUTBOX_BATCH_COUNT_MAX)
 
     def _relay_claimed(self, claimed: list[Row], claim: _Claim) -> None:
         by_topic = defaultdict[str, list[Row]](list)
@@ -463,7 +476,7 @@ class Relay(ABC):
         try:
             claim.during(partial(self.prepare, topic, rows[0].message))
             claim.during(partial(self._learn_request_limit, rows))
-            refusals = self._store(topic, rows, claim)
+            refusals = self._deliver(topic, rows, claim)
             sent = [row for row in rows if row.id not in refusals]
             claim.during(partial(self.on_sent, topic, sent))
         except RequestError as error:
@@ -477,7 +490,7 @@ class Relay(ABC):
                 # If it is certainly not in the topic, later tries need not search ever further back.
                 postpone([row], refusal, forget_tries=isinstance(refusal, RequestError))
 
-    def _store(self, topic: str, rows: list[Row], claim: _Claim) -> dict[int, BaseException]:
+    def _deliver(self, topic: str, rows: list[Row], claim: _Claim) -> dict[int, BaseException]:
         """Send what the topic lacks, and return the errors of the rows that the broker does not take, by id."""
         tried = [row for row in rows if row.try_count > 1]
         request = TokensRequest(topic, revoke=bool(tried))
@@ -532,7 +545,7 @@ class Relay(ABC):
     def _send(
         self, topic: str, rows: list[Row], stored: Mapping[int, Record[bytes]], sender: Sender | None
     ) -> dict[int, BaseException]:
-        """Send the rows that are not `stored`, in order. Returns as `_store`. Raises: TokenRevoked."""
+        """Send the rows that are not `stored`, in order. Returns as `_deliver`. Raises: TokenRevoked."""
         # The search relies on this, even if our clock is behind that of the relay that tried first.
         timestamp_ms = max([self._now_ms(), *(row.first_try_ms for row in rows)])
         messages = {row.id: decode_message(row.message) for row in rows}

@@ -16,6 +16,7 @@ import sqlalchemy as sa
 
 from logmq.api.outbox import OUTBOX_CLAIM_MS
 from logmq.api.outbox_databases import MYSQL_ISOLATION, may_lack_session, mysql_write, sqlite_write
+from logmq.clock import monotonic
 
 T = TypeVar("T")
 
@@ -90,6 +91,7 @@ class _OwnConnection:
         self._dialect_name = engine.dialect.name
         self._pool: sa.Pool | None = None
         self._connection: sa.Connection | None = None
+        self._connected_s = 0.0
         self._mode = _Mode.AUTOCOMMIT
         self._trusts_session = True
 
@@ -121,6 +123,10 @@ class _OwnConnection:
         return connection.execute(statement).rowcount
 
     def _run(self, step: Callable[[sa.Connection], T]) -> T:
+        recycle_s = self._engine.pool._recycle  # the pool itself applies `pool_recycle` only at a checkout
+        if self._connection is not None and 0 <= recycle_s < monotonic() - self._connected_s:
+            self.close()
+
         try:
             return self._run_once(step)
         except sa.exc.DBAPIError as error:
@@ -152,6 +158,7 @@ class _OwnConnection:
             if self._dialect_name == "postgresql":
                 sa.event.listen(self._pool, "checkout", self._avoid_serializable, insert=True)
         connection = self._connection = sa.Connection(self._engine, self._pool.connect())
+        self._connected_s = monotonic()
         connection.execution_options(stream_results=False, yield_per=0)
 
         if self._dialect_name == "postgresql":

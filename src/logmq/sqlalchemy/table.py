@@ -113,6 +113,10 @@ class OutboxTable:
         delete = self._table.delete().where(self._has_claim(ids, claimed_until_ms))
         self._connection.write(delete.prefix_with(mysql_delete_hint(self._table.name), dialect="mysql"))
 
+    def is_disconnect(self, error: Exception) -> bool:
+        """Whether the error is that of a lost connection."""
+        return isinstance(error, sa.exc.DBAPIError) and error.connection_invalidated
+
     def disconnect(self) -> None:
         """Close the relay's connection."""
         self._connection.close()

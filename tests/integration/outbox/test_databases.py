@@ -130,6 +130,41 @@ def test_a_relay_needs_no_free_connection_in_the_pool(logmq_own_broker, database
             assert shop.work() == [1]
 
 
+def test_a_relay_follows_pool_recycle(logmq_own_broker, database_url, monkeypatch):
+    now_s = 0
+    monkeypatch.setattr("logmq.sqlalchemy.connection.monotonic", lambda: now_s)
+    with engine_for(database_url, pool_recycle=3600) as engine:
+        shop = new_shop(logmq_own_broker, engine)
+        connects = events_of(engine, "connect")
+        relay = shop.outbox._relay(shop.log)
+        counts = []
+        for _ in range(4):
+            relay.relay_batch()
+            counts.append(len(connects))
+            now_s += 2000
+        relay._table.disconnect()
+    assert counts == [1, 1, 2, 2]
+
+
+def test_a_connection_that_the_server_has_closed_is_replaced_without_an_error(logmq_own_broker, server_url):
+    with engine_for(server_url, pool_pre_ping=True) as engine:
+        shop = new_shop(logmq_own_broker, engine)
+        connects = events_of(engine, "connect")
+        relay = shop.outbox._relay(shop.log)
+        relay.relay_batch()
+        ((of_relay, _),) = connects
+        with engine.connect() as connection:
+            if engine.dialect.name == "postgresql":
+                connection.exec_driver_sql(f"SELECT pg_terminate_backend({of_relay.info.backend_pid}, 60000)")
+            else:
+                connection.exec_driver_sql(f"KILL {of_relay.thread_id()}")
+
+        shop.order(1)
+        assert relay.relay_batch()
+        relay._table.disconnect()
+        assert shop.work() == [1]
+
+
 def test_polling_slows_down_while_there_are_no_rows(shop, monkeypatch):
     now_s = 0
     monkeypatch.setattr(outbox, "monotonic", lambda: now_s)

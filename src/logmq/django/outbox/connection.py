@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext
+from math import inf
 from typing import Any
 
 from django.conf import settings
@@ -39,6 +40,8 @@ class RelayConnection:
         self._database = database
         self._prepared: object = None
         """The driver's connection that has the settings."""
+        self._close_at_s = inf
+        self._has_warned = False
 
     @contextmanager
     def reading(self) -> Iterator[None]:
@@ -63,6 +66,9 @@ class RelayConnection:
                 yield
 
     def _prepare(self, connection: Any) -> None:
+        if monotonic() >= self._close_at_s and not connection.in_atomic_block:
+            connection.close()
+            self._prepared = None  # a pool may hand out the same one again
         connection.ensure_connection()
         if connection.connection is self._prepared or connection.in_atomic_block:
             return
@@ -76,15 +82,23 @@ class RelayConnection:
             elif connection.vendor == "sqlite":
                 self._check_sqlite(connection, cursor)
         self._prepared = connection.connection
+        self._close_at_s = monotonic() + _lifetime_s(connection)
 
     def _check_sqlite(self, connection: Any, cursor: Any) -> None:
         has_wal = cursor.execute("PRAGMA journal_mode").fetchone() == ("wal",)
-        if has_wal and connection.transaction_mode in (None, "DEFERRED") and self._prepared is None:
+        if has_wal and connection.transaction_mode in (None, "DEFERRED") and not self._has_warned:
+            self._has_warned = True
             _log.warning(
                 'set "transaction_mode": "IMMEDIATE" in DATABASES[%r]["OPTIONS"]. In WAL mode, a transaction that has '
                 'read otherwise fails with "database is locked" if the outbox is relayed before it writes',
                 self._database,
             )
+
+
+def _lifetime_s(connection: Any) -> float:
+    """CONN_MAX_AGE=0 means until the end of the request. For a relay, a new connection for each poll is too costly."""
+    of_pool = getattr(getattr(connection, "pool", None), "max_lifetime", None)
+    return of_pool or connection.settings_dict["CONN_MAX_AGE"] or inf
 
 
 def on_connection_created(connection: Any, **_: object) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 from django.apps import apps
 from django.conf import settings
-from django.db import connections, reset_queries, transaction
+from django.db import Error, connections, reset_queries, transaction
 from django.db.models import BigIntegerField, F
 from django.db.models.functions import Coalesce
 
@@ -134,6 +134,10 @@ class _RelayTable:
             condition = f"id IN ({places}) AND claimed_until_ms = %s"
             statement = f"DELETE {hint} FROM {cursor.db.ops.quote_name(name)} WHERE {condition}"
             cursor.execute(statement, [*ids, claimed_until_ms])
+
+    def is_disconnect(self, error: Exception) -> bool:
+        connection = connections[self._database]
+        return isinstance(error, Error) and connection.connection is not None and not connection.is_usable()
 
     def disconnect(self) -> None:
         connections[self._database].close()

@@ -99,6 +99,47 @@ class Committed(WithBroker, TransactionTestCase):
             self.assertEqual(OutboxJob.objects.filter(try_count__gt=0).count(), 0)
         self.assertEqual(work()[50:], ["open", "open"])
 
+    @skipIf(IS_IN_MEMORY, "its connection is never closed")
+    def test_a_relay_follows_conn_max_age(self):
+        def is_replaced():
+            relay = default_task_backend._outbox.relay()
+            with mock.patch("logmq.django.outbox.connection.monotonic", return_value=0) as clock:
+                relay.relay_batch()
+                first = connection.connection
+                clock.return_value = 100
+                relay.relay_batch()
+            return connection.connection is not first
+
+        for age_s, expected in [(60, True), (600, False), (None, False), (0, False)]:
+            with self.subTest(age_s), mock.patch.dict(connections.settings["default"], CONN_MAX_AGE=age_s):
+                self.assertEqual(self.in_thread(is_replaced).result(), expected)
+
+    @skipIf(IS_SQLITE, "it has no server")
+    def test_a_connection_that_the_server_has_closed_is_replaced_without_an_error(self):
+        ship.enqueue(1)
+        if connection.vendor == "postgresql":
+            kill = f"SELECT pg_terminate_backend({connection.connection.info.backend_pid}, 60000)"
+        else:
+            kill = f"KILL {connection.connection.thread_id()}"
+        self.in_thread(lambda: connection.cursor().execute(kill)).result()
+        self.assertTrue(relay_batch())
+        self.assertEqual(work(), [1])
+
+    def test_an_overtaken_relay_stores_nothing_and_spares_a_row_with_a_reused_id(self):
+        def take_over_and_send(*arguments):
+            OutboxJob.objects.update(claimed_until_ms=0)
+            self.assertTrue(relay_batch())
+            ship.enqueue(2)
+            OutboxJob.objects.update(id=row_id)
+            return send(*arguments)
+
+        row_id = OutboxJob.objects.get(result_id=ship.enqueue(1).id).id
+        slow = default_task_backend._outbox.relay()
+        send, slow._send = slow._send, take_over_and_send
+        slow.relay_batch()
+        self.assertEqual(work(), [1, 2])
+        self.assertEqual(len(list(self.broker.topic("django.queue.default").read())), 2)
+
     @skipIf(IS_SQLITE, "its locks end with their process")
     def test_a_frozen_relay_holds_no_locks(self):
         for statement in ("UPDATE", "DELETE"):

@@ -169,6 +169,16 @@ def test_a_refused_row_repeats_no_other(shop, relays):
 
 
 @on_sqlite
+def test_an_event_for_a_plain_topic_stays_in_the_table(shop, relays):
+    with TextClient(shop.log.address) as text:
+        text.produce("prices", b"0")
+    commit(shop, 1)
+    relays.start(shop).run_to("_send")
+    relays.successor(shop).finish_batch()
+    assert (prices(shop), shop.row_count()) == ([0], 1)
+
+
+@on_sqlite
 def test_a_successor_finds_events_that_have_the_time_of_the_broker(shop, relays):
     shop.log.create_topic("prices", settings={"message.timestamp.type": "LogAppendTime"})
     commit(shop, 1)

@@ -493,22 +493,22 @@ class Relay(ABC):
     def _deliver(self, topic: str, rows: list[Row], claim: _Claim) -> dict[int, BaseException]:
         """Send what the topic lacks, and return the errors of the rows that the broker does not take, by id."""
         tried = [row for row in rows if row.try_count > 1]
-        request = TokensRequest(topic, revoke=bool(tried))
+        sender = self._sender(TokensRequest(topic, revoke=bool(tried)), claim)
+        stored = claim.during(partial(self.stored_jobs, topic, tried))
+        sent: set[int] = set()
         while True:
-            sender = self._sender(request, claim)
-            stored = claim.during(partial(self.stored_jobs, topic, tried))
             with suppress(TokenRevoked):
-                return claim.during(partial(self._send, topic, rows, stored, sender))
+                return claim.during(partial(self._send, topic, rows, stored, sent, sender))
 
             # The cause may be a restart or another outbox. Revoking the tokens in turn could go on for ever.
-            request = TokensRequest(topic, settle=True)
-            rows = tried = [row._replace(try_count=row.try_count + 1) for row in rows]
+            self._senders.pop((self._log._runner(), topic), None)
+            sender = self._sender(TokensRequest(topic), claim)
 
     def _sender(self, request: TokensRequest, claim: _Claim) -> Sender | None:
         """A sender that any successor will fence off; None if the broker is too old for that."""
         runner = self._log._runner()
         sender = self._senders.pop((runner, request.topic), None)
-        if sender is None or request.revoke or request.settle:
+        if sender is None or request.revoke:
             sender = claim.during(lambda: runner.call(runner.session.fenced_senders.open(request)))
             claim.renew()  # if a successor had taken over by now, these could be its tokens
 
@@ -543,9 +543,12 @@ class Relay(ABC):
         return found
 
     def _send(
-        self, topic: str, rows: list[Row], stored: Mapping[int, Record[bytes]], sender: Sender | None
+        self, topic: str, rows: list[Row], stored: Mapping[int, Record[bytes]], sent: set[int], sender: Sender | None
     ) -> dict[int, BaseException]:
-        """Send the rows that are not `stored`, in order. Returns as `_deliver`. Raises: TokenRevoked."""
+        """Send the rows that are neither `stored` nor `sent`, in order. Returns as `_deliver`.
+
+        Raises: TokenRevoked, after it has added the ids of the acknowledged rows to `sent`.
+        """
         # The search relies on this, even if our clock is behind that of the relay that tried first.
         timestamp_ms = max([self._now_ms(), *(row.first_try_ms for row in rows)])
         messages = {row.id: decode_message(row.message) for row in rows}
@@ -554,15 +557,14 @@ class Relay(ABC):
         too_new = runner.call(job_features.refusals(runner.session, [messages[id] for id in missing]))
         refusals: dict[int, BaseException] = {missing[index]: error for index, error in too_new.items()}
 
-        sent: set[int] = set()
         while True:
             ids = [row.id for row in _unsent(rows, stored, refusals) if row.id not in sent]
             try:
                 _send_within_limit(self._topic(topic), [messages[id] for id in ids], _time(timestamp_ms), sender)
             except SendError as error:
+                sent.update(ids[number] for number in error.stored)
                 number, refusal = _refusal_in(error)
                 refusals[ids[number]] = refusal
-                sent.update(ids[number] for number in error.stored)
             else:
                 return refusals
 

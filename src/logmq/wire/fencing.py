@@ -18,7 +18,7 @@ TOKENS_TAG = 10_000
 
 
 class TokenRevoked(ProducerError):
-    """A batch has come with a fencing token that is no longer valid. An earlier attempt may have been stored."""
+    """A batch has come with a fencing token that is no longer valid. No attempt to send it has been stored."""
 
     def __init__(self, partition: str) -> None:
         super().__init__(f"the fencing token for {partition} is no longer valid")
@@ -29,9 +29,7 @@ class TokensRequest(Struct, frozen=True, array_like=True):
 
     topic: str
     revoke: bool = False
-    """Replace the tokens by new ones first. This implies `settle`."""
-    settle: bool = False
-    """Answer only when readers see all that was accepted with earlier tokens."""
+    """Replace the tokens, and answer only when readers see all that was accepted with earlier ones."""
 
 
 class TokensResponse(Struct, frozen=True, array_like=True):

@@ -120,6 +120,20 @@ def test_a_relay_only_needs_to_read_and_write_the_topic(engine, relays, tmp_path
 
 
 @on_sqlite
+def test_after_a_restart_of_the_broker_a_relay_does_not_read_the_topic(shop, relays, monkeypatch):
+    relay = relays.start(shop)
+    commit(shop, 1)
+    relay.finish_batch()
+    shop.log.restart()
+
+    commit(shop, 2)
+    with monkeypatch.context() as patch:
+        patch.delattr(logmq.Topic, "read")
+        relay.finish_batch()
+    assert prices(shop) == [1, 2]
+
+
+@on_sqlite
 def test_with_an_older_broker_a_relay_checks_its_claim_before_it_sends(shop, relays, monkeypatch):
     monkeypatch.delitem(OWN_APIS, GET_FENCING_TOKENS)
     commit(shop, 1)

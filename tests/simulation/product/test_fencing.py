@@ -6,6 +6,7 @@ import asyncio
 from operator import call
 
 import pytest
+from tests.simulation.parties import current_party
 from tests.simulation.product.simulation import on_a_cluster, on_both_engines
 
 import logmq
@@ -52,7 +53,7 @@ async def readable_count(mq) -> int:
 async def test_only_a_revocation_ends_a_token(simulation):
     mq = await new_client(simulation)
     first = await open_sender(mq)
-    await open_sender(mq, settle=True)
+    await open_sender(mq)
     assert all(await send_to_all(mq, first))
 
     second = await open_sender(mq, revoke=True)
@@ -97,6 +98,22 @@ async def test_a_revocation_waits_for_a_transaction_that_hides_messages(simulati
     await open_sender(mq, revoke=True)
     assert await readable_count(mq) == 2
     await transacting
+
+
+@on_both_engines
+async def test_a_batch_whose_answer_was_lost_is_acknowledged_despite_its_token(simulation):
+    mq = await new_client(simulation)
+    sender = await open_sender(mq)
+    await send(mq, sender, 0)
+    simulation.slow_down_storage(1)
+    sending = asyncio.create_task(send(mq, sender, 0))
+    await asyncio.sleep(0.5)
+    simulation.network.drop_connections(current_party(), noticed_s=20)
+
+    await open_sender(simulation.client(), revoke=True)
+    assert not sending.done()
+    assert await sending
+    assert await readable_count(mq) == 2
 
 
 @on_a_cluster

@@ -654,7 +654,7 @@ class Sender:
         error = refusal(answer.code, f"partition {lane}", answer.reason, answer.cause)
         retry = _retry_of(lane)
         if answer.code == Code.FENCED_INSTANCE_ID:
-            retry.in_doubt = False  # no earlier attempt can be stored any more, so the caller can look for it
+            retry.in_doubt = False  # the broker would have recognised the batch, had an earlier attempt been stored
             return TokenRevoked(str(lane))
         if answer.code in _CAUSED_BY_A_MESSAGE:
             batch = lane.take()

@@ -10,6 +10,8 @@ import asyncio
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from logmq.background import Tasks
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import LogMQError, Throttled
@@ -21,6 +23,8 @@ from logmq.wire.fencing import TOKEN_SIZE, TokenRevoked, TokensRequest, TokensRe
 
 _READABLE_WAIT_S = 0.25
 """The client asks again after this time, which is below its shortest timeout."""
+_REFUSING = Guard(-1, None, 0, None)
+"""No log has this id, so the engine answers `Overtaken`, unless the append repeats a batch."""
 
 
 @dataclass(slots=True)
@@ -56,7 +60,7 @@ class Fences:
                 fence.token = random_bytes(TOKEN_SIZE)
         tokens = {partition.index: fence.token for partition, fence in fences.items()}
 
-        if fences and (request.revoke or request.settle):
+        if fences and request.revoke:
             await self._wait_for_commits(fences)
             await self._wait_until_readable(fences)
         return TokensResponse(tokens, topic.partition_count)
@@ -64,6 +68,7 @@ class Fences:
     def append(self, appends: Sequence[Append], tokens: Container[bytes]) -> asyncio.Task[list[AppendResult]]:
         """As `RecordStore.append`, but the result is TokenRevoked unless a partition's token is among `tokens`.
 
+        A batch that has been stored before gets its offsets as usual, whatever its token.
         Ordering: none between calls, so a producer must have only one batch in flight for each partition.
         """
         return self._appending.start(self._append(appends, tokens))
@@ -76,18 +81,18 @@ class Fences:
 
         # Nothing may come between the check and the append, so that goes straight to this broker's own store.
         self._forget_dropped()
-        admitted = {}
-        for number, append in enumerate(appends):
-            fence = self._fences.get(append.partition)
-            if fence is not None and fence.token in tokens:
-                admitted[number] = fence
-        stored = await self._logs.led.append([appends[number] for number in admitted]) if admitted else []
+        fences = [self._fences.get(append.partition) for append in appends]
+        checked = [
+            append if fence is not None and fence.token in tokens else replace(append, guard=_REFUSING)
+            for append, fence in zip(appends, fences, strict=True)
+        ]
+        stored = await self._logs.led.append(checked)
 
-        results: list[AppendResult] = [TokenRevoked(str(append.partition)) for append in appends]
-        for (number, fence), result in zip(admitted.items(), stored, strict=True):
-            results[number] = result
-            if isinstance(result, Appended):
+        results: list[AppendResult] = []
+        for append, fence, result in zip(appends, fences, stored, strict=True):
+            if isinstance(result, Appended) and fence is not None:
                 fence.end = max(fence.end, result.next_offset)
+            results.append(TokenRevoked(str(append.partition)) if isinstance(result, Overtaken) else result)
         return results
 
     def _fence(self, topic: TopicMetadata, partition: TopicPartition) -> _Fence:
@@ -96,15 +101,12 @@ class Fences:
             self._fences[partition] = _Fence(topic.log_ids[partition.index], random_bytes(TOKEN_SIZE), end)
         return self._fences[partition]
 
-    async def _wait_for_commits(self, fences: dict[TopicPartition, _Fence]) -> None:
+    async def _wait_for_commits(self, partitions: Iterable[TopicPartition]) -> None:
         """Pass an append through the engine that its guard always refuses.
 
         The engine answers it after all earlier appends, and in a cluster only if this broker is still the leader.
         """
-        barriers = [
-            Append(partition, b"", (), (), 0, timestamp_ms=0, guard=Guard(fence.log_id, None, 0, Overtaken()))
-            for partition, fence in fences.items()
-        ]
+        barriers = [Append(partition, b"", (), (), 0, timestamp_ms=0, guard=_REFUSING) for partition in partitions]
         for result in await self._logs.led.append(barriers):
             assert isinstance(result, LogMQError)
             if not isinstance(result, Overtaken):

@@ -509,8 +509,8 @@ class LockLost(RequestError):
 class JobFinished(RequestError):
     """The job is done, or was cancelled."""
 
-    def __init__(self, job: str) -> None:
-        super().__init__(f"{job} is already finished")
+    def __init__(self, job: str, how: str = "") -> None:
+        super().__init__(f"{job} is already finished" + (f": {how}" if how else ""))
 
 
 class JobFinishedElsewhere(JobFinished):

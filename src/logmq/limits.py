@@ -211,9 +211,6 @@ JOB_INDEX_GAPS_MAX = 16
 JOB_INDEX_CACHE_SIZE = 16 * MIB
 """Bytes of index tables that a broker keeps in memory, which is enough for a million jobs."""
 
-DEAD_JOBS_SEARCHED_MAX = 10_000
-"""Dead jobs of a queue that are searched for a uuid once their records have expired. Each takes one read."""
-
 QUEUE_TASK_NAMES_MAX = 200
 """Tasks that a queue counts by name. Each has about 35 series in the metrics."""
 

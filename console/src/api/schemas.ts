@@ -475,6 +475,7 @@ export interface components {
             error?: string | null;
             duplicate_of?: string | null;
             release?: string | null;
+            unique?: boolean;
         };
         ParentPage: {
             parents: components["schemas"]["ParentAnswer"][];

@@ -98,7 +98,10 @@ test("a merged job links to the job that does its work in another queue", async 
   const view = await openConsole({ url: broker.url });
   const dialog = view.page.getByRole("dialog");
   await view.goto(`${pageOf("documents", "ready")}?job=${merged}`);
+  const notice = dialog.getByText(/merged into another job, which is\s+ready/);
+  await notice.waitFor();
   await dialog.getByRole("link", { name: original }).click();
+  await notice.waitFor({ state: "detached" });
   await dialog.getByText("ready", { exact: true }).waitFor();
 });
 

@@ -69,7 +69,8 @@ class JobRecord:
     `outcome` is `"done"`, `"failed"`, `"cancelled"`, `"expired"` or `"duplicate"`, or `"retried"` for an attempt that
     was followed by another. `attempts` includes this one. `error` is that of the last attempt that failed, also for a
     job that is done, or says why the job never started. `duplicate_of` is the uuid, or else the id, of the job that
-    does the work of a duplicate. `release` is that of the worker, if it was started with one.
+    does the work of a duplicate, and `unique` says whether that duplicate had a unique key. `release` is that of the
+    worker, if it was started with one.
 
     A job of Celery is `"acknowledged"`, and has no `started`, until its worker reports how the task has run. After
     `"retried"`, such a task goes on as a new job.
@@ -84,6 +85,7 @@ class JobRecord:
     error: str | None
     duplicate_of: str | None
     release: str | None = None
+    unique: bool = False
 
 
 @loads_older_pickles

@@ -98,6 +98,19 @@ def test_a_wait_follows_a_merged_job_to_the_one_that_does_the_work(broker, outpu
     assert f"a duplicate of job {first.uuid}" in output_of("group", "wait", "tasks", "default", merged.uuid)
 
 
+def test_a_merged_job_stands_for_its_original_days_later(broker, output_of):
+    index = broker.task(name="index", unique=True)(lambda: "indexed").using(delay=3 * 86_400)
+    first, merged = index.enqueue(), index.enqueue()
+    broker.work(timeout=0)
+    broker.move_time(2 * 86_400)
+    assert "delayed" in output_of("task", "job", merged.uuid).partition("merged into this job:")[2]
+    assert f"merged into job {first.uuid}" in output_of("task", "cancel", merged.uuid, code=1)
+
+    assert output_of("task", "retry", merged.uuid) == "1 job made ready\n"
+    broker.work(timeout=0)
+    assert output_of("task", "wait", merged.uuid) == "indexed\n"
+
+
 def test_a_wait_does_not_follow_a_deduplication_id_to_the_job_of_another_task(broker, output_of):
     first = broker.task(name="pay")(lambda: "paid").using(dedup_id="event").enqueue()
     skipped = broker.task(name="index", unique=True)(lambda: "indexed").using(dedup_id="event").enqueue()

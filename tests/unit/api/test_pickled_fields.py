@@ -21,7 +21,9 @@ FIELDS = {
         "id state attempts time error worker message + outcome result progress snooze_reason uuid task ended waits_for"
         " wait_reason"
     ),
-    "logmq.api.job_reports.JobRecord": "outcome enqueued started finished attempts worker error duplicate_of + release",
+    "logmq.api.job_reports.JobRecord": (
+        "outcome enqueued started finished attempts worker error duplicate_of + release unique"
+    ),
     "logmq.api.job_reports.QueueInfo": (
         "group topic ready delayed running dead oldest_ready next_due dead_letter_topic workers problems + paused"
     ),

@@ -4,9 +4,10 @@ import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { brokerNow } from "../../api/clock";
 import { getJob, type JobWithTexts, type QueueName } from "../../api/queues";
+import { findJob } from "../../api/tasks";
 import type { Job, JobRecord } from "../../api/types";
 import { ago, count, span, timestamp } from "../../logic/format";
-import { hasParents, isBeingCancelled, isTaskQueue, partsOfError, shownState, type ShownState } from "../../logic/jobs";
+import { hasParents, isBeingCancelled, isTaskQueue, isUuid, partsOfError, shownState, type ShownState } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { Button } from "../../ui/controls";
 import { CopyButton } from "../../ui/copy";
@@ -99,10 +100,37 @@ function JobDetails({ queue, job, stateOf }: { queue: QueueName; job: JobWithTex
       {job.progressText !== undefined && <JsonPart title="Progress" text={job.progressText} />}
       {job.resultText !== undefined && <JsonPart title="Result" text={job.resultText} fileName={`result-${job.id}.json`} />}
       {error && !whyNotStarted && <LastError error={error} />}
+      {ended?.unique && <Original queue={queue} merged={job} stateOf={stateOf} />}
       {hasParents(job) && <Parents queue={queue} job={job} />}
       {history.length > (ended ? 1 : 0) && <Attempts history={history} />}
       {job.record ? <Contents record={job.record} fileName={`job-${job.id}`} /> : job.state !== "finished" && <Notice>Its message is no longer stored.</Notice>}
     </div>
+  );
+}
+
+/** The state, the result and the error of the job that does the work of a merged call. */
+function Original({ queue, merged, stateOf }: { queue: QueueName; merged: JobWithTexts; stateOf: (job: Job) => ShownState }) {
+  const state = useSignal<Job["state"]>("ready");
+  const load = async (signal: AbortSignal) => {
+    let topic = queue.topic;
+    let found = merged;
+    for (let id = found.ended?.duplicate_of; id; id = found.ended?.duplicate_of) {
+      if (isUuid(id)) topic = (await findJob(queue.group, id, signal)).topic;
+      found = await getJob({ group: queue.group, topic }, id, signal);
+    }
+    state.value = found.state;
+    return found;
+  };
+  const job = useResource(merged.id, load, REFRESH_MS[state.value]).data.value;
+  if (!job || job.task !== merged.task) return null; // all tasks of a queue share their deduplication ids
+  return (
+    <>
+      <Notice>
+        This call was merged into another job, which is <StateBadge state={stateOf(job)} />
+      </Notice>
+      {job.resultText !== undefined && <JsonPart title="Result" text={job.resultText} fileName={`result-${job.id}.json`} />}
+      {job.error && <LastError error={job.error} />}
+    </>
   );
 }
 

@@ -487,6 +487,7 @@ def job_record_of(record: job_records.JobRecord) -> JobRecord:
         error=record.error,
         duplicate_of=record.duplicate_of,
         release=record.release,
+        unique=record.unique,
     )
 
 

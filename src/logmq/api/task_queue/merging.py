@@ -24,12 +24,13 @@ async def merged_into(
 ) -> Original[J] | None:
     """The job whose status and result stand for those of `job`, which has this `uuid`. None if it has its own.
 
+    `is_unique` is for the records of earlier releases, which do not say whether the job had a unique key.
     `find` looks up a uuid in all queues of the group, or an id in the queue of `job`. Raises: as `find`.
     """
     reference = None if job.ended is None else job.ended.duplicate_of
-    if reference is None or reference == uuid:  # an outbox may send one job twice
+    if job.ended is None or reference is None or reference == uuid:  # an outbox may send one job twice
         return None
-    if not is_unique:  # it was skipped for its `dedup_id`, and has no result
+    if not (is_unique or job.ended.unique):  # it was skipped for its `dedup_id`, and has no result
         return None
 
     original = await find(reference)

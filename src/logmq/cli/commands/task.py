@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import Any, TypeAlias, TypeVar
@@ -38,7 +39,7 @@ from logmq.client.listings import needing_http
 from logmq.client.older_brokers import needing_records
 from logmq.clock import monotonic
 from logmq.config.groups import is_task_queue
-from logmq.errors import InvalidJobId, UnknownGroup
+from logmq.errors import InvalidJobId, UnknownGroup, UnknownJob
 from logmq.escaping import visible_line
 from logmq.records.job_headers import AFTER, UNIQUE
 from logmq.wire.http import tasks as calls
@@ -358,7 +359,8 @@ def _job_row(job: calls.FoundJob) -> list[Cell]:
 def job(uuid: str, group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
     """Show a job's state, result and error, and its attempts.
 
-    If it has parents, it lists the first of those that have not succeeded.
+    If it has parents, it lists the first of those that have not succeeded. A unique job that was merged is followed by
+    the job that does the work.
     """
     topic, id = _located(server, group, queue, uuid)
     request = DESCRIBE_JOB(JobQuery(history=True), group=group, topic=topic, job=id)
@@ -370,6 +372,14 @@ def job(uuid: str, group: str, queue: str | None, server: Address, output: Outpu
     group_queues.print_job(found, calls.found_state(group, found))
     if group_queues.has_header(found, AFTER):
         _print_parents(group, _parents_of(server, group, topic, id))
+
+    original = Original(topic, found)
+    with suppress(UnknownJob):  # it has expired, or this user may not read its queue
+        while (following := _merged_into(server, group, *original)) is not None:
+            original = following
+    if original.job is not found:
+        click.echo("\nmerged into this job:")
+        group_queues.print_job(original.job, calls.found_state(group, original.job))
 
 
 def _print_as_json(group: str, answer: msgspec.Raw) -> None:

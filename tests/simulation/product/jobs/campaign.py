@@ -174,6 +174,7 @@ class _Run:
         with self._faults.during(f"{seconds / 86_400:.0f} days pass", "everyone"):
             self._simulation.skip(seconds)
         await asyncio.sleep(5)  # for retention
+        await self._questions.ask_for_duplicates()
 
     async def _finish(self) -> None:
         """The faults have stopped. Let all jobs end, and ask about each in every way."""

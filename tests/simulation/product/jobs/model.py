@@ -227,8 +227,18 @@ def message_keys_keep_their_order(facts: Facts) -> Findings:
     """With key order, a job starts when the earlier jobs of its key have ended. (jobs/order.md)"""
     for first, second in permutations(facts.jobs, 2) if facts.settings.key_order else ():
         has_same_key = first.call.key and (first.call.queue, first.call.key) == (second.call.queue, second.call.key)
-        if has_same_key and first.place < second.place and _overtakes(facts, second, first):
+        is_behind = has_same_key and first.place < second.place
+        if is_behind and _overtakes(facts, second, first) and not _may_step_aside(facts, first, second):
             yield f"{second} has overtaken {first}, which has the same message key", [first, second]
+
+
+def _may_step_aside(facts: Facts, child: Job, other: Job) -> bool:
+    """Whether an ancestor may be skipped in favour of `other`, or of a job behind it. (reference/queues.md)"""
+    ancestors = list(child.parents)
+    for one in ancestors:
+        ancestors += [parent for parent in one.parents if parent not in ancestors]
+    later = [job for job in facts.jobs if job.call.key == other.call.key and job.place >= other.place]
+    return any(facts.repeats(one, job) and one.place[0] != job.place[0] for one in ancestors for job in later)
 
 
 @rule
@@ -330,6 +340,38 @@ def a_merged_call_keeps_its_parents(facts: Facts) -> Findings:
         for doer in {answer.run.job: None for answer in job.answers if answer.run and not job.call.dedup_id}:
             if missed := [parent for parent in job.parents if parent not in doer.parents]:
                 yield f"{job} has the result of {doer}, which does not run after {missed}", [job, doer]
+
+
+@rule
+def a_duplicate_lives_as_long_as_its_original(facts: Facts) -> Findings:
+    """It is known to those who ask and to its children, but a search finds only recent ones. (jobs/duplicates.md)"""
+    for job in [job for job in facts.jobs if len(facts.stand_ins(job)) > 1]:
+        purges_s = [purge.began_s for one in facts.stand_ins(job) for purge in one.operations_of("purge")]
+        known_until_s = min([_work_ends_s(facts, job) + facts.settings.retention_s - facts.settings.skew_s, *purges_s])
+        for answer in job.answers:
+            if answer.state in {"finished", "unknown"} and answer.way != "search" and answer.answered_s < known_until_s:
+                yield f"{answer.way} says that {job} is {answer.state}, although its original is known", [job], answer
+
+        for child in [one for one in facts.jobs if job in one.parents and not (one.operations or purges_s)]:
+            has_missed_it = any(f"{job.uuid} was not found" in (answer.remark or "") for answer in child.answers)
+            if has_missed_it and child.confirmed_s < known_until_s and len(facts.stand_ins(child)) == 1:
+                yield f"{child} has not found its parent {job}, although the original of that was known", [child]
+
+
+def _work_ends_s(facts: Facts, job: Job) -> float:
+    """From when on the job that does the work of this one may have ended."""
+    stand_ins = facts.stand_ins(job)
+    for original in filter(None, [answer.original for answer in job.answers]):
+        if runs := [answer.run for answer in original.answers if answer.run and answer.run.job is original]:
+            return runs[0].ended_s
+    if any(one.call.dedup_id for one in stand_ins):  # the original may have ended before the call
+        return min(facts.earliest_end_s(one) for one in stand_ins)
+    if job.parents or job.call.expires_s:
+        return facts.earliest_end_s(job)
+
+    ends_s = [run.ended_s for one in stand_ins for run in one.runs if run.started_s >= job.sent_s]
+    ends_s += [cancel.began_s for one in stand_ins for cancel in one.operations_of("cancel")]
+    return min(ends_s, default=inf)
 
 
 @rule

@@ -29,7 +29,7 @@ class Operator:
         await asyncio.sleep(self._random.uniform(0.02, 0.3))
         queue = self._queue(job.call.queue)
         if job.uuid and self._random.random() < 0.5:
-            await self._change("retry", job, queue.retry(job.uuid))
+            await self._make_ready("retry", job)
         elif job.uuid:
             await self._change("cancel", job, queue.cancel(job.uuid))
 
@@ -40,7 +40,7 @@ class Operator:
         """Retry the failed jobs one by one, parents first. Sometimes the operator lets each parent run first."""
         pause_s = self._random.choice([0, 0, 2])
         for job in await self._find("dead"):
-            await self._change("retry", job, self._queue(job.call.queue).retry(job.uuid))
+            await self._make_ready("retry", job)
             await asyncio.sleep(pause_s)
 
     async def _retry_task(self, _seconds: float) -> None:
@@ -49,8 +49,27 @@ class Operator:
 
     async def _hurry(self, _seconds: float) -> None:
         if jobs := await self._find("delayed"):
-            job = self._random.choice(jobs)
-            await self._change("hurry", job, self._queue(job.call.queue).retry(job.uuid))
+            await self._make_ready("hurry", self._random.choice(jobs))
+
+    async def _make_ready(self, kind: str, job: Job) -> None:
+        """Name the job by a call that is known to be merged into it, if there is one."""
+        history = self._history
+        alike = _having(history.jobs, {"task": job.call.task, "unique": job.call.unique}) if job.call.unique else []
+        named = next((one for one in alike if any(answer.original is job for answer in one.answers)), job)
+        began_s = history.now_s()
+        await self._change(kind, job, self._queue(named.call.queue).retry(named.uuid))
+
+        operation = Operation(kind, began_s, history.now_s(), is_certain=False)
+        if job.call.unique and await self._may_be_merged(job):  # then the request may have reached its original
+            for other in _having(history.jobs, {"task": job.call.task, "unique": job.call.unique}):
+                other.operations.append(operation)
+
+    async def _may_be_merged(self, job: Job) -> bool:
+        try:
+            found = await self._queue(job.call.queue).job(job.uuid)
+        except (logmq.UnknownJob, logmq.TimedOut):
+            return True
+        return found.ended is not None and found.ended.outcome == "duplicate"
 
     async def _cancel(self, _seconds: float) -> None:
         if jobs := [job for job in self._history.jobs if job.uuid]:

@@ -13,6 +13,7 @@ from logmq.api.jobs import locks
 from logmq.broker.queues.gate import parent_watch
 from logmq.broker.queues.gate.conditions import Conditions
 from logmq.broker.queues.gate.jobs import Source
+from logmq.broker.queues.lookup.originals import Original
 from logmq.broker.queues.records.job_index import JobIndex
 from logmq.broker.queues.records.results import Results
 from logmq.broker.stalls import ServingClock
@@ -70,7 +71,7 @@ def a_parent_that_ends_during_its_lookup_is_missed(patch: Patch) -> None:
     patch.setattr(parent_watch, "find_parents", find_and_pause)
 
 
-@planted("waiting_calls_are_merged", seed=717)
+@planted("waiting_calls_are_merged", seed=10983)
 def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
     load = Conditions._load
 
@@ -97,6 +98,12 @@ def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
 
     patch.setattr(Conditions, "_load", load_running)
     patch.setattr(Source, "can_start", can_start_again)
+
+
+@planted("a_duplicate_lives_as_long_as_its_original", seed=30)
+def a_duplicate_expires_on_its_own(patch: Patch) -> None:
+    """Its record lasts no longer than any other."""
+    patch.setattr(Original, "outlives", lambda _self, _time_ms: False)
 
 
 @planted("answers_agree", seed=98)

@@ -43,6 +43,12 @@ class Questions:
             for way in self._simulation.random.sample(self._ways_for_one, 2):
                 await self._ask(way(job))
 
+    async def ask_for_duplicates(self) -> None:
+        """Ask about each job that may be one."""
+        for job in self._history.jobs:
+            if job.call.unique or job.call.dedup_id:
+                await self._ask(self._simulation.random.choice(self._ways_for_one)(job))
+
     async def ask_for_failures(self) -> None:
         await self._ask(self._by_failures())
 

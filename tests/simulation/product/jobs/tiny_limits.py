@@ -97,7 +97,14 @@ _LIMITS = {
         "_TURN_WEIGHT": [100],
     },
     "broker.queues.state.stretches": {"_COUNT_MAX": [5]},
-    "broker.queues.records.uuids": {"_LAG_MAX": [2], "_BACKLOG_AGE_S": [1], "_LETTERS_PER_TURN": [1]},
+    "broker.queues.records.uuids": {"_LAG_MAX": [2], "_BACKLOG_AGE_S": [1]},
+    "broker.queues.records.dead_uuids": {"_LETTERS_PER_TURN": [1], "_UNREAD_COUNT_MAX": [0]},
+    "broker.queues.gate.deadlocks": {"_STEPS_PER_TURN": [1]},
+    "broker.queues.coordination.duplicate_keeper": {
+        "_INTERVAL_MIN_MS": [1000],
+        "_RECORDS_PER_STEP": [1],
+        "READ_SIZE": [1],
+    },
 }
 
 

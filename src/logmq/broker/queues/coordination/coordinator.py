@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from logmq.broker.groups.reports import SHARE
 from logmq.broker.queue_registry import Registration
+from logmq.broker.queues.coordination.duplicate_keeper import DuplicateKeeper
 from logmq.broker.queues.coordination.parent_keeper import ParentKeeper
 from logmq.broker.queues.coordination.recovery import Recovery, restore_settings
 from logmq.broker.queues.core import acknowledgements
@@ -32,12 +33,13 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import SettingsCopy
 from logmq.broker.queues.storing.state_log import StateLog
-from logmq.broker.queues.tools import changing
+from logmq.broker.queues.tools import changing, duplicates
 from logmq.broker.waiting import KeyedWaiters
 from logmq.config.groups import QueueSettings, queue_settings, start_age_ms
 from logmq.errors import (
     GroupHasMembers,
     GroupInUse,
+    JobFinished,
     LogMQError,
     NotCoordinator,
     OffsetOutOfRange,
@@ -74,6 +76,7 @@ class QueueCoordinator:
         """By group."""
         self._parent_keepers: dict[str, ParentKeeper] = {}
         """For the groups that have results."""
+        self._duplicate_keepers: dict[ServedQueue, DuplicateKeeper] = {}
         self._is_loaded = False
         self._changing = asyncio.Lock()
         """Held while a queue is created, deleted or registered again."""
@@ -125,6 +128,8 @@ class QueueCoordinator:
     def _serve(self, queue: Queue) -> ServedQueue:
         served = self._queues[queue.state.group, queue.state.topic] = ServedQueue(queue)
         self.gate_of(queue.state.group).follow(served)
+        queues = partial(self.of_group, queue.state.group)
+        self._duplicate_keepers[served] = DuplicateKeeper(served, queues, partial(self._update_entry, served))
         return served
 
     async def _load(
@@ -336,6 +341,7 @@ class QueueCoordinator:
         state = served.queue.state
         await self._registry.set(state.group, state.topic, None)
         del self._queues[state.group, state.topic]
+        del self._duplicate_keepers[served]
         self._drop_parent_keeper(state.group)
         if not self._registry.of_group(state.group):
             self._gates.pop(state.group)
@@ -412,9 +418,12 @@ class QueueCoordinator:
                 served.unknown_tasks.tidy()
                 if await served.damage.recheck():
                     served.intake.restart()
+                self.gate_of(key[0]).look_for_deadlocks()
                 await self.gate_of(key[0]).reclaim_keys(served.queue)
                 keeper = tidied_keeper(key[0])
                 needed_ms = NEVER if keeper is None else keeper.needed_from_ms(served)
+                if served in self._duplicate_keepers:  # it may have been deleted meanwhile
+                    self._duplicate_keepers[served].tidy(needed_ms)
                 lacks_hold = needed_ms != NEVER and served.results.has_topic and not served.results.hold
                 is_due = self._context.clock.monotonic() >= served.tidied_s + _LETTERS_INTERVAL_S
                 if topic is not None or is_due or lacks_hold:
@@ -462,7 +471,7 @@ class QueueCoordinator:
                 served.queue.advance()
                 letters = await held_letters(served.queue, served.dead_letters, is_retrying=bool(served.retry_count))
                 if served.results.may_hold:
-                    letters |= served.results.hold
+                    letters |= await served.results.whole_hold()
                 if letters != entry.letters:
                     await self._registry.update(state.group, state.topic, letters=letters)
                 await self._copy_settings(served.queue)
@@ -495,13 +504,29 @@ class QueueCoordinator:
         request_id: str,
         *,
         skips_others: bool = False,
+        other_topics: Collection[str] = (),
     ) -> int:
-        """See `Queues.retry`. The dead letters are held first, as they may have to stand in for their jobs."""
+        """See `Queues.retry`."""
         served = self.find(group, topic)
+
+        async def change() -> int:
+            try:
+                return await self._retry(served, ids, states, skips_others)
+            except JobFinished:
+                queues = self.gate_of(group).queues()
+                target, originals = await duplicates.jobs_to_retry(queues, served, ids or [], states, other_topics)
+                return await self._retry(target, originals, states, skips_others)
+
+        return await self._once(served, request_id, change)
+
+    async def _retry(
+        self, served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState], skips_others: bool
+    ) -> int:
+        """The dead letters are held first, as they may have to stand in for their jobs."""
         served.retry_count += JobState.DEAD in states
         try:
             await self._update_entry(served)
-            return await self._once(served, request_id, partial(changing.retry, served, ids, states, skips_others))
+            return await changing.retry(served, ids, states, skips_others)
         finally:
             served.retry_count -= JobState.DEAD in states
 
@@ -519,6 +544,9 @@ class QueueCoordinator:
         served = await self.find_or_create(group, topic)
         try:
             return await self._once(served, request_id, partial(changing.cancel, served, ids, states, skips_others))
+        except JobFinished:
+            await duplicates.refuse_to_cancel(self.gate_of(group).queues(), served, ids or [])
+            raise
         finally:
             if JobState.RUNNING in states:
                 self._cancellation_waiters.wake([group])

@@ -46,8 +46,12 @@ class Chains:
 
     def is_follower(self, index: int, offset: int) -> bool:
         """Whether a job is known to be behind another with the key of its message."""
+        return self.first_before(index, offset) is not None
+
+    def first_before(self, index: int, offset: int) -> int | None:
+        """The first of the jobs that a job is known to be behind."""
         order = (self.orders or {}).get(index)
-        return order is not None and bool(order.followers([offset]))
+        return None if order is None else order.first_before(offset)
 
     def block_followers(self, index: int, offsets: Iterable[int]) -> bool:
         """Block those of these ready jobs that have to wait for their key. Returns whether there were any."""

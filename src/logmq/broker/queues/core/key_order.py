@@ -95,6 +95,12 @@ class KeyOrder:
         firsts = set(map(self._first, set(chained.values)))
         return list(filterfalse(firsts.__contains__, chained.offsets))
 
+    def first_before(self, offset: int) -> int | None:
+        """The first job of this job's chain, if that is another one."""
+        entry = self._hashes.get(offset)
+        first = None if entry is None else self._first(entry[1])
+        return None if first == offset else first
+
     def finish(self, offset: int) -> int | None:
         """Take a job out of its chain. Returns the offset of the job that is the first now, if any."""
         hashed = self._remove(offset)

@@ -7,5 +7,6 @@ parent_watch.py   learns how parents end; verdicts.py says what that means for t
 uniqueness.py     equal calls are merged
 exclusion.py      a job waits until it is due, and until its exclusive key has room
 shared_lines.py   which exclusive keys count as one
+deadlocks.py      a child lets a job with its message key go first if it waits for that job
 jobs.py           where a job is, and what its message asks for
 """

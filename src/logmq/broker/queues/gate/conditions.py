@@ -19,6 +19,7 @@ from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 
+from logmq.broker.queues.gate.deadlocks import Deadlocks
 from logmq.broker.queues.gate.dependencies import Dependencies
 from logmq.broker.queues.gate.exclusion import Exclusion
 from logmq.broker.queues.gate.jobs import NO_KEY, Job, Source, short_hash
@@ -52,6 +53,7 @@ class Conditions:
         self.dependencies = Dependencies(queues, lambda job: self.examine(job.source, [job.offset]), clock)
         self.uniqueness = Uniqueness(self.read_jobs, self.dependencies, clock)
         self.exclusion = Exclusion(clock)
+        self.deadlocks = Deadlocks(self.dependencies, clock)
         self._is_loaded = False
         self._unknown_holders = deque[tuple[Source, list[int]]]()
         """Jobs that an earlier release has let through the gate without storing their keys."""
@@ -64,6 +66,7 @@ class Conditions:
         self.dependencies.close()
         self.uniqueness.close()
         self.exclusion.close()
+        self.deadlocks.close()
 
     # -- news ----------------------------------------------------------------------------------------------------------
 
@@ -77,6 +80,7 @@ class Conditions:
 
     def remove(self, source: Source, offsets: list[int], outcome: str) -> None:
         """Note that jobs are about to end. They may be parents or children, and may hold keys."""
+        self.deadlocks.note_moved_on(source, offsets)
         self.dependencies.remove(source, offsets)
         self.dependencies.watch.note_ended(source, offsets, outcome)
         if source.jobs.cleared.count:
@@ -173,6 +177,7 @@ class Conditions:
             jobs = [child.job for child in children if not child.is_removed]
             for job in jobs:
                 dependencies.remove(job.source, [job.offset])
+                self.deadlocks.note_moved_on(job.source, [job.offset])
             self._clear(jobs, originals)
             if dependencies.passed:
                 await self._end_step()

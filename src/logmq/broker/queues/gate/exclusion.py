@@ -231,6 +231,10 @@ class Exclusion:
 
     # -- lending a key -------------------------------------------------------------------------------------------------
 
+    def note_reordered(self) -> None:
+        """Note that key order holds up fewer jobs, so that more of them can borrow a key."""
+        self._stuck.clear()
+
     def reclaim_keys(self, queue: Queue) -> Iterator[None]:
         """See `Gate.reclaim_keys`. It yields after each small step."""
         for key in [key for key in self._contended if key not in self._stuck]:

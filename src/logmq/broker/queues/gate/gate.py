@@ -44,6 +44,7 @@ class Gate(QueueGate):
         self._gathered: dict[Queue, list[tuple[Source, list[int]]]] = {}
         """For each queue within `gathering`, the jobs that have been gated since then."""
         self._work = Chore(f"checking the conditions of jobs in group {group}", self._run, problems)
+        self._resolving = Chore(f"looking for deadlocks in group {group}", self._resolve_deadlocks, problems)
         self._timer: asyncio.TimerHandle | None = None
         self._round_count = 0
         self._has_stepped = asyncio.Event()
@@ -73,6 +74,7 @@ class Gate(QueueGate):
     def stop(self) -> None:
         """Forget everything, and stop the background work."""
         self._work.cancel()
+        self._resolving.cancel()
         if self._timer is not None:
             self._timer.cancel()
         if self._conditions is not None:
@@ -158,6 +160,16 @@ class Gate(QueueGate):
     def _start_if_due(self) -> None:
         if self._conditions is not None and not self._conditions.dependencies.watch.due_ms():
             self._work.start()
+
+    def look_for_deadlocks(self) -> None:
+        """Start a search for children that hold up their own parents, if one is due. Call it every second or so."""
+        if self._conditions is not None and self._conditions.deadlocks.is_search_due:
+            self._resolving.start()
+
+    async def _resolve_deadlocks(self) -> None:
+        conditions = self._conditions
+        if conditions is not None and await conditions.deadlocks.resolve():
+            conditions.exclusion.note_reordered()
 
     async def reclaim_keys(self, queue: Queue) -> None:
         """Take exclusive keys from the jobs that key order blocks, if others can use them. Call it every second or so.

@@ -115,6 +115,10 @@ class ParentWatch(Generic[C]):
         """Have the first missing parents looked up, since someone wants to know whether they have arrived."""
         self._unchecked += islice(self.missing, STEP_COUNT)
 
+    def offsets_in(self, source: Source) -> list[int]:
+        """The unfinished jobs of a partition that stand for parents."""
+        return list(self._unfinished.get(source, ()))
+
     def uuids_at(self, source: Source, offset: int) -> Iterable[str]:
         """The parents for which an unfinished job stands: itself, and its duplicates."""
         return self._unfinished.get(source, {}).get(offset, ())

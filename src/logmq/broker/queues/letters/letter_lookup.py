@@ -57,7 +57,7 @@ class LetterLookup:
 
     async def letter_of(self, id: JobId) -> BatchRecord | None:
         """The dead letter of a job that is dead or was sent back; None if it has none, or that is deleted or lost."""
-        for destination, letters in _lists(self._state.partitions[id.partition]):
+        for destination, letters in letter_lists(self._state.partitions[id.partition]):
             if (entry := letters.get(id.offset)) is not None:
                 return (await self.read(id.partition, destination, {id.offset: entry[1]})).get(id.offset)
         return None
@@ -72,17 +72,17 @@ class LetterLookup:
 
     def is_lost(self, id: JobId) -> bool:
         """Whether a job has a dead letter that is known to be lost."""
-        lists = _lists(self._state.partitions[id.partition])
+        lists = letter_lists(self._state.partitions[id.partition])
         return any(destination.is_lost and letters.get(id.offset) for destination, letters in lists)
 
     async def check(self) -> None:
         """Look for all letters that may have been lost or put back while the broker was stopped."""
         for index, jobs in list(self._state.partitions.items()):
-            for destination, letters in _lists(jobs):
+            for destination, letters in letter_lists(jobs):
                 if not destination.is_lost and (doubtful := await self._doubtful(destination, letters)):
                     jobs.relocate_letters(doubtful, destination, destination.lost())
                     self._queue.log.rewrite()  # new letters may get these offsets
-            for destination, letters in _lists(jobs):
+            for destination, letters in letter_lists(jobs):
                 places = [(offset, at) for offset, at, _ in letters.entries()] if destination.is_lost else []
                 for start in range(0, len(places), _LETTERS_AT_ONCE):
                     if await self.read(index, destination, dict(places[start : start + _LETTERS_AT_ONCE])):
@@ -131,7 +131,7 @@ class LetterLookup:
 
     def report(self) -> None:
         """Show a problem for as long as any job's letter is lost."""
-        lists = [pair for jobs in self._state.partitions.values() for pair in _lists(jobs)]
+        lists = [pair for jobs in self._state.partitions.values() for pair in letter_lists(jobs)]
         if names := sorted({destination.topic for destination, _ in lists if destination.is_lost}):
             self._queue.report_problem(
                 "lost letters",
@@ -142,6 +142,6 @@ class LetterLookup:
             self._queue.problems.pop("lost letters", None)
 
 
-def _lists(jobs: PartitionState) -> list[tuple[Destination, JobList]]:
+def letter_lists(jobs: PartitionState) -> list[tuple[Destination, JobList]]:
     """The lists that have dead letters, of dead jobs and of those that were sent back."""
     return [pair for pair in (*jobs.dead.items(), *jobs.revived.items()) if pair[1].count]

@@ -6,6 +6,7 @@
     ends.py       finds the last record of a job, whether or not it has been moved to the results topic
     by_id.py      looks up one job of a queue, with its message
     by_uuid.py    looks up many jobs in all queues of a group, without their messages
+    originals.py  keeps a duplicate known for as long as the job that does its work
     parents.py    follows parents that were duplicates to the jobs that do their work
     reasons.py    says why a job has not started, without I/O
 

@@ -138,8 +138,8 @@ class UuidLookup:
 
     async def _by_letter(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
         """A job that is dead or has been dead may have outlived both its message and its record."""
-        dead = await served.uuids.dead_jobs()
-        found = {uuid: Trace(served, dead[uuid], uuid) for uuid in uuids if uuid in dead}
+        dead = await served.uuids.dead.find(uuids)
+        found = {uuid: Trace(served, id, uuid) for uuid, id in dead.items()}
 
         unmoved = [one.end for one in served.queue.state.unmoved_results.values() if one.end and one.end.letters]
         formerly_dead = [JobId(end.partition, offset) for end in unmoved for offset in end.offsets]
@@ -181,7 +181,8 @@ class UuidLookup:
 
     async def _read_end_by_id(self, trace: Trace) -> None:
         try:
-            trace.note(await last_end(trace.served, trace.id, None))
+            end = await last_end(trace.served, trace.id, None)
+            trace.note(end or await trace.served.results.find_duplicate(trace.id, None))
         except Damaged as error:
             self.damage.append(error)
 

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.lookup.by_id import read_job
 from logmq.broker.queues.lookup.by_uuid import Trace, UuidLookup
+from logmq.broker.queues.lookup.originals import Reference
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.errors import Damaged, InvalidJobHeader, InvalidJobId, UnknownJob
+from logmq.errors import Damaged, InvalidJobHeader, UnknownJob
 from logmq.limits import JOBS_LISTED_SIZE_MAX
 from logmq.records.job_headers import read_conditions
 from logmq.wire.job_records import as_uuid
@@ -71,7 +72,7 @@ async def find_parents(queues: Sequence[ServedQueue], uuids: Collection[str], *,
 
         located = await lookup.locate(set(filter(as_uuid, names.values())))
         for uuid, name in names.items():
-            if (original := located.get(name) or _original_by_id(chains[uuid][-1], name)) is not None:
+            if (original := Reference(chains[uuid][-1].served, name).trace(located)) is not None:
                 chains[uuid].append(original)
             else:
                 del chains[uuid]
@@ -85,14 +86,6 @@ def _next_original(job: JobReport, chain: list[Trace]) -> str | None:
     """The uuid or the id of the job that does the work of a duplicate, unless the chain has been there already."""
     name = None if job.ended is None else job.ended.duplicate_of
     return None if any(name == (trace.uuid or str(trace.id)) for trace in chain) else name
-
-
-def _original_by_id(duplicate: Trace, name: str) -> Trace | None:
-    """A job without a uuid, such as the tick of a schedule, is named by its id in the queue of its duplicate."""
-    try:
-        return Trace(duplicate.served, JobId.parse(name), None)
-    except InvalidJobId:
-        return None
 
 
 async def parents_of(served: ServedQueue, id: JobId) -> list[str]:

@@ -17,6 +17,7 @@ from logmq.broker.queues.core.context import QueueContext, QueueServices
 from logmq.broker.queues.core.holds import Holds, Starts
 from logmq.broker.queues.letters.letter_topics import automatic_topics_of
 from logmq.broker.queues.lookup.by_uuid import UuidLookup
+from logmq.broker.queues.lookup.originals import locate_kept, with_kept_record
 from logmq.broker.queues.lookup.parents import parents_of, report_parents
 from logmq.broker.queues.messages.arrivals import TopicEnds
 from logmq.broker.queues.messages.reading import JobReader
@@ -310,6 +311,8 @@ class Queues:
         coordinator = self.coordinators.of(group)
         served = coordinator.find(group, topic)
         job = await wait_for_job(served, id, wait_ms, with_history=with_history)
+        if job.state is None and job.ended is None and job.outcome is None:
+            job = await with_kept_record(coordinator.gate_of(group).queues(), served, job, with_history=with_history)
         if job.has_ended:
             await coordinator.log.flush_end(served.queue.state.number, id)
         return job
@@ -343,7 +346,10 @@ class Queues:
                 queues.append(served)
 
         lookup = UuidLookup(queues, with_results=False, with_outdated=False)
-        if (trace := (await lookup.locate([uuid])).get(uuid)) is not None:
+        trace = (await lookup.locate([uuid])).get(uuid)
+        if trace is None:
+            trace = await locate_kept(coordinator.gate_of(group).queues(), queues, uuid)
+        if trace is not None:
             return trace.served.queue.state.topic, trace.id
         if lookup.damage:
             raise lookup.damage[0]
@@ -418,22 +424,32 @@ class Queues:
         ids: Sequence[JobId] | None,
         states: Sequence[JobState] = NOT_READY,
         request_id: str = "",
+        other_topics: Sequence[str] = (),
     ) -> int:
         """Make dead or delayed jobs ready now, for this group only. Returns how many there were.
 
         It is these jobs, all or none of them, or with None all jobs in `states`. A dead job starts again with its first
         attempt. A call that repeats the `request_id` of a successful one gets its result. Durability: when it returns.
+        The id of a merged call stands for its original, which may be in the queue for one of `other_topics`.
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, JobFinished, WrongJobState, InvalidJobRequest.
         """
         _check_states(states, NOT_READY, "retried")
         await self.preconditions.check_exists(group)
-        return await self._retry(group, topic, None if ids is None else list(ids), list(states), request_id)
+        named = None if ids is None else list(ids)
+        return await self._retry(group, topic, named, list(states), request_id, tuple(other_topics))
 
     @routed("queues.retry", once=True)
     async def _retry(
-        self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState], request_id: str = ""
+        self,
+        group: str,
+        topic: str,
+        ids: list[JobId] | None,
+        states: list[JobState],
+        request_id: str = "",
+        other_topics: tuple[str, ...] = (),
     ) -> int:
-        return await self.coordinators.of(group).retry(group, topic, ids, set(states), request_id)
+        coordinator = self.coordinators.of(group)
+        return await coordinator.retry(group, topic, ids, set(states), request_id, other_topics=other_topics)
 
     async def cancel(
         self,

@@ -6,6 +6,9 @@ summaries.py    adds the stored records to these two, so that they survive a res
 activity.py     outcomes and durations by task, release and time
 failed_jobs.py  why each failed job has failed
 uuids.py        finds a job by its uuid
+dead_uuids.py   the same for jobs of which only a dead letter is left
 job_index.py    finds the messages of a job in a log
 key_ranges.py   rules out most blocks of that index
+
+duplicate_range.py says which part of the topic has to be kept for the records of duplicates.
 """

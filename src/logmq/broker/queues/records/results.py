@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters, original_of
 from logmq.broker.queues.letters.letter_topics import name_with_hash
+from logmq.broker.queues.records.duplicate_range import DuplicateRange
 from logmq.broker.queues.records.job_index import IndexedLog, JobIndex
 from logmq.broker.queues.records.summaries import Summaries
 from logmq.broker.queues.records.task_counts import TaskCounts
@@ -29,6 +30,7 @@ from logmq.broker.queues.state.changes import Finished, ResultsMoved
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import RESULTS_LOG, JobEnd, JobResult
 from logmq.broker.queues.storing.stored_ends import (
+    DUPLICATE_MARKER,
     Enqueued,
     Messages,
     StoredEnd,
@@ -83,6 +85,7 @@ class Results:
         entry = queue.context.registry.of_group(queue.state.group).get(queue.state.topic)
         self.hold = {name: one for name, one in (entry.letters if entry else {}).items() if name == self._name}
         """What retention has to leave of the topic, for jobs that run after others. See `Registration.letters`."""
+        self.duplicates = DuplicateRange(queue.state.duplicates_start)
         self.summaries = Summaries(queue, dead_letters, self.counts, self._name, self._oldest())
         self._mover = queue.chore("moving results", self._run)
         self._moving = asyncio.Lock()
@@ -132,6 +135,19 @@ class Results:
                     found.append((offset, end))
         last = max(found, key=itemgetter(0))[1] if found else None
         return None if last is None or last.has_next_attempt else last
+
+    async def find_duplicate(self, id: JobId, message: BatchRecord | None) -> StoredEnd | None:
+        """The same for a job that has ended as a duplicate, even if its record has expired. Raises: as `find`."""
+        ends = list((await self.unmoved_ends([id])).values())
+        if not ends and (index := self.index()) is not None:
+            async with aclosing(index.messages_of(id)) as blocks:
+                async for messages in blocks:
+                    stored = filter(None, [stored_end_of(one, accepts_copy=True) for one in messages])
+                    ends += [end for end in stored if self.belongs_to(end, message)]
+                    if any(end.is_final(self._state.version) for end in ends):
+                        break
+        last = max(ends, key=lambda end: (end.version, end.is_final(end.version)), default=None)
+        return last if last is not None and last.duplicate_of is not None else None
 
     def _unmoved_end(self, id: JobId) -> JobResult | None:
         """The newest one, cut down to this job if it is one of many that were cancelled together."""
@@ -295,16 +311,27 @@ class Results:
         is_limited = self._queue.context.registry.is_limited(self._state.group, self._state.topic)
         return self._queue.settings.holds_retention and not is_limited
 
+    @property
+    def hold_step_ms(self) -> int:
+        """By how much a hold moves on at once."""
+        return min(_HOLD_STEP_MAX_MS, self._queue.settings.result_retention_ms // RETAINED_SEGMENTS)
+
+    async def whole_hold(self) -> dict[str, dict[int, int]]:
+        """`hold`, extended to the records of duplicates, even those that have yet to be moved. Raises: Unavailable."""
+        self.duplicates.note_first_end(await self.summaries.find_end())
+        unmoved = self._state.unmoved_results.values()
+        if self.duplicates.is_empty and not any(one.end and one.end.outcome == "duplicate" for one in unmoved):
+            return self.hold
+        return {self._name: {0: min([self.duplicates.start, *self.hold.get(self._name, {}).values()])}}
+
     async def keep_from(self, time_ms: int) -> None:
         """Let `hold` keep all that was stored from this time on, which may be NEVER. Raises: Unavailable."""
         if time_ms == NEVER or not self.has_topic:
             self.hold = {}
             return
-        step_ms = min(_HOLD_STEP_MAX_MS, self._queue.settings.result_retention_ms // RETAINED_SEGMENTS)
-
         partition = TopicPartition(self._name, 0)
         await self._logs.refresh_bounds([partition])
-        offset = await self._logs.records.find_timestamp(partition, time_ms - time_ms % step_ms)
+        offset = await self._logs.records.find_timestamp(partition, time_ms - time_ms % self.hold_step_ms)
         self.hold = {self._name: {0: offset}}
 
     def settled_before_ms(self) -> int:
@@ -328,6 +355,19 @@ class Results:
                 del offsets[: await self._copy_batch(offsets[:_BATCH_COUNT])]
         return {uuid: end for uuid, (_, end) in found.items()}
 
+    async def copy_duplicates(self, ends: dict[int, StoredEnd]) -> None:
+        """Copy the records at these offsets, except those that a later copy or record has replaced.
+
+        Durability and errors: as for `copy_forward`.
+        """
+        uuids = {end.record.uuid for end in ends.values() if end.record and end.record.uuid}
+        async with self._moving:
+            found = await self._last_stored(uuids, [], with_results=False)  # damage can only cause a needless copy
+            last_offsets = {end.keys(): offset for offset, end in found.values()}
+            offsets = [offset for offset, end in ends.items() if last_offsets.get(end.keys(), offset) <= offset]
+            while offsets:
+                del offsets[: await self._copy_batch(offsets[:_BATCH_COUNT])]
+
     async def _copy_batch(self, offsets: list[int]) -> int:
         """Copy as many of these messages as fit into a batch, and return their number."""
         context = self._queue.context
@@ -337,7 +377,10 @@ class Results:
 
         messages = selection.records()
         await wait_for_capacity(self._logs.records)
-        await self._append_batch(copies_of(filter(None, messages.values()), context.clock.now_ms()))
+        copies = copies_of(filter(None, messages.values()), context.clock.now_ms())
+        first_offset = await self._append_batch(copies)
+        ends = filter(None, [stored_end_of(copy, accepts_copy=True) for copy in copies])
+        self.duplicates.note_batch(first_offset, len(copies), has_duplicates=any(end.duplicate_of for end in ends))
         return len(messages)
 
     async def adopt_retention(self) -> None:
@@ -403,12 +446,14 @@ class Results:
         topic = await self._open_topic()
         partition = TopicPartition(topic.name, 0)
         appends = [_append_of(partition, batch) async for batch in in_turns(batches, _JOBS_PER_TURN // _BATCH_COUNT)]
-        await self.summaries.find_end()
+        self.duplicates.note_first_end(await self.summaries.find_end())
         await wait_for_capacity(self._logs.records)
         places = all_stored(await self._logs.records.append(appends))
 
         index = self._index_of(topic)
-        for batch, place in zip(batches, places, strict=True):
+        for batch, append, place in zip(batches, appends, places, strict=True):
+            has_duplicates = DUPLICATE_MARKER in bytes(append.data)
+            self.duplicates.note_batch(place.first_offset, len(batch), has_duplicates=has_duplicates)
             index.add(place.first_offset, [end.keys() for end in batch])
             self.counts.count(batch)
 
@@ -486,7 +531,7 @@ class Results:
 
     def _forget(self, results: list[JobResult]) -> None:
         keys = [result.key for result in results]
-        self._queue.apply(ResultsMoved(self._state.number, keys))
+        self._queue.apply(ResultsMoved(self._state.number, keys, self.duplicates.start))
         self._queue.wake()
 
     async def _copy_messages(self) -> None:

@@ -27,7 +27,7 @@ from logmq.limits import READ_SIZE
 from logmq.model import TopicPartition
 from logmq.records import batches
 from logmq.records.batches import HEADER_SIZE, BatchHeader
-from logmq.records.records import MalformedRecord, decode_record, record_positions
+from logmq.records.records import BatchRecord, MalformedRecord, decode_record, record_positions
 from logmq.turns import in_turns
 from logmq.wire.jobs import JobId
 
@@ -172,7 +172,8 @@ class Summaries:
         for position, header in batches.headers(chunk.data):
             if header.base_offset >= end:
                 break
-            ends = _ends_with(reading.marker, header, chunk.data[position : position + header.size])
+            messages = messages_with(reading.marker, header, chunk.data[position : position + header.size])
+            ends = list(filter(None, map(stored_end_of, messages)))
             reading.consume([one for one in ends if one.time_ms > start_ms])
             reading.offset = header.next_offset
             if (decoded_count := decoded_count + len(ends)) >= _RECORDS_PER_TURN:
@@ -182,8 +183,8 @@ class Summaries:
         return reading.offset > offset
 
 
-def _ends_with(marker: bytes, header: BatchHeader, batch: bytes) -> list[StoredEnd]:
-    """The ends in a batch whose messages contain these bytes. The broker does not compress its own batches."""
+def messages_with(marker: bytes, header: BatchHeader, batch: bytes) -> list[BatchRecord]:
+    """The messages in a batch of results that contain these bytes. The broker does not compress its own batches."""
     body = batch[HEADER_SIZE:]
     found_at = -1 if header.compression else body.find(marker)
     if found_at < 0:
@@ -196,7 +197,7 @@ def _ends_with(marker: bytes, header: BatchHeader, batch: bytes) -> list[StoredE
             message, end = decode_record(body, starts[bisect_right(starts, found_at) - 1], header)
             messages.append(message)
             found_at = body.find(marker, end)
-    return list(filter(None, map(stored_end_of, messages)))
+    return messages
 
 
 def _identity(id: JobId, time_ms: int, key: bytes) -> int:

@@ -8,17 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import suppress
-from itertools import chain, islice
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters
+from logmq.broker.queues.records.dead_uuids import DeadUuids
 from logmq.broker.queues.records.job_index import IndexedLog, JobIndex
 from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.state.values import JobKeys
 from logmq.errors import Damaged, LogMQError
-from logmq.limits import DEAD_JOBS_SEARCHED_MAX, JOB_INDEX_BLOCK_COUNT
+from logmq.limits import JOB_INDEX_BLOCK_COUNT
 from logmq.records.records import BatchRecord
-from logmq.turns import in_turns
 from logmq.wire.job_records import identity_of
 from logmq.wire.jobs import JobId
 
@@ -26,7 +25,6 @@ _LAG_MAX = 4 * JOB_INDEX_BLOCK_COUNT
 """So many messages are decoded in some tens of milliseconds."""
 _BACKLOG_AGE_S = 20.0
 """A backlog that is worked off sooner is not worth indexing."""
-_LETTERS_PER_TURN = 20
 
 
 def _keys_of(message: BatchRecord) -> JobKeys:
@@ -37,11 +35,10 @@ class Uuids:
     """The uuids of one queue. Not thread-safe."""
 
     def __init__(self, queue: Queue, results: Results, dead_letters: DeadLetters) -> None:
+        self.dead = DeadUuids(queue, dead_letters.lookup)
         self._queue = queue
         self._results = results
-        self._dead_letters = dead_letters
         self._indexes: dict[int, JobIndex] = {}
-        self._of_dead_jobs: dict[JobId, str | None] = {}
         self._indexing = queue.chore("indexing jobs", self._catch_up)
         self._behind: list[tuple[JobIndex, int]] = []
         """The indexes that it works on, each with its start."""
@@ -66,23 +63,6 @@ class Uuids:
                 return await self.find_unrecorded(uuids, damage)
         return found
 
-    async def dead_jobs(self) -> dict[str | None, JobId]:
-        """The dead and the revived jobs by uuid, which outlive their records and messages. Raises: Unavailable."""
-        partitions = self._queue.state.partitions
-        dead = (
-            JobId(index, offset)
-            for index, jobs in partitions.items()
-            for letters in chain(jobs.revived.values(), jobs.dead.values())
-            for offset, _, _ in letters.entries(0)
-        )
-        known = self._of_dead_jobs
-        uuids = {id: known.get(id, "") for id in islice(dead, DEAD_JOBS_SEARCHED_MAX)}
-        async for id in in_turns([id for id, one in uuids.items() if one == ""], _LETTERS_PER_TURN):
-            uuids[id] = identity_of(await self._dead_letters.lookup.letter_of(id)).uuid
-        is_lost = self._dead_letters.lookup.is_lost  # such a letter is read again, since it may come back
-        self._of_dead_jobs = {id: uuid for id, uuid in uuids.items() if uuid is not None or not is_lost(id)}
-        return {uuid: id for id, uuid in reversed(uuids.items())}
-
     def _starts(self) -> dict[int, int]:
         """For each partition, the first job that has no record in the results topic yet."""
         return dict.fromkeys(range(self._queue.topic().partition_count), 0) | self._queue.state.unrecorded_starts()
@@ -103,6 +83,7 @@ class Uuids:
 
     def tidy(self) -> None:
         """Index what would otherwise delay the next lookup. To be called every second or so. Raises: UnknownTopic."""
+        self.dead.tidy()
         if self._indexing.is_running:
             return
         behind = self._lasting_backlog() if self._queue.settings.keeps_records else []

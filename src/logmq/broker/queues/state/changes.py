@@ -242,6 +242,8 @@ class ResultsMoved(QueueNote, frozen=True):
     """The results with these keys are in their topic now."""
 
     keys: list[bytes]
+    duplicates_start: int | None = None
+    """For `QueueState.duplicates_start`; None in the rows of earlier releases."""
 
 
 class Indexed(QueueNote, frozen=True):

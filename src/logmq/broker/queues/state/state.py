@@ -84,6 +84,8 @@ class QueueState:
         self.unmoved_results: dict[bytes, JobResult] = {}
         """By key, oldest first."""
         self.unmoved_size = 0
+        self.duplicates_start = 0
+        """An offset in the results topic before which no record of a duplicate has to be kept."""
         self.blocks: dict[int, list[Block]] = {}
         """By log, in ascending order."""
 
@@ -189,8 +191,7 @@ class QueueState:
             case RequestsAnswered():
                 self.results = dict(list((self.results | change.counts).items())[-_RESULTS_MAX:])
             case ResultsMoved():
-                for key in change.keys:
-                    self._forget_result(key)
+                self._note_moved(change)
             case Indexed():
                 for block in change.blocks:
                     self._add_block(block)
@@ -280,6 +281,12 @@ class QueueState:
         self._forget_result(result.key)
         self.unmoved_results[result.key] = result
         self.unmoved_size += result.size
+
+    def _note_moved(self, change: ResultsMoved) -> None:
+        for key in change.keys:
+            self._forget_result(key)
+        if change.duplicates_start is not None:
+            self.duplicates_start = change.duplicates_start
 
     def _forget_result(self, key: bytes) -> None:
         if (result := self.unmoved_results.pop(key, None)) is not None:

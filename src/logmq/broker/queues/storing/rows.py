@@ -70,6 +70,7 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     cleared: bytes = b""
     unique_keys: bytes = b""
     lines: bytes = b""
+    duplicates_start: int | None = None
 
 
 def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
@@ -125,7 +126,7 @@ def _with_queue_note(row: Scanned, change: Untagged) -> Scanned:
         case RequestsAnswered():
             row = replace(row, results=change.counts)
         case ResultsMoved():
-            row = replace(row, moved_results=change.keys)
+            row = replace(row, moved_results=change.keys, duplicates_start=change.duplicates_start)
         case Indexed():
             row = replace(row, blocks=change.blocks)
         case ErrorsKept():
@@ -172,8 +173,8 @@ def changes_in(row: Scanned) -> Iterator[Untagged]:
         yield SettingsCopied(queue, row.settings)
     if row.results:
         yield RequestsAnswered(queue, row.results)
-    if row.moved_results:
-        yield ResultsMoved(queue, row.moved_results)
+    if row.moved_results or row.duplicates_start is not None:
+        yield ResultsMoved(queue, row.moved_results, row.duplicates_start)
     if row.blocks:
         yield Indexed(queue, row.blocks)
     if row.errors:

@@ -22,6 +22,7 @@ from logmq.broker.queues.state.changes import (
     MessagesRead,
     Moving,
     Paused,
+    ResultsMoved,
     SettingsCopied,
     SnoozesKept,
     Tagged,
@@ -73,6 +74,8 @@ def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:
         details.append(SnoozesKept(number, snoozed[start : start + _SNOOZE_REASONS_PER_ROW]))
     for start in range(0, len(blocks), _BLOCKS_PER_ROW):
         details.append(Indexed(number, blocks[start : start + _BLOCKS_PER_ROW]))
+    if state.duplicates_start:
+        details.append(ResultsMoved(number, [], state.duplicates_start))
 
     has_outcomes = state.endings or state.results
     if not (state.dedup_ids or settings or has_outcomes or details):

@@ -9,8 +9,9 @@
 A later record of a job replaces an earlier one, unless that one is final. Earlier releases look only for keys of the
 first kind. The topic also has the tables of job_index.py.
 
-An expired end that a child still needs is copied to the end of the topic. The copy has the same key, value and time,
-and the header `logmq-copied`, with the time of the copy in milliseconds. Only the search for parents uses it.
+An expired end is copied to the end of the topic if a child still needs it, or if it is that of a duplicate whose
+original is still known. The copy has the same key, value and time, and the header `logmq-copied`, with the time of the
+copy in milliseconds. Only the lookups of parents and duplicates use it.
 To earlier releases it is a repeated move, which their other lookups ignore because it has expired.
 """
 
@@ -25,7 +26,7 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.state.values import JobKeys, JobResult
 from logmq.errors import InvalidJobHeader
-from logmq.records.job_headers import read_job_headers
+from logmq.records.job_headers import UNIQUE, read_job_headers
 from logmq.records.records import BatchRecord
 from logmq.wire.celery_messages import run_is_reported
 from logmq.wire.job_records import JobRecord, RecordOutcome, identity_of
@@ -33,6 +34,8 @@ from logmq.wire.jobs import JobId
 
 HEADER = "logmq-record"
 REPORTED = b"!run"
+DUPLICATE_MARKER = b'"duplicate_of":'
+"""A batch without these bytes has no record that names an original."""
 _COPIED = "logmq-copied"
 _COPIES_KEY = b"copies"
 _KEY = re.compile(rb"([0-9]{1,9})-([0-9]{1,18})@([0-9]{1,18})([!#].*)?")
@@ -52,6 +55,7 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
     due_ms: int | None = None
     expects_report: bool = False
     """Whether its acknowledgement says nothing about the run, which its worker reports afterwards."""
+    is_unique: bool = False
 
     @classmethod
     def of(cls, message: BatchRecord | None) -> Enqueued:
@@ -60,12 +64,13 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
         if message is None or message.timestamp_ms < 0:  # as in a plain topic
             return cls(task, uuid)
         due_ms = None
-        expects_report = False
+        expects_report = is_unique = False
         if message.headers:
             expects_report = run_is_reported(message.headers)
+            is_unique = UNIQUE in dict(message.headers)
             with suppress(InvalidJobHeader):
                 due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
-        return cls(task, uuid, message.timestamp_ms, max(message.timestamp_ms, due_ms or 0), expects_report)
+        return cls(task, uuid, message.timestamp_ms, max(message.timestamp_ms, due_ms or 0), expects_report, is_unique)
 
 
 _UNKNOWN = Enqueued()
@@ -97,6 +102,11 @@ class StoredEnd(msgspec.Struct, gc=False):
     def outcome(self) -> RecordOutcome | None:
         """That of its record, if it has one."""
         return None if self.record is None else self.record.outcome
+
+    @property
+    def duplicate_of(self) -> str | None:
+        """That of its record, if it has one."""
+        return None if self.record is None else self.record.duplicate_of
 
     @property
     def is_reported(self) -> bool:
@@ -219,6 +229,7 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
             end.error or None,
             duplicate_of,
             end.release or None,
+            unique=duplicate_of is not None and (message.is_unique or end.original_uuid is not None),
         )
         waited_ms = None if end.is_restart else _waited_ms(record, message)
         if end.reported_finish_ms is not None:

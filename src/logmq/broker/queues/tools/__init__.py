@@ -5,6 +5,8 @@ reports.py          the counts, partitions, workers and problems of a queue
 listing.py          the jobs in one state
 waiting.py          waits until jobs are finished or dead
 changing.py         retries and cancels jobs
+duplicates.py       what those two mean for a duplicate
+chosen_jobs.py      the jobs in some states, noted before any of them is changed
 search_logs.py      reads a queue's unfinished jobs backwards, for a search
 search_records.py   the same for the records of its jobs
 selection.py        the criteria of a search

@@ -219,15 +219,16 @@ async def find_job(request: Request) -> Response:
     query, broker, group = query_of(request, FindJobQuery), context_of(request).broker, request.path_params["group"]
     if (uuid := as_uuid(text := request.path_params["job"])) is None:
         raise Fault(InvalidJobId(text, "the uuid of a job; an id such as 0-17 needs the path of its queue"), "job")
-    access = access_of(request)
-    topics = [
-        one
-        for one in await broker.queues.topics_of(group, query.topic)
-        if access.may(Operation.READ, ResourceType.TOPIC, one)
-    ]
 
+    topics = await _readable_topics(request, group, query.topic)
     topic, id = await broker.queues.locate(group, topics, uuid)
     return answer_json(replace(await _described(request, query, topic, id), topic=topic))
+
+
+async def _readable_topics(request: Request, group: str, first: str | None) -> list[str]:
+    topics = await context_of(request).broker.queues.topics_of(group, first)
+    access = access_of(request)
+    return [topic for topic in topics if access.may(Operation.READ, ResourceType.TOPIC, topic)]
 
 
 async def _described(request: Request, query: JobQuery, topic: str, id: JobId) -> JobAnswer:
@@ -316,9 +317,9 @@ async def retry_jobs(request: Request) -> Response:
     """Make delayed or failed jobs ready now, for this group only. A failed job starts again with its first attempt."""
     ids, states = await _chosen(request, body := await json_of(request, _JOBS_TO_RETRY))
     queues, queue = context_of(request).broker.queues, queue_of(request)
-    return answer_json(
-        JobCount(await queues.retry(*queue, ids or None, states or NOT_READY, _request_id(request, body)))
-    )
+    request_id = _request_id(request, body)
+    topics = await _readable_topics(request, *queue)
+    return answer_json(JobCount(await queues.retry(*queue, ids or None, states or NOT_READY, request_id, topics)))
 
 
 async def cancel_jobs(request: Request) -> Response:

@@ -1,0 +1,154 @@
+"""Keeps the record of a duplicate for as long as the job that does its work is known.
+
+Retention is held back at the first such record in a results topic. Once that has expired, a pass copies the records
+that are still needed to the end of the topic, and the hold moves on to the next one:
+
+    before    | expired: . . D . . d . | not expired: . . D . |          D: its original is known, d: no longer
+                             ^ hold
+    after     | expired: . . D . . d . | not expired: . . D . | D
+                                                          ^ hold
+
+So duplicates take no memory, and a queue that has none needs neither a hold nor a pass.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
+
+from logmq.broker.consuming.chunks import read
+from logmq.broker.queues.lookup.originals import Reference, find_originals
+from logmq.broker.queues.records.results import results_topic
+from logmq.broker.queues.records.summaries import messages_with
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.changes import Finished, ResultsMoved
+from logmq.broker.queues.storing.stored_ends import DUPLICATE_MARKER, StoredEnd, stored_end_of
+from logmq.errors import Damaged, LogMQError, OffsetOutOfRange
+from logmq.limits import READ_SIZE
+from logmq.model import TopicPartition
+from logmq.records import batches
+from logmq.records.batches import BatchHeader
+
+_INTERVAL_MIN_MS = 60_000
+_PAUSE_PER_COPY_MS = 10
+"""With a short retention, a million duplicates would otherwise be copied all the time."""
+_GRACE_MS = 5_000
+"""Records stay so much longer, for a child that arrives just before the original of its parent expires."""
+_RECORDS_PER_STEP = 500
+_PROBLEM = "duplicates"
+
+
+class DuplicateKeeper:
+    """Keeps the duplicates of one queue. Not thread-safe."""
+
+    def __init__(
+        self,
+        served: ServedQueue,
+        queues: Callable[[], Sequence[ServedQueue]],
+        store_hold: Callable[[], Awaitable[None]],
+    ) -> None:
+        """`queues` returns those of the group."""
+        queue = self._queue = served.queue
+        self._served = served
+        self._queues = queues
+        self._store_hold = store_hold
+        self._results = served.results
+        self._range = served.results.duplicates
+        self._partition = TopicPartition(results_topic(queue.state.group, queue.state.topic), 0)
+        self._before_ms = 0
+        """What was stored before this time has expired, and no child needs it."""
+        self._next_pass_ms = 0
+        self._holding = queue.chore("holding the records of duplicates", self._hold)
+        self._passing = queue.chore("copying the records of duplicates", self._pass)
+        queue.owner.after(Finished, self._note_end)
+
+    def _note_end(self, change: Finished) -> None:
+        """The hold must not wait for the periodic work, since the broker may be about to stop for days."""
+        if change.outcome == "duplicate" and change.records and self._range.is_empty:
+            self._holding.start()
+
+    async def _hold(self) -> None:
+        with suppress(LogMQError):  # the periodic work tries again
+            await self._store_hold()
+
+    def tidy(self, needed_from_ms: int) -> None:
+        """Start a pass if one is due. The group's children may need any end from `needed_from_ms` on."""
+        results = self._results
+        if self._range.is_empty or self._passing.is_running or not (results.has_topic and results.may_hold):
+            return
+        if (now_ms := self._queue.context.clock.now_ms()) >= self._next_pass_ms:
+            self._next_pass_ms = now_ms + max(_INTERVAL_MIN_MS, results.hold_step_ms)
+            self._before_ms = min(needed_from_ms, results.expired_ms()) - _GRACE_MS
+            self._passing.start()
+
+    async def _pass(self) -> None:
+        try:
+            await self._move_on()
+        except LogMQError as error:
+            problem = f"expired results are kept, since the records of duplicates cannot be copied: {error}"
+            self._queue.report_problem(_PROBLEM, problem)
+        else:
+            self._queue.problems.pop(_PROBLEM, None)
+
+    async def _move_on(self) -> None:
+        """Let the range start at the first duplicate that has not expired, or at damage that may hide one."""
+        start = passed = self._range.start
+        expired: dict[int, StoredEnd] = {}
+        async with aclosing(self._batches(start)) as stored:
+            async for header, duplicates, follows_damage in stored:
+                if (duplicates or follows_damage) and header.max_timestamp_ms >= self._before_ms:
+                    break
+                expired |= duplicates
+                passed = header.next_offset
+                if passed >= self._range.end:
+                    break
+                if len(expired) >= _RECORDS_PER_STEP:
+                    await self._let_go(start, passed, expired)
+                    start = passed
+                    expired = {}
+        if passed > start:
+            await self._let_go(start, passed, expired)
+
+    async def _let_go(self, start: int, end: int, duplicates: dict[int, StoredEnd]) -> None:
+        """Take the offsets `[start, end)`, which have these duplicates, out of the range."""
+        await self._copy_needed(duplicates)
+        if self._range.start == start:  # it has another start if the topic was deleted meanwhile
+            self._range.start = end
+            self._queue.apply(ResultsMoved(self._queue.state.number, [], end))
+
+    async def _batches(self, offset: int) -> AsyncGenerator[tuple[BatchHeader, dict[int, StoredEnd], bool], None]:
+        """Each batch, its duplicates by their offsets, and whether the messages before it are unreadable."""
+        follows_damage = False
+        while True:
+            await asyncio.sleep(0)
+            try:
+                chunk = await read(self._queue.context.logs, self._partition, offset, READ_SIZE)
+            except OffsetOutOfRange as error:
+                following = error.log_start_offset
+            except Damaged as error:
+                following = error.next_offset
+                follows_damage = True
+            else:
+                following = chunk.next_offset
+                for position, header in batches.headers(chunk.data):
+                    yield header, _duplicates_in(header, chunk.data[position : position + header.size]), follows_damage
+                    follows_damage = False
+            if following <= offset:
+                return
+            offset = following
+
+    async def _copy_needed(self, ends: dict[int, StoredEnd]) -> None:
+        """If damage may hide an original, all of them count as needed."""
+        references = {at: Reference(self._served, end.duplicate_of) for at, end in ends.items() if end.duplicate_of}
+        damage: list[Damaged] = []
+        originals = await find_originals(self._queues(), references.values(), damage)
+        known = {reference for reference, original in originals.items() if original.outlives(self._before_ms)}
+        if needed := {offset: ends[offset] for offset, one in references.items() if damage or one in known}:
+            await self._results.copy_duplicates(needed)
+            self._next_pass_ms += len(needed) * _PAUSE_PER_COPY_MS
+
+
+def _duplicates_in(header: BatchHeader, batch: bytes) -> dict[int, StoredEnd]:
+    ends = {one.offset: stored_end_of(one, accepts_copy=True) for one in messages_with(DUPLICATE_MARKER, header, batch)}
+    return {offset: end for offset, end in ends.items() if end is not None and end.duplicate_of is not None}

@@ -1,0 +1,154 @@
+"""Ends the deadlocks between parents and key order.
+
+A child holds up the later jobs with its message key, but may itself be waiting for one of them:
+
+    child --runs after--> parent --was merged into--> original --has the same key, and is behind--> child
+
+A merge cannot foresee every such cycle: the child may be retried later, or key order be turned on. So cycles are looked
+for where they are, and the child *steps aside*: it leaves the chain of its key until the job that it needs has ended.
+Like the chains, this is not stored.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from typing import TypeAlias
+
+from logmq.broker.queues.gate.dependencies import Dependencies
+from logmq.broker.queues.gate.jobs import Source
+from logmq.clock import Clock
+from logmq.turns import Turns
+
+_Job: TypeAlias = tuple[Source, int]
+_Followers: TypeAlias = dict[_Job, list[_Job]]
+"""For each child that is the first of its key, the parents that it holds up."""
+
+_STEPS_PER_TURN = 500
+_PAUSE_MIN_S = 0.5
+_PAUSE_FACTOR = 50
+"""The pause after a search is so many times as long as the search, since a group can have a large graph."""
+
+
+class Deadlocks:
+    """Those of one group. Not thread-safe."""
+
+    def __init__(self, dependencies: Dependencies, clock: Clock) -> None:
+        self._children = dependencies.children
+        self._watch = dependencies.watch
+        self._clock = clock
+        self._turns = Turns(_STEPS_PER_TURN)
+        self._next_search_s = 0.0
+        self._aside: dict[_Job, list[int]] = {}
+        """The offsets of the children that return to their chain once a job has moved on: itself, or the needed one."""
+        self._moved_on: set[_Job] | None = None
+        """During a search, the jobs that have moved on since it began."""
+
+    def close(self) -> None:
+        """Put all children back into their chains."""
+        for source, offset in list(self._aside):
+            self.note_moved_on(source, [offset])
+
+    def note_moved_on(self, source: Source, offsets: list[int]) -> None:
+        """Note that jobs are about to end, or wait for no parents any more."""
+        if self._moved_on is not None:
+            self._moved_on.update([(source, offset) for offset in offsets])
+        for offset in offsets if self._aside else ():
+            if children := self._aside.pop((source, offset), None):
+                source.queue.chains.rejoin(source.partition, sorted(children))
+                source.queue.wake()
+
+    @property
+    def is_search_due(self) -> bool:
+        """Whether there can be a deadlock, and it is time to look."""
+        return self._clock.monotonic() >= self._next_search_s and bool(self._ordered_sources())
+
+    def _ordered_sources(self) -> list[Source]:
+        return [source for source, children in self._children.items() if children and source.queue.chains.orders]
+
+    async def resolve(self) -> bool:
+        """Let the children step aside that hold up a job which they need. Returns whether there were any."""
+        began_s = self._clock.monotonic()
+        moved_on = self._moved_on = set[_Job]()
+        has_resolved = False
+        try:
+            followers = await self._followers()
+            stuck = await self._stuck(followers)
+            for first in sorted(filter(stuck.__contains__, followers), key=_has_never_failed):
+                has_resolved |= await self._step_aside(first, followers, moved_on)
+        finally:
+            self._moved_on = None
+
+        now_s = self._clock.monotonic()
+        self._next_search_s = now_s + max(_PAUSE_MIN_S, 0 if has_resolved else _PAUSE_FACTOR * (now_s - began_s))
+        return has_resolved
+
+    async def _followers(self) -> _Followers:
+        followers: _Followers = defaultdict(list)
+        for source in self._ordered_sources():
+            async for offset in self._turns.over(self._watch.offsets_in(source)):
+                first = source.queue.chains.first_before(source.partition, offset)
+                if first is not None and first in self._children[source]:
+                    followers[source, first].append((source, offset))
+        return followers
+
+    def _waiting_for(self, job: _Job, followers: _Followers) -> Iterator[_Job]:
+        """The jobs that wait for this one directly. They may change between two steps."""
+        yield from followers.get(job, ())
+        for uuid in list(self._watch.uuids_at(*job)):
+            for child in list(self._watch.children_of(uuid)):
+                yield child.job.source, child.job.offset
+
+    async def _count_obstacles(self, jobs: list[_Job], followers: _Followers, counts: Counter[_Job]) -> None:
+        """Add these jobs to `counts`, and all that wait for them, each with the number of those that it waits for."""
+        pending = [job for job in jobs if job not in counts]
+        counts.update(dict.fromkeys(pending, 0))
+        async for job in self._turns.over(pending):
+            async for waiting in self._turns.over(self._waiting_for(job, followers)):
+                if waiting not in counts:
+                    pending.append(waiting)
+                counts[waiting] += 1
+
+    async def _stuck(self, followers: _Followers) -> Counter[_Job]:
+        """The jobs that are in a cycle or behind one, since a topological sort leaves them over."""
+        counts = Counter[_Job]()
+        await self._count_obstacles(list(followers), followers, counts)
+        free = [job for job in followers if not counts[job]]
+        async for job in self._turns.over(free):
+            del counts[job]
+            async for waiting in self._turns.over(self._waiting_for(job, followers)):
+                counts[waiting] -= 1
+                if not counts[waiting]:
+                    free.append(waiting)
+        return counts
+
+    async def _step_aside(self, first: _Job, followers: _Followers, moved_on: set[_Job]) -> bool:
+        """If the first job of a chain needs a later one, take it out, and all next ones that need such a job too."""
+        source, _ = first
+        queue, index = source
+        waiting = Counter[_Job]()
+        for needed in sorted(followers.pop(first), reverse=True):
+            await self._count_obstacles([needed], followers, waiting)
+            if first in waiting:
+                break
+        else:
+            return False
+
+        has_resolved = False
+        while (offset := queue.chains.first_before(index, needed[1])) is not None:
+            is_blocking = (source, offset) in waiting and offset in self._children[source]
+            if not is_blocking or not waiting.keys().isdisjoint(moved_on):  # the cycle may have ended by itself
+                break
+            queue.chains.leave(index, [offset])
+            queue.wake()
+            for job in (needed, (source, offset)):
+                self._aside.setdefault(job, []).append(offset)
+            has_resolved = True
+            await self._turns.next()
+        return has_resolved
+
+
+def _has_never_failed(job: _Job) -> bool:
+    """One that has failed has lost its place in the order once already, so it is the first to step aside."""
+    source, offset = job
+    return not any(jobs.get(offset) for jobs in source.jobs.revived.values())

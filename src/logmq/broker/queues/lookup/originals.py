@@ -1,0 +1,109 @@
+"""Follows duplicates to the jobs that do their work. A duplicate is known for as long as that job is.
+
+So the record of a duplicate still counts after it has expired. coordination/duplicate_keeper.py keeps it in its topic.
+The coroutines take all queues of a group, and raise Unavailable and UnknownTopic.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.lookup.by_uuid import Trace, UuidLookup
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.errors import Damaged, InvalidJobId
+from logmq.wire.job_records import as_uuid
+from logmq.wire.jobs import JobId, JobReport
+
+
+class Reference(NamedTuple):
+    """The queue of a duplicate, and the `duplicate_of` of its record."""
+
+    served: ServedQueue
+    name: str
+
+    def trace(self, located: dict[str, Trace]) -> Trace | None:
+        """A job without a uuid, such as the tick of a schedule, is named by its id in the queue of its duplicate."""
+        try:
+            return located.get(self.name) or Trace(self.served, JobId.parse(self.name), None)
+        except InvalidJobId:
+            return None
+
+
+class Original(NamedTuple):
+    """A job that does the work of a duplicate, as it was when it was found."""
+
+    trace: Trace
+    job: JobReport
+
+    def outlives(self, time_ms: int) -> bool:
+        """Whether its queue still holds it, or it has ended after this time."""
+        end = self.trace.end
+        return self.job.state is not None or (end is not None and end.time_ms > time_ms)
+
+
+async def find_originals(
+    queues: Sequence[ServedQueue], references: Collection[Reference], damage: list[Damaged]
+) -> dict[Reference, Original]:
+    """The jobs to which these references lead, perhaps through other duplicates. Unreadable ranges go to `damage`."""
+    lookup = UuidLookup(queues, with_results=False, with_outdated=True)
+    found: dict[Reference, Original] = {}
+    referrers: dict[Reference, list[Reference]] = {one: [] for one in references}
+    wanted = list(referrers)
+    while wanted:
+        located = await lookup.locate({one.name for one in wanted if as_uuid(one.name)})
+        traces = {one: trace for one in wanted if (trace := one.trace(located)) is not None}
+        await lookup.refresh(traces.values())
+
+        wanted = []
+        for reference, trace in traces.items():
+            trace.served.queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
+            job = trace.report()
+            if job.ended is None or job.ended.duplicate_of is None:
+                found[reference] = Original(trace, job)
+                continue
+            following = Reference(trace.served, job.ended.duplicate_of)
+            if following not in referrers:
+                wanted.append(following)
+            referrers.setdefault(following, []).append(reference)
+
+    resolved = list(found)
+    for reference in resolved:
+        found |= dict.fromkeys(referrers[reference], found[reference])
+        resolved += referrers[reference]
+    damage += lookup.damage
+    return found
+
+
+async def known_original(queues: Sequence[ServedQueue], reference: Reference) -> Original | None:
+    """The job to which a reference leads, unless that is no longer known. Also raises Damaged."""
+    damage: list[Damaged] = []
+    original = (await find_originals(queues, [reference], damage)).get(reference)
+    if original is not None and original.outlives(original.trace.served.results.expired_ms()):
+        return original
+    if damage:
+        raise damage[0]
+    return None
+
+
+async def with_kept_record(
+    queues: Sequence[ServedQueue], served: ServedQueue, job: JobReport, *, with_history: bool
+) -> JobReport:
+    """Give a finished job its expired record, if it is the duplicate of a job that is known. Also raises Damaged."""
+    end = await served.results.find_duplicate(job.id, job.record)
+    if end is None or end.record is None or end.duplicate_of is None:
+        return job
+    if await known_original(queues, Reference(served, end.duplicate_of)) is None:
+        return job
+    return replace(job, ended=end.record, history=[end.record] if with_history else [])
+
+
+async def locate_kept(queues: Sequence[ServedQueue], searched: Sequence[ServedQueue], uuid: str) -> Trace | None:
+    """The duplicate with a uuid in one of the `searched` queues, if its original is known. Also raises Damaged."""
+    lookup = UuidLookup(searched, with_results=False, with_outdated=True)
+    trace = (await lookup.locate([uuid])).get(uuid)
+    if trace is None or trace.is_displaced or trace.end is None or trace.end.duplicate_of is None:
+        return None
+    return trace if await known_original(queues, Reference(trace.served, trace.end.duplicate_of)) else None

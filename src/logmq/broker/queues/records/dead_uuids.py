@@ -1,0 +1,142 @@
+"""Finds dead and revived jobs by their uuids. They outlive their messages and records, but not their dead letters.
+
+The letters are read once, when a lookup first needs them, or beforehand if there are many. Nothing is stored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Collection
+from contextlib import suppress
+
+from logmq.broker.queues.core.key_lines import KeyLines, Row
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.letters.letter_lookup import LetterLookup, letter_lists
+from logmq.broker.queues.state.changes import Buried
+from logmq.broker.queues.state.job_list import NEVER, Columns, JobList
+from logmq.errors import LogMQError
+from logmq.wire.job_records import identity_of
+from logmq.wire.jobs import JobId
+
+_LETTERS_PER_TURN = 100
+_ROW_WIDTH = 4
+_UNREAD_COUNT_MAX = 5_000
+"""So many letters delay a lookup by some tenths of a second."""
+
+
+class _Index:
+    def __init__(self, version: int) -> None:
+        self.version = version
+        self.rows = KeyLines(_ROW_WIDTH)
+        """The two halves of a uuid, a partition and an offset. The rows of finished jobs stay."""
+        self.row_count = 0
+        self.lost_count = 0
+        """How many of the queue's letters were lost when it was last used."""
+        self.cursors = defaultdict[int, int](int)
+        """By partition, the offset of the job from which on no letter has been read."""
+        self.latecomers = defaultdict[int, JobList](JobList)
+        """By partition, the jobs that have died since the index was begun, until their letters are read."""
+        self.has_all_earlier = False
+        """Whether only those are unread."""
+
+    @property
+    def latecomer_count(self) -> int:
+        return sum([jobs.count for jobs in self.latecomers.values()])
+
+
+class DeadUuids:
+    """The uuids of one queue's jobs with dead letters, at 32 bytes each. Not thread-safe."""
+
+    def __init__(self, queue: Queue, letters: LetterLookup) -> None:
+        self._queue = queue
+        self._state = queue.state
+        self._letters = letters
+        self._index: _Index | None = None
+        self._reading = asyncio.Lock()
+        self._indexing = queue.chore("indexing failed jobs", self._catch_up)
+        queue.owner.after(Buried, self._note_buried)
+
+    async def find(self, uuids: Collection[str]) -> dict[str, JobId]:
+        """Those of these jobs that have dead letters. Raises: Unavailable."""
+        async with self._reading:
+            index = await self._complete_index()
+        return {uuid: id for uuid in uuids if (id := self._job_with(uuid, index)) is not None}
+
+    def tidy(self) -> None:
+        """Index what would otherwise delay the next lookup. To be called every second or so."""
+        self._drop_if_outdated()
+        unread_count, _ = self._letter_counts()
+        if self._index is not None and self._index.has_all_earlier:
+            unread_count = self._index.latecomer_count
+        if unread_count > _UNREAD_COUNT_MAX and self._queue.settings.keeps_records:
+            self._indexing.start()
+
+    async def _catch_up(self) -> None:
+        with suppress(LogMQError):  # the next round tries again
+            await self.find(())
+
+    def _drop_if_outdated(self) -> None:
+        """Drop the index if most of its jobs are finished, or if it may be wrong."""
+        if (index := self._index) is None:
+            return
+        count, lost_count = self._letter_counts()
+        indexed_count = index.row_count + index.latecomer_count
+        may_have_letters_back = lost_count < index.lost_count
+        if indexed_count > 2 * count or may_have_letters_back or index.version != self._state.version:
+            self._index = None
+
+    def _letter_counts(self) -> tuple[int, int]:
+        """The number of all letters, and of those that are lost."""
+        lists = [pair for jobs in self._state.partitions.values() for pair in letter_lists(jobs)]
+        return sum([jobs.count for _, jobs in lists]), sum([jobs.count for place, jobs in lists if place.is_lost])
+
+    def _note_buried(self, change: Buried) -> None:
+        if self._index is not None and not change.is_revived:
+            self._index.latecomers[change.partition].update(Columns.unpack(change.jobs))
+
+    def _job_with(self, uuid: str, index: _Index) -> JobId | None:
+        halves = start = _halves(uuid)
+        while (row := index.rows.first_from(start)) is not None and row[:2] == halves:
+            id = JobId(*row[2:])
+            if any(jobs.get(id.offset) for _, jobs in letter_lists(self._state.partitions[id.partition])):
+                return id
+            start = (*halves, id.partition, id.offset + 1)
+        return None
+
+    async def _complete_index(self) -> _Index:
+        """If it fails or is cancelled, the next call continues."""
+        self._drop_if_outdated()
+        index = self._index = self._index or _Index(self._state.version)
+        for partition in list(self._state.partitions):
+            while offsets := self._next_jobs(partition, index.cursors[partition]):
+                await self._add(index, partition, offsets)
+                index.cursors[partition] = offsets[-1] + 1
+            index.cursors[partition] = NEVER
+
+            latecomers = index.latecomers[partition]
+            while offsets := latecomers.offsets_in(0, NEVER, _LETTERS_PER_TURN):
+                await self._add(index, partition, offsets)
+                latecomers.remove(offsets)
+        index.has_all_earlier = True
+        _, index.lost_count = self._letter_counts()
+        return index
+
+    def _next_jobs(self, partition: int, start: int) -> list[int]:
+        lists = letter_lists(self._state.partitions[partition])
+        offsets = [offset for _, jobs in lists for offset in jobs.offsets_in(start, NEVER, _LETTERS_PER_TURN)]
+        return sorted(offsets)[:_LETTERS_PER_TURN]
+
+    async def _add(self, index: _Index, partition: int, offsets: list[int]) -> None:
+        lists = letter_lists(self._state.partitions[partition])
+        wanted = [(destination, jobs.get_many(offsets)) for destination, jobs in lists]  # a read may see them move
+        for destination, jobs in wanted:
+            places = dict(zip(jobs.offsets, jobs.values, strict=True))
+            for offset, letter in (await self._letters.read(partition, destination, places)).items():
+                if (uuid := identity_of(letter).uuid) is not None:
+                    index.row_count += index.rows.add((*_halves(uuid), partition, offset))
+        await asyncio.sleep(0)
+
+
+def _halves(uuid: str) -> Row:
+    return divmod(int(uuid.replace("-", ""), 16), 1 << 64)

@@ -1,0 +1,33 @@
+"""The part of a results topic that may have records of duplicates. This module does no I/O."""
+
+from __future__ import annotations
+
+from logmq.broker.queues.state.job_list import NEVER
+
+
+class DuplicateRange:
+    """The offsets `[start, end)`. While it is empty, it follows the end of the topic."""
+
+    def __init__(self, start: int) -> None:
+        """Only the start is stored, so any later record may be that of a duplicate until it has been searched."""
+        self.start = start
+        self.end = NEVER
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the topic has no such record that is still needed."""
+        return self.start >= self.end
+
+    def note_first_end(self, offset: int) -> None:
+        """Note where the topic ended when the queue was loaded. Later calls have no effect."""
+        if self.end == NEVER:
+            self.start = min(self.start, offset)
+            self.end = offset
+
+    def note_batch(self, offset: int, count: int, *, has_duplicates: bool) -> None:
+        """Note messages that were just appended."""
+        is_new_topic = offset < self.start
+        if self.is_empty or is_new_topic:
+            self.start = self.end = offset if has_duplicates else offset + count
+        if has_duplicates:
+            self.end = offset + count

@@ -1,0 +1,48 @@
+"""What an application sees of a unique call, days after it was merged."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from tests.simulation.product.simulation import Simulation, on_both_engines
+
+import logmq
+
+DAY_S = 86_400
+
+
+@on_both_engines
+async def test_a_merged_call_outlives_its_record_and_its_message(simulation: Simulation) -> None:
+    """Only its record says that it was unique, and its original is in another queue."""
+    mq = simulation.client()
+
+    @mq.task(name="index")
+    async def index() -> str:
+        return "indexed"
+
+    original = await index.using(unique=True, delay=30 * DAY_S, queue="slow").enqueue()
+    await original.status()
+    merged = await index.using(unique=True, delay=31 * DAY_S).enqueue()
+    await merged.status()
+    for _ in range(2):
+        await asyncio.sleep(2)
+        simulation.skip(10 * DAY_S)
+        await asyncio.sleep(12)
+    await simulation.hosts[0].restart()
+
+    queue = mq.queue("tasks", "tasks.queue.default")
+    assert (await queue.job(merged.uuid)).message is None
+    for handle in (merged, index.job(merged.id), index.job(merged.uuid), mq.job(merged.uuid)):
+        status = await handle.status()
+        assert (status.state, status.uuid) == ("delayed", original.uuid)
+    assert [job.uuid for job in await mq.search_jobs()] == [original.uuid]
+    assert not await merged.cancel()
+    with pytest.raises(logmq.JobFinished, match=original.uuid):
+        await queue.cancel(merged.uuid)
+
+    child = await index.using(after=merged).enqueue()
+    assert await queue.retry(merged.uuid) == 1
+    working = asyncio.create_task(simulation.work(mq, queues=["slow", "default"]))
+    assert await merged.result(10) == await child.result(10) == "indexed"
+    working.cancel()

@@ -38,6 +38,7 @@ _PLACE = struct.Struct(">q")
 _LENGTH = _EPOCH = _DELTA = struct.Struct(">i")
 _HEAD = struct.Struct(">qii")
 _EXTENT = struct.Struct(">qi11xi")
+_LENGTH_AND_COUNT = struct.Struct(">8xI45xi")
 _CRC = struct.Struct(">I")
 _COPIED_SIZE_MAX = 4096
 """Up to this size a copy costs less than a view."""
@@ -147,6 +148,19 @@ def headers(data: Octets) -> Iterator[tuple[int, BatchHeader]]:
             return
         yield position, header
         position += size
+
+
+def has_empty(data: Octets) -> bool:
+    """Whether any batch has no records. Every fetch asks this, so it makes no headers."""
+    unpack = _LENGTH_AND_COUNT.unpack_from
+    position = 0
+    last_position = len(data) - HEADER_SIZE
+    while position <= last_position:
+        length, record_count = unpack(data, position)
+        if not record_count:
+            return True
+        position += LENGTH_SIZE + length
+    return False
 
 
 def seek(data: Octets, offset_count: int) -> tuple[int, int]:

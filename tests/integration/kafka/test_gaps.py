@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, TopicPartition
+from msgspec.structs import replace
 from tests.integration.broker import BrokerProcess
 from tests.unit.protocols.kafka.kafka_session import fetch_fields, stage
 
 from logmq.model import Format
 from logmq.model import TopicPartition as Partition
+from logmq.protocols.kafka import fetch_reading
 from logmq.records import batches
 from logmq.records.compacting import gap
 from logmq.records.records import BatchRecord, encode
@@ -69,6 +71,27 @@ async def test_an_empty_batch_only_ends_a_response(tmp_path: Path, first: int, s
     found = [header for _, header in batches.headers(response.responses[0].partitions[0].records)]
     assert found[0].base_offset == next((offset for offset in OFFSETS if offset >= first), len(LAYOUT) - 1)
     assert all(header.record_count for header in found[:-1])
+
+
+@pytest.mark.parametrize(
+    ("name", "mistake"),
+    [
+        ("has_records", lambda data: batches.header_at(data, 0).record_count > 0),
+        ("without_gaps", lambda chunk, _: replace(chunk, data=_batch(2, "r"))),
+    ],
+)
+async def test_a_fetch_fails_if_it_would_leave_out_what_it_has_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, name: str, mistake: Callable
+) -> None:
+    layout = "-rr" + "R" * 20
+    appends = [Append(Partition("t", 0), _batch(offset, kind), (0,), (0,), 1) for offset, kind in enumerate(layout)]
+    monkeypatch.setattr(fetch_reading, name, mistake)
+    async with stage(tmp_path) as staged:
+        await staged.broker.topics.create("t", format=Format.BATCH)
+        await staged.broker.records.append(appends)
+        response = await staged.session().ask("fetch", 10, **fetch_fields("t", {0: 0}, partition_max_bytes=300))
+    assert response.responses[0].partitions[0].error_code
+    assert "report this bug" in caplog.text
 
 
 @pytest.mark.parametrize("first", [0, 4, len(LAYOUT) - 2])

@@ -20,12 +20,13 @@ from logmq.protocols.kafka.counting import count_error
 from logmq.protocols.kafka.errors import check_epoch, code_of
 from logmq.protocols.kafka.fetch_request import FetchRequest
 from logmq.protocols.kafka.fetch_response import Fetched
-from logmq.protocols.kafka.gaps import has_records, without_gaps
+from logmq.protocols.kafka.gaps import check_sent, has_records, without_gaps
 from logmq.protocols.kafka.offsets_topic import LINES_SIZE_MAX, encode_lines
 from logmq.protocols.kafka.plain import Encode, after_conversion, as_batches, encode_payloads, find_frame
 from logmq.protocols.kafka.topic_ids import find_topic
 from logmq.records import batches
 from logmq.records.batches import Compression
+from logmq.records.compacting import gap
 from logmq.records.compression import CannotDecompress, decompress, with_codec
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.compaction.start import from_start
@@ -176,9 +177,11 @@ async def _read(
                 chunk, size_max, encode, at_least_one=at_least_one, leader_epoch=broker.epochs.current
             )
         else:
-            if options.version < ZSTD_SINCE and _has_zstd(chunk):
-                chunk = await asyncio.to_thread(_without_zstd, chunk, size_max)
-            data, next_offset = _whole_batches(chunk, size_max, end, at_least_one=at_least_one)
+            shown = without_gaps(chunk, end)
+            if options.version < ZSTD_SINCE and _has_zstd(shown):
+                shown = await asyncio.to_thread(_without_zstd, shown, size_max)
+            data, next_offset = _whole_batches(shown, size_max, end, at_least_one=at_least_one)
+            check_sent(requested.partition, chunk, data, next_offset)
         aborted = _aborted(broker, requested, next_offset) if committed_only and data else ()
         return Fetched(data, bounds, _NO_ERROR, next_offset < end, aborted)
     except LogMQError as error:
@@ -198,7 +201,7 @@ def _aborted(broker: BrokerCore, requested: Requested, end: int) -> list[Aborted
 async def _chunk(
     broker: BrokerCore, topic: TopicMetadata, requested: Requested, size_max: int, end: int, options: ReadOptions
 ) -> Chunk:
-    """The chunk that begins with the wanted record, or with the next one before the offset `end` if there is none."""
+    """The chunk that has the wanted record, or the next one before the offset `end` if there is none."""
     partition = requested.partition
     offset = requested.offset
     while True:
@@ -207,6 +210,9 @@ async def _chunk(
             _check_may_wait(options)
             chunk = await broker.led.read(partition, offset, size_max, uncommitted=True)
         if chunk.is_plain(topic):
+            if not chunk.data and requested.offset < offset == chunk.first_offset:
+                # The log starts inside its last frame. Without a batch, a consumer would never get to the end.
+                return Chunk(requested.offset, offset, gap(requested.offset, offset)[0], format=Format.BATCH)
             if chunk.first_offset == offset:
                 return chunk
             _check_may_wait(options)
@@ -221,9 +227,9 @@ async def _chunk(
                     chunk = await asyncio.to_thread(_without_deleted, chunk, log_start)
                 if topic.has_byte_offsets:
                     chunk = after_conversion(chunk, offset, log_start)
-            chunk = without_gaps(chunk, end, is_compacted=topic.settings.is_compacted)
             if has_records(chunk.data) or not offset < chunk.next_offset < end:
                 return chunk
+            check_sent(partition, chunk, b"", chunk.next_offset)
             offset = chunk.next_offset
 
 

@@ -18,6 +18,7 @@ from logmq.records.batches import (
     CONTROL,
     HEADER_SIZE,
     LOG_APPEND_TIME,
+    NO_PRODUCER,
     TRANSACTIONAL,
     BatchHeader,
     Compression,
@@ -160,20 +161,30 @@ def records_of(data: bytes, position: int, header: BatchHeader, source: RecordOr
 
 
 def _at_first_bytes(records: list[Record[Any]], header: BatchHeader) -> list[Record[Any]]:
-    if records and _is_of_plain_topic(records[0], header):
+    if records and _is_of_plain_topic(records, header):
         for record in records:
             record.offset = record.next_offset - frames.HEADER_SIZE - len(record.value)
     return records
 
 
-def _is_of_plain_topic(first: Record[Any], header: BatchHeader) -> bool:
+def _is_of_plain_topic(records: list[Record[Any]], header: BatchHeader) -> bool:
     """Whether a batch shows frames, each at the offset of its last byte (protocols/kafka/plain.py).
 
-    The client reports the first byte, as the text protocol, HTTP and the command line do.
+    The client reports the first byte, as the text protocol, HTTP and the command line do. The first record alone does
+    not tell, since in a stored batch that has lost its first records, the next one can be at any offset.
     """
-    if first.raw_key is not None or first.value is None:
+    has_brokers_time = header.attributes == LOG_APPEND_TIME or header.max_timestamp_ms < 0
+    if header.producer_id != NO_PRODUCER or not has_brokers_time or records[-1].next_offset != header.next_offset:
         return False
-    return first.next_offset - header.base_offset == frames.HEADER_SIZE + len(first.value)
+    last_start = records[-2].next_offset if len(records) > 1 else header.base_offset
+    return _ends_frame(records[0], header.base_offset) and _ends_frame(records[-1], last_start)
+
+
+def _ends_frame(record: Record[Any], start: int) -> bool:
+    """Whether a record has the offset of the last byte of a frame that begins at `start`."""
+    if record.raw_key is not None or record.value is None:
+        return False
+    return record.next_offset - start == frames.HEADER_SIZE + len(record.value)
 
 
 def _records_in(body: bytes, header: BatchHeader, source: RecordOrigin) -> list[Record[Any]]:  # noqa: PLR0912, PLR0915

@@ -4,7 +4,7 @@ silent producers, and drops that could not be finished at once."""
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from concurrent.futures import Executor
 from contextlib import suppress
 from functools import partial
@@ -96,7 +96,7 @@ class LocalMaintenance:
         self._compaction: LocalCompaction | None = None
         self._boot = date_note.boot_id()
         noted_ms = date_note.read(files, self._boot)
-        self._date_changes = DateChanges(clock, _latest_date(recovered.logs.values()), noted_ms)
+        self._date_changes = DateChanges(clock, _latest_date(recovered), noted_ms)
         if noted_ms is None:
             self._note_date()
         self._producers_kept_until = clock.monotonic()
@@ -400,13 +400,15 @@ class LocalMaintenance:
             await self.run_job(expire)
 
 
-def _latest_date(logs: Iterable[PartitionLog]) -> int:
-    """A date that has certainly come: that of the latest frame or, as producers may date ahead, before a record."""
+def _latest_date(recovered: Recovered) -> int:
+    """A date that has certainly come: that of the latest append.
+
+    Producers may date batches ahead, so these count only up to the time at which the broker last wrote anything.
+    """
     return max(
         [
-            log.last_append_ms
-            - (0 if log.spec.format is Format.PLAIN else log.spec.settings.message_timestamp_after_max_ms)
-            for log in logs
+            log.last_append_ms if log.spec.format is Format.PLAIN else min(log.last_append_ms, recovered.written_ms)
+            for log in recovered.logs.values()
         ],
         default=0,
     )

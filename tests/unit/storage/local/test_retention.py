@@ -7,11 +7,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
+from tests.contract.batch_appends import batch
 from tests.contract.stores import Bench, SimulatedBackend, append
 
 from logmq.config import DAY, HOUR
 from logmq.limits import INDEX_INTERVAL
-from logmq.model import TopicPartition
+from logmq.model import Format, TopicPartition
 from logmq.storage.engine import LogStore
 from logmq.storage.local import date_note
 
@@ -149,6 +151,21 @@ async def test_a_machine_that_forgets_the_date(boot: Callable[[str], object]) ->
             await put(store)
             start = store.bounds(T0).log_start_offset
     assert offsets[-10] <= start <= offsets[-7]
+
+
+async def test_a_record_from_the_future_is_no_change_of_the_date(boot: Callable[[str], object]) -> None:
+    """It was stored while its topic allowed such timestamps. Other records that are dated ahead do not age by that."""
+    bench, backend = Bench(), SimulatedBackend(seed=1)
+    bench.clock.ms = NOW_MS
+    bench.spec("t", format=Format.BATCH, retention_ms=7 * DAY)
+    other = bench.spec("other", format=Format.BATCH).partition
+    async with backend.open(bench) as store:
+        await store.append([replace(batch(1), timestamp_ms=NOW_MS + HOUR // 2)])
+        await store.append([replace(batch(1), partition=other, timestamp_ms=NOW_MS + 30 * DAY)])
+    boot("second")
+    async with backend.open(bench) as store:
+        await store.maintain()
+        assert store.bounds(T0).log_start_offset == 0
 
 
 async def test_a_date_that_was_set_is_in_the_files() -> None:

@@ -48,6 +48,8 @@ class Recovered(Struct):
     report: RecoveryReport
     log_id_max: int
     """The largest log id in checkpoint and journal; none of them may be given out again."""
+    written_ms: int = 0
+    """The latest time in checkpoint and journal, by the broker's own clock; 0 if both are lost."""
 
 
 def recover(
@@ -106,7 +108,8 @@ def recover(
         journal.free.clear()
         journal.begin_later = begin_journal
     log_id_max = max([0, *known.logs, *chain.log_ids])
-    return Recovered(logs, inventory.opened, journal, checkpointer, inventory.report, log_id_max)
+    written_ms = max([known.timestamp_ms, *[one.record.timestamp_ms for one in chain.records]])
+    return Recovered(logs, inventory.opened, journal, checkpointer, inventory.report, log_id_max, written_ms)
 
 
 def _report_what_is_there(

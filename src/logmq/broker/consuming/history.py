@@ -101,10 +101,10 @@ class KeyHistory:
     async def _records(self, partition: TopicPartition, offset: int) -> AsyncGenerator[BatchRecord, None]:
         """Those from `offset` up to the end that the partition has now.
 
-        Compaction may meanwhile remove the newest one in favour of a later one. So a compacted topic gets a second
-        pass, over what has arrived during the first.
+        Compaction may meanwhile remove the newest one in favour of a later one. So there is a second pass, over what
+        has arrived during the first. The topic's policy does not tell: a compaction that has begun outlasts it.
         """
-        for _ in range(2 if self._topic.settings.is_compacted else 1):
+        for _ in range(2):
             bounds = self._logs.records.bounds(partition)
             end = bounds.last_stable_offset
             plan = await self._plan(partition, max(offset, bounds.log_start_offset), end)

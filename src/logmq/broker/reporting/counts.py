@@ -132,8 +132,9 @@ class RecordCounter:
         """The records that a reader at `offset` has yet to read in a partition of batches."""
         bounds, statistics, topic = snapshot.bounds, snapshot.statistics, snapshot.topic
         length, end = bounds.lag(offset), bounds.visible_end
-        may_have_gaps = topic.settings.is_compacted or topic.has_byte_offsets or statistics.has_transactions
-        # A topic with a policy of its own may have been compacted before.
+        is_compacted = statistics.was_compacted or topic.settings.is_compacted
+        may_have_gaps = is_compacted or topic.has_byte_offsets or statistics.has_transactions
+        # An engine does not know of compactions before a migration, so a topic with a policy of its own is read, too.
         if not length or not (may_have_gaps or "cleanup.policy" in topic.overrides):
             return RecordCount(length)
         if statistics.size_bytes * length <= COUNT_SIZE_MAX * (bounds.high_watermark - bounds.log_start_offset):

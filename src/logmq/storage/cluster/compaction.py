@@ -161,6 +161,7 @@ class ClusterCompaction:
         parts = due(list(closed), compacted, settings, now_ms, moved)
         if not parts:
             return False
+        log.compacted = log.compacted or Compacted()  # also if the round is interrupted, the log may have gaps
         size, first_offset = log.size, max(compacted.next_offset, parts[0].base_offset)
         deletable_before = min(compacted.deletable_before(now_ms - settings.delete_retention_ms), first_offset)
         outdated = Outdated(first_offset, deletable_before, aborted_in(log.producers.transactions), self._pace, moved)

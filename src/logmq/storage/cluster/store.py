@@ -309,7 +309,9 @@ class ClusterStore:
         log = self.partitions.log(self.partitions.find(partition))
         appended_size, has_transactions = log.size + log.freed_size, log.producers.transactions is not None
         extent_count = log.paged_totals.extent_count + len(log.extents)
-        return LogStatistics(log.size, extent_count, log.last_append_ms or None, appended_size, has_transactions)
+        last_append_ms = log.last_append_ms or None
+        was_compacted = log.compacted is not None
+        return LogStatistics(log.size, extent_count, last_append_ms, appended_size, has_transactions, was_compacted)
 
     def store_statistics(self) -> StoreStatistics:
         """See `LogStore.store_statistics`."""

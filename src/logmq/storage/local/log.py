@@ -86,6 +86,7 @@ class PartitionLog:
         "spec",
         "tail",
         "transactions",
+        "was_compacted",
     )  # fmt: skip
 
     def __init__(self, files: Files, opened: OpenFiles, spec: LogSpec, state: LogState) -> None:
@@ -107,6 +108,8 @@ class PartitionLog:
         """Bytes in all segments except the last."""
         self.freed_size = 0
         """Bytes that trimming and compaction have taken away since the log was opened."""
+        self.was_compacted = False
+        """Whether the file `compacted` names it."""
         self.replacements = Replacements()
         self.recent: RecentCommits | None = None
         """Where its newest commits are kept, once a reader has waited at its end."""

@@ -359,7 +359,10 @@ class LocalStore:
         size = log.size()
         last_append_ms = log.last_append_ms or None
         has_transactions = log.transactions is not None
-        return LogStatistics(size, len(log.segments), last_append_ms, size + log.freed_size, has_transactions)
+        appended_size = size + log.freed_size
+        return LogStatistics(
+            size, len(log.segments), last_append_ms, appended_size, has_transactions, log.was_compacted
+        )
 
     def store_statistics(self) -> StoreStatistics:
         """See `LogStore.store_statistics`."""

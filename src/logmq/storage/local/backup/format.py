@@ -128,6 +128,8 @@ class StoredLog(Struct, frozen=True, array_like=True):
     """The number of the last point that did more to its segments than extend the last one, or changed `aborted`."""
     base_revision: int | None = None
     """The revision to which these changes apply; None if this is the whole log."""
+    was_compacted: bool = False
+    """See `LogStatistics.was_compacted`."""
 
     @classmethod
     def of(
@@ -161,6 +163,7 @@ class StoredLog(Struct, frozen=True, array_like=True):
             aborted=aborted,
             revision=self.revision if is_revised else before.revision,
             base_revision=before.revision,
+            was_compacted=self.was_compacted,
         )
 
     def followed_by(self, change: StoredLog) -> StoredLog:

@@ -25,6 +25,7 @@ from logmq.config import Config
 from logmq.limits import JOURNAL_FIRST_FILE_SIZE, MIB, OPEN_FILES_MAX, WORK_THREADS
 from logmq.model import INTERNAL_TOPICS, TopicMetadata, TopicPartition
 from logmq.records.codec import CODECS
+from logmq.storage.compaction.due import Compacted
 from logmq.storage.local import checkpoint
 from logmq.storage.local.backup.catalog import Found, StoredObject, find_point, has_expired, list_objects, show_time
 from logmq.storage.local.backup.download import Download, Hole
@@ -380,7 +381,7 @@ def _finish(files: Files, point: Point, logs: Mapping[TopicPartition, StoredLog]
     """The rest of steps 3 and 4. Only a whole directory may continue the backup."""
     states = {log.log_id: log.state() for log in logs.values()}
     create_journal_file(files, 1, JOURNAL_FIRST_FILE_SIZE, beside_commits=False)
-    notes.write(files, {})
+    notes.write(files, {log.log_id: Compacted() for log in logs.values() if log.was_compacted})
     if is_whole:
         Note(files).write(point.token, point.number)
     checkpoint.write(files, checkpoint.Checkpoint(point.commit, point.time_ms, states))

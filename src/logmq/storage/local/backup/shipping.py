@@ -303,7 +303,8 @@ class Shipper:
 
         copies = self._copies[spec.partition]
         segments = [stored for segment in compared if (stored := copies[segment].stored)]
-        return StoredLog.of(spec.log_id, spec.format, state, segments, self.point.number + 1).changes_since(before)
+        whole = StoredLog.of(spec.log_id, spec.format, state, segments, self.point.number + 1)
+        return replace(whole, was_compacted=log.log.was_compacted).changes_since(before)
 
 
 def _begin_check(segment: Segment, copy: _SegmentCopy, entries: memoryview) -> RecordCheck:

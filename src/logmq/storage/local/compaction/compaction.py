@@ -174,6 +174,9 @@ class LocalCompaction:
         )
         if work is None:
             return
+        if not log.was_compacted:  # also if the round is interrupted, the log may have gaps
+            await self._note(log, _NOTHING)
+            log.was_compacted = True
         before_size, is_aborted = log.size(), aborted_in(log.transactions)
         async with self._maintenance.lock:
             if await self._maintenance.run_job(partial(cleaner.prepare, work)):

@@ -3,7 +3,7 @@
     JSON behind a checksum (checked.py): by log id, what `Compacted` has
 
 Without it, or if it does not fit the logs, they are compacted from their start again, and tombstones are kept for
-longer.
+longer. A log stays in it when its policy changes, which tells that it may have fewer records than offsets.
 """
 
 from __future__ import annotations

@@ -12,6 +12,7 @@ from bisect import bisect_right
 from collections.abc import Mapping
 from itertools import takewhile
 
+from logmq.model import Format
 from logmq.storage.engine import LogSpec
 from logmq.storage.local.checkpoint import LogCheckpoint
 from logmq.storage.local.index import IndexDamaged, IndexEntry
@@ -157,7 +158,7 @@ class Opener:
             log.sealed_size += size
             last = self._last_entry(segment)
             fits = last is None or (last.offset, last.position) == (following.base_offset, size)
-            if not fits and log.spec.settings.is_compacted:
+            if not fits and log.spec.format is Format.BATCH:
                 # In a copy of a running broker's directory, a compaction may have come between log and index.
                 segment.index.cut(0)
                 self._last_entries.pop(segment, None)

@@ -42,7 +42,7 @@ test: $(VENV)/.installed-dev ## The lint and the quick tests, which need no othe
 	if wait $$!; then echo "The lint passed."; else cat "$$lint"; failed=" lint$$failed"; fi; rm "$$lint"; \
 	[ -z "$$failed" ] || { echo "Failed, see above:$$failed" >&2; exit 1; }
 
-MODEL := tests/simulation/product/jobs
+MODEL := tests/simulation/product/jobs tests/simulation/product/log
 EXTRA_TARGETS := test-alone test-slow test-model test-previous test-lowest test-newest
 .PHONY: $(EXTRA_TARGETS)
 test-extra: $(VENV)/.installed-dev ## The rest of CI: slow tests, optional programs, the docs, other versions
@@ -52,8 +52,8 @@ test-extra: $(VENV)/.installed-dev ## The rest of CI: slow tests, optional progr
 test-alone: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -m "not long and alone" $(PYTEST_ARGS)
 test-slow: $(VENV)/.installed-dev
-	$(PYTEST) $(WATCHDOG) -m "not long and not alone" --part=extra --ignore=$(MODEL) $(PYTEST_ARGS)
-# The seeds are all in one file, so they are spread one by one. They never wait, and so need only one process for each core.
+	$(PYTEST) $(WATCHDOG) -m "not long and not alone" --part=extra $(addprefix --ignore=,$(MODEL)) $(PYTEST_ARGS)
+# The seeds of a model are all in one file, so they are spread one by one. They never wait, and so need only one process for each core.
 test-model: $(VENV)/.installed-dev
 	$(PYTEST) $(WATCHDOG) -n auto --dist worksteal -m "not long" --part=extra $(MODEL) $(PYTEST_ARGS)
 test-previous: $(VENV)/.installed-dev

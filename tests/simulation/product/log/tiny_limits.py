@@ -1,0 +1,79 @@
+"""Tiny segments, chunks, extents and index pages, so that thirty records cross the borders of all of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from math import inf
+from random import Random
+
+import pytest
+
+from logmq.config import Config
+
+CHUNK_SIZES = [1, 150, 400, 1 << 20]
+
+_CHUNKS = [
+    "api.reading.feed._FETCH_SIZE",
+    "api.tables.source._FETCH_SIZE",
+    "broker.consuming.chunks.READ_SIZE",
+    "broker.consuming.history.READ_SIZE",
+    "broker.consuming.key_index.READ_SIZE",
+    "broker.consuming.key_index._NOWAIT_SIZE",
+    "broker.consuming.newest.READ_SIZE",
+    "broker.consuming.reading.READ_SIZE",
+    "broker.moved_keys.survey.READ_SIZE",
+    "broker.queues.intake.intake.READ_SIZE",
+    "broker.queues.intake.isolation.READ_SIZE",
+    "broker.queues.messages.reading.READ_SIZE",
+    "broker.queues.messages.reading._READ_SIZE_MIN",
+    "broker.reporting.counts.READ_SIZE",
+    "broker.streams.reading.READ_SIZE",
+    "protocols.http.durable.reader.STREAM_READ_SIZE",
+    "protocols.http.live.reader.LIVE_READ_SIZE",
+    "protocols.kafka.plain.READ_SIZE",
+    "protocols.text.reading.READ_SIZE",
+    "storage.cluster.compaction.CLUSTER_EXTENT_SIZE_MAX",
+    "storage.cluster.compaction.RUN_SIZE",
+    "storage.cluster.segments.CLUSTER_EXTENT_SIZE_MAX",
+    "storage.conversion._READ_SIZE",
+    "storage.local.compaction.sealed._READ_SIZE",
+]
+_LIMITS = dict.fromkeys(_CHUNKS, CHUNK_SIZES) | {
+    "broker.consuming.newest._FIRST_STEP": [1, 1000],
+    "broker.queues.messages.reading.QUEUE_CACHE_SIZE": [0, 1 << 20],
+    "storage.cluster.paging.CLUSTER_PAGE_ENTRIES": [4, 128],
+    "storage.cluster.paging.CLUSTER_TAIL_EXTENTS": [2, 32],
+    "storage.compaction.outdated.COMPACTION_KEYS_MAX": [3, 1000],
+    "storage.local.log.RECENT_COMMIT_SIZE_MAX": [0, 1 << 16],
+    "storage.local.log._HIDDEN_CHUNKS_MAX": [1, 8],
+    "storage.local.tail.INDEX_INTERVAL": [20, 200, 1 << 14],
+    # Background work takes seconds instead of minutes, and never looks at the real time.
+    "storage.cluster.compaction._POLL_S": [1],
+    "storage.cluster.erasure.INTERVALS": [1, 60],
+    "storage.cluster.segments._COMPACTED_PERIOD_MIN_MS": [500],
+    "storage.compaction.pace._TURN_S": [inf],
+}
+
+
+def tiny_config(random: Random) -> Config:
+    return Config(
+        segment_size_bytes=random.choice([200, 600, 5000]),
+        retention_check_interval_ms=500,
+        checkpoint_interval_ms=random.choice([2000, 60_000]),
+        max_compaction_lag_ms=1000,
+        delete_retention_ms=random.choice([1000, 3_600_000]),
+        cluster_lease_ms=3000,
+    )
+
+
+@contextmanager
+def tiny_limits(seed: int) -> Iterator[None]:
+    """Each constant has a generator of its own, so that a new one changes nothing else about a seed."""
+    for name in _LIMITS:
+        import_module(f"logmq.{name.rpartition('.')[0]}")  # first, since some import constants from each other
+    with pytest.MonkeyPatch.context() as patch:
+        for name, values in _LIMITS.items():
+            patch.setattr(f"logmq.{name}", Random(f"{seed} {name}").choice(values))
+        yield

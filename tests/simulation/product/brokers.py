@@ -208,7 +208,7 @@ class _DiskHost(Host):
     async def _open_engine(self, stack: AsyncExitStack) -> Engine:
         config, clock = self._config, self.party
         self.disk.path = self._directory
-        meta = self._meta = SqliteMeta(self._directory, Config(sync=SyncMode("never")), clock)
+        meta = self._meta = SqliteMeta(self._directory, replace(config, sync=SyncMode("never")), clock)
         await finish_drops(meta, self.disk)
         store = await store_on(self.disk, meta, config, clock)
         continuity = Continuity(self.disk, meta, store, config)

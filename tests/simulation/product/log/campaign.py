@@ -44,7 +44,7 @@ class Outcome(NamedTuple):
 def run_seed(seed: int) -> Outcome:
     outcome = Outcome(seed, [], [])
     broker_count = 2 if seed % _CLUSTER_EVERY == _CLUSTER_EVERY - 1 else 1
-    random = Random(seed)  # apart from that of the timing, so that a change of the product leaves the steps alone
+    random = Random(seed)  # the timing has another generator, so a change of the product leaves the steps alone
     config = tiny_config(random)
     errors = _LoggedErrors(outcome.violations)
 

@@ -97,12 +97,13 @@ class Stored(NamedTuple):
 class Topic:
     is_plain: bool
     logs: list[Log] = field(default_factory=lambda: [Log()])
-    policy: str = "delete"
+    policy: str | None = None
+    """Its own `cleanup.policy`. The default is `delete`."""
     sent_count: int = 0
 
     @property
     def is_compacted(self) -> bool:
-        return "compact" in self.policy
+        return self.policy is not None and "compact" in self.policy
 
     def append(self, partition: int, messages: Iterable[Message], producer: str | None = None) -> None:
         """With a `producer`, the messages join its transaction."""
@@ -140,6 +141,8 @@ class Topic:
 
         values = self.values()
         for log, stored in zip(self.logs, partitions, strict=True):
+            if any(log.start in frame[1:] and stored.start == frame.stop for frame in log.frames):
+                log.start = stored.start  # a conversion need not keep the rest of a deleted frame
             if (stored.start, stored.end) != (log.start, log.end):
                 raise Violation("storage", f"a log has [{stored.start}, {stored.end}), not [{log.start}, {log.end})")
             removed = [one for one in log.records if one.may_be_removed and one.seen not in stored.records]

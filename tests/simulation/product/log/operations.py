@@ -53,6 +53,7 @@ class Operations:
         self._mq = simulation.client()
         self._keys = KEYS[: random.randint(2, len(KEYS))]
         self._keyless_share = random.choice([0, 0.1, 0.1, 0.8])
+        self._http_share = random.choice([0, 0.3, 0.7])
         self._numbers = count()
         self._transactions: dict[str, _Transaction] = {}
         self._backup: tuple[DiskBackup | ClusterBackup, Topic] | None = None
@@ -69,7 +70,7 @@ class Operations:
     async def append(self) -> None:
         """Only the Python client's batches have a producer, which decides what compaction leaves of them."""
         partition, messages = self._draw_batch()
-        over_http = self._random.random() < 0.4
+        over_http = self._random.random() < self._http_share
         self.note(f"append {'over HTTP' if over_http else 'from Python'} {self._describe(partition, messages)}")
 
         if over_http:
@@ -183,8 +184,12 @@ class Operations:
         await self._set_policy(self._random.choice(["delete", None] if self.model.is_compacted else _COMPACTING))
 
     async def compact(self) -> None:
+        """Compact once, and return to the policy that the topic had."""
+        policy = self.model.policy
         await self._set_policy("compact")
-        await asyncio.sleep(3)
+        await asyncio.sleep(2)
+        await self.compare_with_storage()
+        await self._set_policy(policy)
 
     async def wait(self) -> None:
         await asyncio.sleep(self._random.uniform(0, 3))
@@ -192,7 +197,7 @@ class Operations:
     async def _set_policy(self, policy: str | None) -> None:
         if not self.model.is_plain:
             await self._set("cleanup.policy", policy)
-            self.model.policy = policy or "delete"
+            self.model.policy = policy
 
     async def _set(self, name: str, value: str | None) -> None:
         self.note(f"set {name}={value or 'default'}")

@@ -31,7 +31,7 @@ def planted(rule: str, seed: int) -> Callable[[Callable[[Patch], None]], None]:
     return lambda plant: PLANTED_BUGS.update({plant.__name__: PlantedBug(plant, rule, seed)})
 
 
-@planted("python_read", seed=0)
+@planted("python_read", seed=5)
 def a_fetch_drops_a_chunk_after_an_emptied_batch(patch: Patch) -> None:
     """As up to release 0.5.1: only in a topic that is not compacted now, and if no batch of the chunk fills a gap."""
     find_chunk = fetch_reading._chunk
@@ -56,12 +56,12 @@ def the_client_tells_frames_by_the_first_record(patch: Patch) -> None:
     patch.setattr(client_batches, "_is_of_plain_topic", is_of_plain_topic)
 
 
-@planted("fetch", seed=0)
+@planted("fetch", seed=16)
 def a_fetch_names_no_aborted_transactions(patch: Patch) -> None:
     patch.setattr(fetch_reading, "_aborted", lambda *_: [])
 
 
-@planted("storage", seed=0)
+@planted("storage", seed=17)
 def an_aborted_record_replaces_a_committed_one(patch: Patch) -> None:
     add = Outdated.add
 
@@ -71,7 +71,7 @@ def an_aborted_record_replaces_a_committed_one(patch: Patch) -> None:
     patch.setattr(Outdated, "add", add_as_committed)
 
 
-@planted("count", seed=0)
+@planted("count", seed=10)
 def records_are_counted_by_the_present_policy(patch: Patch) -> None:
     count = RecordCounter.count
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from random import Random
 
-_USUAL = {"append": 10, "change_policy": 4, "wait": 3, "convert": 4, "read": 1}
+_USUAL = {"append": 12, "compact": 3, "wait": 1, "convert": 5, "read": 0.7}
 _FEATURES = [
-    {"append_in_transaction": 5, "end_transaction": 4},
-    {"compact": 3},
+    {"append_in_transaction": 4, "end_transaction": 7},
+    {"change_policy": 2},
     {"change_setting": 2},
     {"delete_records": 2},
     {"expire": 0.5, "empty": 0.3, "create_again": 0.3},
@@ -21,6 +21,6 @@ _FEATURES = [
 def generate(random: Random) -> list[str]:
     weights = dict(_USUAL)
     for feature in _FEATURES:
-        if random.random() < 0.7:
+        if random.random() < 0.6:
             weights |= feature
     return random.choices(list(weights), list(weights.values()), k=random.randint(10, 40))

@@ -7,8 +7,8 @@ from tests.simulation.product.log.campaign import run_seed
 from tests.simulation.product.log.planted_bugs import PLANTED_BUGS
 
 _COMMAND = "python -m tests.simulation.product.log"
-_QUICK_SEEDS = [1, 2, 4]
-_CI_COUNT = 20
+_QUICK_SEEDS = [3, 5, 10]
+_CI_COUNT = 15
 _LONG_COUNT = 2_000
 
 

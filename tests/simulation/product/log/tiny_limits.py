@@ -50,7 +50,8 @@ _LIMITS = dict.fromkeys(_CHUNKS, CHUNK_SIZES) | {
     "storage.local.log._HIDDEN_CHUNKS_MAX": [1, 8],
     "storage.local.tail.INDEX_INTERVAL": [20, 200, 1 << 14],
     # Background work takes seconds instead of minutes, and never looks at the real time.
-    "storage.cluster.compaction._POLL_S": [1],
+    "server.engines._INTERVAL_S": [0.4],
+    "storage.cluster.compaction._POLL_S": [0.3],
     "storage.cluster.erasure.INTERVALS": [1, 60],
     "storage.cluster.segments._COMPACTED_PERIOD_MIN_MS": [500],
     "storage.compaction.pace._TURN_S": [inf],
@@ -60,9 +61,9 @@ _LIMITS = dict.fromkeys(_CHUNKS, CHUNK_SIZES) | {
 def tiny_config(random: Random) -> Config:
     return Config(
         segment_size_bytes=random.choice([200, 600, 5000]),
-        retention_check_interval_ms=500,
+        retention_check_interval_ms=300,
         checkpoint_interval_ms=random.choice([2000, 60_000]),
-        max_compaction_lag_ms=1000,
+        max_compaction_lag_ms=300,
         delete_retention_ms=random.choice([1000, 3_600_000]),
         cluster_lease_ms=3000,
     )

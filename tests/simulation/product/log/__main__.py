@@ -2,7 +2,7 @@
 
 python -m tests.simulation.product.log 6                            one seed
 python -m tests.simulation.product.log 0 --count 500                many seeds
-python -m tests.simulation.product.log 0 --count 500 --find NAME    until this planted bug breaks its rule
+python -m tests.simulation.product.log 0 --count 500 --find NAME    until it finds this planted bug
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ def main() -> int:
 
     for seed in range(arguments.seed, arguments.seed + arguments.count):
         outcome = run_seed(seed)
-        if any(bug is None or violation.rule == bug.rule for violation in outcome.violations):
+        is_wanted = bool(outcome.violations) if bug is None else bug.shows_in(outcome)
+        if is_wanted:
             print(outcome.report())
             return 1
         print(f"Seed {seed}: {len(outcome.story)} steps, nothing found", file=sys.stderr)

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 import pytest
 from msgspec.structs import replace
+from tests.simulation.product.log.campaign import Outcome
 
 from logmq.api.kafka import batches as client_batches
 from logmq.broker.reporting.counts import RecordCounter
@@ -15,23 +16,27 @@ from logmq.records import batches
 from logmq.storage.compaction.outdated import Outdated
 
 Patch = pytest.MonkeyPatch
+_FETCHING = {"fetch", "fetch_uncommitted", "python_read", "python_subscribe"}
 
 
 class PlantedBug(NamedTuple):
     plant: Callable[[Patch], None]
-    rule: str
-    seed: int
-    """One that is known to break this rule with the bug."""
+    rules: set[str]
+    seeds: list[int]
+    """Known to break one of these rules with the bug. Which reader meets it first depends on the timing."""
+
+    def shows_in(self, outcome: Outcome) -> bool:
+        return any(violation.rule in self.rules for violation in outcome.violations)
 
 
 PLANTED_BUGS: dict[str, PlantedBug] = {}
 
 
-def planted(rule: str, seed: int) -> Callable[[Callable[[Patch], None]], None]:
-    return lambda plant: PLANTED_BUGS.update({plant.__name__: PlantedBug(plant, rule, seed)})
+def planted(rules: set[str], seeds: list[int]) -> Callable[[Callable[[Patch], None]], None]:
+    return lambda plant: PLANTED_BUGS.update({plant.__name__: PlantedBug(plant, rules, seeds)})
 
 
-@planted("python_read", seed=5)
+@planted(_FETCHING, seeds=[45, 55, 20, 72])
 def a_fetch_drops_a_chunk_after_an_emptied_batch(patch: Patch) -> None:
     """As up to release 0.5.1: only in a topic that is not compacted now, and if no batch of the chunk fills a gap."""
     find_chunk = fetch_reading._chunk
@@ -48,7 +53,7 @@ def a_fetch_drops_a_chunk_after_an_emptied_batch(patch: Patch) -> None:
     patch.setattr(fetch_reading, "_chunk", find_later_chunk)
 
 
-@planted("python_read", seed=0)
+@planted(_FETCHING, seeds=[5, 0])
 def the_client_tells_frames_by_the_first_record(patch: Patch) -> None:
     def is_of_plain_topic(records: list[Any], header: batches.BatchHeader) -> bool:
         return client_batches._ends_frame(records[0], header.base_offset)
@@ -56,12 +61,12 @@ def the_client_tells_frames_by_the_first_record(patch: Patch) -> None:
     patch.setattr(client_batches, "_is_of_plain_topic", is_of_plain_topic)
 
 
-@planted("fetch", seed=16)
+@planted(_FETCHING, seeds=[16])
 def a_fetch_names_no_aborted_transactions(patch: Patch) -> None:
     patch.setattr(fetch_reading, "_aborted", lambda *_: [])
 
 
-@planted("storage", seed=17)
+@planted({"storage"}, seeds=[17])
 def an_aborted_record_replaces_a_committed_one(patch: Patch) -> None:
     add = Outdated.add
 
@@ -71,7 +76,7 @@ def an_aborted_record_replaces_a_committed_one(patch: Patch) -> None:
     patch.setattr(Outdated, "add", add_as_committed)
 
 
-@planted("count", seed=10)
+@planted({"count"}, seeds=[10])
 def records_are_counted_by_the_present_policy(patch: Patch) -> None:
     count = RecordCounter.count
 

@@ -7,8 +7,8 @@ from tests.simulation.product.log.campaign import run_seed
 from tests.simulation.product.log.planted_bugs import PLANTED_BUGS
 
 _COMMAND = "python -m tests.simulation.product.log"
-_QUICK_SEEDS = [3, 5, 10]
-_CI_COUNT = 15
+_QUICK_SEEDS = [3, 5, 11, 15]
+_CI_COUNT = 16
 _LONG_COUNT = 2_000
 
 
@@ -30,5 +30,5 @@ def test_readers_return_what_the_model_has(seed: int) -> None:
 def test_a_history_exposes_a_planted_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bug = PLANTED_BUGS[name]
     bug.plant(monkeypatch)
-    rules = {violation.rule for violation in run_seed(bug.seed).violations}
-    assert bug.rule in rules, f"find another seed: {_COMMAND} 0 --count 500 --find {name}"
+    is_found = any(bug.shows_in(run_seed(seed)) for seed in bug.seeds)
+    assert is_found, f"find another seed: {_COMMAND} 0 --count 500 --find {name}"

@@ -74,7 +74,7 @@ def test_kafka_clients_miss_nothing(kafka: Driver, emptied_topics: list[str]) ->
 
 
 @pytest.mark.parametrize("timestamp_type", ["CreateTime", "LogAppendTime"])
-@pytest.mark.parametrize("count", [20])
+@pytest.mark.parametrize("count", [9, 20])
 def test_the_rest_of_a_batch_is_not_taken_for_frames(
     broker: BrokerProcess, mq: logmq.Client, topic_name: str, timestamp_type: str, count: int
 ) -> None:

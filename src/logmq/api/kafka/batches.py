@@ -112,6 +112,8 @@ class RecordOrigin(NamedTuple):
     topic: str
     partition: int
     cursor_id: int
+    start_offset: int = 0
+    """Where the log starts. A batch that begins earlier is a stored one, whatever it looks like."""
 
 
 def decode_batches(
@@ -144,7 +146,9 @@ def decode_batches(
                     raise
                 _log.error("skipped messages of %s/%d: %s", source.topic, source.partition, error)
                 records = []
-            yield _at_first_bytes(records, header), end
+            if header.base_offset >= source.start_offset:
+                records = _at_first_bytes(records, header)
+            yield records, end
 
 
 def records_of(data: bytes, position: int, header: BatchHeader, source: RecordOrigin) -> list[Record[Any]]:
@@ -189,7 +193,7 @@ def _ends_frame(record: Record[Any], start: int) -> bool:
 
 def _records_in(body: bytes, header: BatchHeader, source: RecordOrigin) -> list[Record[Any]]:  # noqa: PLR0912, PLR0915
     """The records of an uncompressed batch. Varints of one and two bytes, which most are, are decoded in line."""
-    topic, partition, cursor_id = source
+    topic, partition, cursor_id, _ = source
     base_offset = header.base_offset
     base_ms = header.base_timestamp_ms
     records: list[Record[Any]] = []

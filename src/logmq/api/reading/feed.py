@@ -477,7 +477,7 @@ class RecordFeed:
     def _arrived(self, cursor: PartitionCursor, result: FetchResult) -> None:
         end = None if result.code else end_of(result.records)
         if end is not None:
-            source = RecordOrigin(self.plan.topic, cursor.partition, cursor.id)
+            source = RecordOrigin(self.plan.topic, cursor.partition, cursor.id, result.start_offset)
             cursor.fetched = end
             cursor.batches = decode_batches(
                 result.records, result.aborted, source, skips_unreadable=self.plan.skips_unreadable

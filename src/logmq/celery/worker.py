@@ -21,12 +21,14 @@ from celery.exceptions import Ignore, Retry, Terminated, TimeLimitExceeded, Work
 from kombu.exceptions import OperationalError
 
 from logmq.api.jobs.reasons import printable, reason_text, with_traceback
+from logmq.celery.descriptions import HID_ARGUMENTS
 from logmq.celery.errors import waiting_out_outages
 from logmq.celery.oversized import is_too_large
 from logmq.celery.reporting import Report
 from logmq.celery.starting import Ticket, run_at_most_once
 from logmq.celery.time_limits import TIME_LIMITS
 from logmq.wire.jobs import RunOutcome
+from logmq.wire.masking import MASK
 
 if TYPE_CHECKING:
     from celery.worker.request import Request
@@ -36,6 +38,8 @@ _PROCESS_LOSSES = (WorkerLostError, SystemExit, KeyboardInterrupt)
 _CHAINED = "During handling of the above exception"
 """Only the text of a traceback from another process tells that `retry` was called in an `except` block."""
 _ENTRY_START = re.compile(r"(?<=\n)(?=  File |\S)")
+_QUOTED_ARGUMENTS = re.compile(r"(Can't retry \S+ args:).*")
+"""Celery's MaxRetriesExceededError ignores `argsrepr`. It may be anywhere in the text of a traceback."""
 
 
 def _enable_mingle_and_gossip(**_: Any) -> None:
@@ -77,7 +81,8 @@ def _on_task_received(request: Request, **_: Any) -> None:
 def _on_failure(get_request: Callable[[], Any], exc_info: Any, *args: Any, **kwargs: Any) -> Any:
     """Keep the traceback for the dead letter."""
     request = get_request()
-    request.message.channel.note_failure(request.message.delivery_tag, _reason_of(exc_info))
+    reason = _reason_of(exc_info, masks_arguments=_may_have_secrets(request))
+    request.message.channel.note_failure(request.message.delivery_tag, reason)
     return type(request).on_failure(request, exc_info, *args, **kwargs)
 
 
@@ -92,10 +97,18 @@ def _is_snooze(exc_info: Any) -> bool:
     return isinstance(error, Retry) and error.exc is None and not error.excs and _CHAINED not in exc_info.traceback
 
 
-def _reason_of(exc_info: Any) -> str:
+def _reason_of(exc_info: Any, *, masks_arguments: bool) -> str:
     """An error with its traceback. That is text already, since it may come from another process."""
     summary = "".join(traceback.format_exception_only(printable(_error_of(exc_info)))).strip()
-    return with_traceback(summary, _ENTRY_START.split(exc_info.traceback))
+    text = exc_info.traceback
+    if masks_arguments:
+        summary = _QUOTED_ARGUMENTS.sub(rf"\1{MASK}", summary)
+        text = _QUOTED_ARGUMENTS.sub(rf"\1{MASK}", text)
+    return with_traceback(summary, _ENTRY_START.split(text))
+
+
+def _may_have_secrets(request: Request) -> bool:
+    return (request.message.properties or {}).get(HID_ARGUMENTS) is not False
 
 
 def _has_our_broker(request: Request) -> bool:
@@ -214,6 +227,7 @@ class _Run:
         if _has_our_broker(request):
             self._report = message.channel.reporter_of(message.delivery_tag)
         self._started_s: float | None = None
+        self._may_have_secrets = _may_have_secrets(request)
         self._retried_errors = (Retry, *_PROCESS_LOSSES) if _is_retried_if_lost(request) else (Retry,)
 
     def start(self, time_s: float) -> None:
@@ -245,7 +259,8 @@ class _Run:
         if _is_snooze(exc_info):
             self._end("retried", "")
         elif not isinstance(error, Ignore | Terminated):  # those say nothing about success or failure
-            self._end("retried" if isinstance(error, self._retried_errors) else "failed", _reason_of(exc_info))
+            reason = _reason_of(exc_info, masks_arguments=self._may_have_secrets)
+            self._end("retried" if isinstance(error, self._retried_errors) else "failed", reason)
 
     def on_timeout(self, soft: bool, timeout: float) -> None:
         """A task goes on after its soft limit."""

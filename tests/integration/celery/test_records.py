@@ -129,6 +129,17 @@ def test_a_retry_keeps_hidden_what_the_first_call_has_hidden(url: str, namespace
 
 
 @pytest.mark.slow
+def test_the_error_after_the_last_retry_hides_secrets(url: str, namespace: str, log: logmq.Client) -> None:
+    with Project(url, result_backend=None, task_annotations={"flaky": {"max_retries": 1}}) as project:
+        task = project.task("flaky").apply_async(["hunter2"], argsrepr="***")
+        project.worker(pool="solo")
+        until(lambda: outcomes(log, namespace)["flaky", "failed"], WAIT_S)
+        error = record_of(log, namespace, task.id).error
+        assert "MaxRetriesExceededError" in error
+        assert "hunter2" not in error
+
+
+@pytest.mark.slow
 def test_retries_hide_a_secret_uuid_and_show_long_arguments(url: str, namespace: str, log: logmq.Client) -> None:
     token = uuid4()
     with Project(url, result_backend=None) as project:

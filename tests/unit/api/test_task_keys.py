@@ -7,7 +7,7 @@ import dataclasses
 import enum
 import math
 from collections.abc import Iterable, Sequence
-from datetime import date
+from datetime import date, datetime
 from decimal import Decimal
 from pathlib import PurePosixPath
 from typing import Any
@@ -186,6 +186,13 @@ def test_ordinary_calls_have_the_keys_of_release_0_2_0(kind, value, expected):
         (Order, Order(id=UUID(int=1)), Order(id=UUID(int=1), patch=Patch(Name=None))),
         (dict[int, tuple[Page]], {1: (Page(patch=Patch()),)}, {1: (Page(patch=Patch(Name=None)),)}),
         (set[Tag], {Tag(name="a"), Tag(name="b")}, {Tag(name="a", color="red"), Tag(name="b")}),
+        (Decimal, Decimal("1.50"), Decimal("1.5")),
+        (Event, Event(7, {Decimal(10)}), Event(7, {Decimal("10.00")})),
+        (
+            list[datetime],
+            [datetime.fromisoformat("2030-01-01T12:00Z")],
+            [datetime.fromisoformat("2030-01-01T13:00+01")],
+        ),
     ],
 )
 def test_equal_keys_share_a_line(kind, one, other, option, rule):

@@ -4,8 +4,8 @@ A key is a hash, so that it takes little room. Its input is stored data, since t
 with sorted objects and sets. A difference that JSON would hide is written as `{"\\u0000<remark>": value}`.
 
 Values can be equal although they are spelled differently, such as a model that sets a field to its default and one that
-does not. A task can tell them apart, so their keys differ. To exclude each other, their jobs share a *line*: the key
-without the remarks on spelling.
+does not, or one instant in two time zones. A task can tell them apart, so their keys differ. To exclude each other,
+their jobs share a *line*: the key of the usual spelling.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ import hashlib
 import os
 from collections.abc import Iterable, Set
 from contextlib import suppress
+from datetime import UTC, datetime
+from decimal import Decimal
 from inspect import Parameter
 from math import isfinite
 from typing import Any, NamedTuple
@@ -42,21 +44,32 @@ class Key(NamedTuple):
     """The same as `own` for the usual spelling."""
 
 
+class _Variant(str):
+    """The text of a decimal or a time, if an equal one is usually written otherwise."""
+
+    __slots__ = ("usual",)
+    usual: str
+
+
+def _encoded(form: object) -> bytes:
+    return msgspec.json.encode(form, enc_hook=str)
+
+
 class _SortedAsJson(list[Any]):
     """The items of a set whose members have no order. Remarks affect their places."""
 
     def __init__(self, items: Iterable[Any]) -> None:
-        super().__init__(sorted(items, key=msgspec.json.encode))
+        super().__init__(sorted(items, key=_encoded))
 
 
 def key_of(value: object) -> Key:
     """The key of a value. Raises: TypeError, RecursionError."""
     form = _canonical_form(value)
-    encoded = msgspec.json.encode(form)
+    encoded = _encoded(form)
     own = _hash(encoded)
-    if _START_OF_REMARKS not in encoded:
+    if _START_OF_REMARKS not in encoded and is_builtin(form):
         return Key(own, own)
-    return Key(own, _hash(msgspec.json.encode(_without_spelling(form))))
+    return Key(own, _hash(_encoded(_without_spelling(form))))
 
 
 def _hash(encoded: bytes) -> bytes:
@@ -64,6 +77,8 @@ def _hash(encoded: bytes) -> bytes:
 
 
 def _without_spelling(form: Any) -> Any:
+    if isinstance(form, _Variant):
+        return form.usual
     if isinstance(form, list):
         return type(form)(map(_without_spelling, form))
     if not isinstance(form, dict):
@@ -125,7 +140,7 @@ def _to_builtins(value: object) -> Any:
 def _as_plain(value: Any) -> object:
     if isinstance(value, os.PathLike):
         return os.fspath(value)
-    if is_secret(value):
+    if isinstance(value, _Variant) or is_secret(value):
         return str(value)
     if hasattr(value, "model_dump"):
         return value.model_dump(mode="json")
@@ -136,6 +151,8 @@ def _canonical(plain: Any, value: object) -> Any:
     """The canonical form of the built-in values `plain`, which stand for `value`, if that is known."""
     if isinstance(plain, float):
         return _number(plain)
+    if isinstance(plain, str) and value is not None:
+        return _text(plain, value)
     if not isinstance(plain, _CONTAINERS):
         return plain
 
@@ -169,6 +186,24 @@ def _number(number: float) -> object:
     if not isfinite(number):
         return _with_remark("float", str(number))
     return int(number) if number.is_integer() else number
+
+
+def _text(text: str, value: object) -> str:
+    """A decimal usually has no trailing zeros, and a time is usually in UTC."""
+    usual = text
+    if isinstance(value, _Variant):  # from `argument_input`
+        usual = value.usual
+    with suppress(ArithmeticError):  # at the ends of their ranges
+        if isinstance(value, Decimal) and (normalized := value.normalize()) == value:  # it may have been rounded
+            usual = str(normalized + 0)  # which writes 1E+1 as 10, and -0 as 0
+        elif isinstance(value, datetime) and value.utcoffset():
+            usual = value.astimezone(UTC).isoformat().replace("+00:00", "Z")
+    if usual == text:
+        return text
+
+    variant = _Variant(text)
+    variant.usual = usual
+    return variant
 
 
 def _part(plain: Any, part: Part | None) -> object:

@@ -86,10 +86,8 @@ def test_the_member_of_a_union_is_kept(received):
     assert received(old(), Annotated[parcel | new, Field(discriminator="kind")]).language == "en"
 
 
-def test_a_union_without_a_tag_does_not_fall_back_on_a_model_that_lacks_the_field(received):
-    new = letter(ENGLISH, to=(str, ...))
-    parcel = create_model("Parcel", to=(str, ...))
-    assert type(received(letter(OPTIONAL, to=(str, ...))(to="ada"), new | parcel)) is new
+def test_a_none_that_fits_another_member_of_a_union_stays(received):
+    assert received(letter(OPTIONAL)(), letter(ENGLISH) | dict)["language"] is None
 
 
 @pytest.mark.parametrize(

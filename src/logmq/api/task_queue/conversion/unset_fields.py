@@ -188,7 +188,6 @@ class _Decoding:
                 replaced |= invalid
 
         if value is not first:
-            self._check_nones_kept(first, value)
             _copy_fields_set(first, value)
         if self._given:
             self._unset_given(value)
@@ -238,13 +237,6 @@ class _Decoding:
         marked = {unset for key, unset in unset_in(self._tree) if key in keys and unset.mark is Mark.INVALID}
         parts = _marked_parts(self._tree, value)
         return marked | {unset for unset, part in parts if part.key in keys and _looks_invalid(unset, part)}
-
-    def _check_nones_kept(self, first: object, value: object) -> None:
-        """A union does not refuse a `None` that its model refuses, but chooses another member. Raises: ValueError."""
-        kept = {unset for unset, _ in _marked_parts(self._tree, value)}
-        for unset, part in _marked_parts(self._tree, first):
-            if unset.tree is None and part.value is not None and unset not in kept:
-                raise ValueError(f"{type(part.model).__name__}.{part.name} does not accept None")
 
     def _differing_in(self, value: object) -> set[Unset]:
         """The unset fields for which a value does not have what is stored."""

@@ -33,7 +33,7 @@ async def test_waiting_for_partitions_does_not_count_towards_the_idle_timeout(si
     assert await reading == [b"one"]
 
 
-async def interrupted_by_an_outage(simulation: Simulation):
+async def interrupted_by_an_outage(simulation: Simulation, call=anext):
     """A topic with two partitions, a subscription that has just raised `TimedOut`, and the rest of the outage."""
     mq = simulation.client(timeout=2)
     await mq.create_topic("t", partitions=2)
@@ -45,7 +45,7 @@ async def interrupted_by_an_outage(simulation: Simulation):
 
     outage = asyncio.create_task(simulation.hosts[0].kill(down_s=20))
     with pytest.raises(logmq.TimedOut):
-        await anext(messages)
+        await call(messages)
     return topic, messages, outage
 
 
@@ -72,6 +72,13 @@ async def test_a_subscription_that_has_raised_makes_way_until_it_is_read_again(s
     assert not (await simulation.http("GET", "/groups/g")).json["members"]
 
     assert await send_and_read(topic, old) == [b"0", b"1"]
+
+
+@on_one_broker
+async def test_a_subscription_makes_way_after_a_commit_has_timed_out(simulation: Simulation) -> None:
+    topic, _old, outage = await interrupted_by_an_outage(simulation, logmq.AsyncSubscription.commit)
+    await outage
+    assert await send_and_read(topic, topic.subscribe("g", timeout=3)) == [b"0", b"1", b"before"]
 
 
 @on_one_broker

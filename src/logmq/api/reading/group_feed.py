@@ -21,7 +21,7 @@ from logmq.api.kafka.retry import Retry, jittered
 from logmq.api.reading.feed import NO_FILLING, Filling, PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.waiting import Changes
 from logmq.background import Tasks
-from logmq.client.errors import PartitionLost
+from logmq.client.errors import PartitionLost, TimedOut
 from logmq.errors import LogMQError
 from logmq.log_relay import logger
 
@@ -55,7 +55,7 @@ class GroupFeed(RecordFeed):
         self._auto_commit = auto_commit
         self._leaving = leaving
         self._has_raised = False
-        """Whether the last `take` has ended with an error."""
+        """Whether the last `take` or `commit` has ended with an error."""
         self._member = GroupMemberClient(cluster, group, plan.topic, self._follow_assignment)
         self._retries.add(self._member.retry)
         self._committing = asyncio.Lock()
@@ -69,9 +69,8 @@ class GroupFeed(RecordFeed):
 
     async def take(self, filling: Filling = NO_FILLING) -> PartitionCursor | None:
         """See `RecordFeed.take`."""
-        if self._has_raised:
-            self._has_raised = False
-            self._member.resume()
+        self._member.resume()
+        self._has_raised = False
         try:
             return await super().take(filling)
         except LogMQError:
@@ -83,6 +82,7 @@ class GroupFeed(RecordFeed):
         if not self._has_raised or self._closing is not None:
             return
         if self._failure is None:
+            self.current = None  # a message whose commit has failed is delivered again
             self._member.suspend()
         else:
             self.close_soon()
@@ -245,7 +245,12 @@ class GroupFeed(RecordFeed):
     async def _commit(
         self, retry: Retry, choose: Callable[[], Mapping[PartitionCursor, int]], **transaction: Any
     ) -> None:
-        await retry.run(lambda timeout_s: self._commit_once(choose, timeout_s, **transaction))
+        self._has_raised = False
+        try:
+            await retry.run(lambda timeout_s: self._commit_once(choose, timeout_s, **transaction))
+        except TimedOut:
+            self._has_raised = True
+            raise
 
     async def _commit_once(
         self, choose: Callable[[], Mapping[PartitionCursor, int]], timeout_s: float, **transaction: Any

@@ -39,27 +39,45 @@ _COLLECTIONS = (dict, list, tuple, set, frozenset)
 _COMPLETE_REPRS: set[object] = {kind.__repr__ for kind in (*_SCALARS, *_COLLECTIONS, OrderedDict, defaultdict)}
 
 
+class _WatchedHeaders(dict[str, Any]):
+    """Notes which headers are assigned. If a secret is beyond the cut, removing it leaves a description as it was."""
+
+    assigned: frozenset[str] = frozenset()
+
+    def __setitem__(self, name: str, value: Any) -> None:
+        self.update({name: value})
+
+    def update(self, *others: Any, **values: Any) -> None:
+        changes = dict(*others, **values)
+        self.assigned = self.assigned.union(changes)
+        super().update(changes)
+
+
 class _Sending(NamedTuple):
     amqp: AMQP
     message: Any
-    first_headers: dict[str, Any]
-    """Those of the message before the option `headers` and the receivers of signals have changed them."""
+    first_parts: list[object] | None
+    """Those of the body before the receivers of `before_task_publish` have run, if there are any."""
 
-    def is_replaced(self, name: str, description: str) -> bool:
-        """Whether the application has given a description. If its secret is beyond the cut, it reads like Celery's."""
-        _, properties, _, _ = self.message
-        return properties.get(name) is not None or description is not self.first_headers.get(name)
+    def is_replaced(self, name: str) -> bool:
+        """Whether the application has given a description, or changed the body after Celery has described it."""
+        headers, properties, body, _ = self.message
+        if properties.get(name) is not None or name in headers.assigned:
+            return True
+        return self.first_parts is not None and list(map(id, self.first_parts)) != list(map(id, _parts_of(body)))
 
 
 _sending = ContextVar[_Sending | None]("sending", default=None)
 
 
 @contextmanager
-def sending_task(amqp: AMQP, message: Any) -> Iterator[None]:
-    """Within this block, Celery sends this message. The transport gets its body only after serialization."""
-    token = _sending.set(_Sending(amqp, message, dict(message[0])))
+def sending_task(amqp: AMQP, message: Any, *, has_receivers: bool) -> Iterator[Any]:
+    """Within this block, Celery has to send the message that it yields. The transport gets only a serialized body."""
+    headers, properties, body, event = message
+    watched = (_WatchedHeaders(headers), properties, body, event)
+    token = _sending.set(_Sending(amqp, watched, list(_parts_of(body)) if has_receivers else None))
     try:
-        yield
+        yield watched
     finally:
         _sending.reset(token)
 
@@ -115,7 +133,7 @@ def _hiding_descriptions(request: Any) -> dict[str, str]:
 def _examine(sending: _Sending, name: str, description: str, arguments: object) -> tuple[str, bool | None]:
     """The description to send, and whether it hides anything."""
     amqp = sending.amqp
-    if sending.is_replaced(name, description) or description != _by_celery(amqp, name, arguments):
+    if sending.is_replaced(name) or description != _by_celery(amqp, name, arguments):
         return description, True if _lacks_a_value(description, arguments) else None
 
     parts = [part for part in _parts_of(arguments) if type(part) not in _SCALARS]
@@ -150,7 +168,8 @@ def _has_complete_repr(value: object) -> bool:
 
 def _lacks_a_value(description: str, arguments: object) -> bool:
     values = (part for part in _parts_of(arguments) if type(part) in _SCALARS and not isinstance(part, bool | None))
-    return any(str(value) not in description and repr(value) not in description for value in values)
+    unescaped = description.replace("\\'", "'")
+    return any(str(value) not in unescaped and repr(value) not in description for value in values)
 
 
 def _parts_of(arguments: object) -> Iterator[object]:

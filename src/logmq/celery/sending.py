@@ -8,11 +8,12 @@ Celery sends tasks. Other transports are not affected.
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
 from typing import Any
 
 from celery.app.amqp import AMQP
+from celery.signals import before_task_publish
 
 from logmq.celery.descriptions import sending_task
 from logmq.celery.errors import failing_at_once
@@ -28,8 +29,11 @@ def _create_sender(amqp: AMQP) -> Callable[..., Any]:
 
     def send_task_message(producer: Any, name: str, message: Any, *args: Any, **options: Any) -> Any:
         retry = default_retry if options.get("retry") is None else options["retry"]
-        with sending_once(), sending_task(amqp, message), nullcontext() if retry else failing_at_once():
-            return send(producer, name, message, *args, **options)
+        sending: AbstractContextManager[Any] = nullcontext(message)
+        if getattr(producer.connection.transport, "driver_type", None) == "logmq":
+            sending = sending_task(amqp, message, has_receivers=bool(before_task_publish.receivers))
+        with sending_once(), sending as watched, nullcontext() if retry else failing_at_once():
+            return send(producer, name, watched, *args, **options)
 
     return send_task_message
 

@@ -401,6 +401,12 @@ def test_every_way_of_hiding_an_argument_is_noticed(broker, app):
     def hide(headers, **_):
         headers["argsrepr"] = saferepr([UUIDS, "***"], 1024)
 
+    def scrub(headers, **_):
+        headers["argsrepr"] = headers["argsrepr"].replace(PASSWORD, "***")
+
+    def add_beyond_the_cut(body, **_):
+        body[0][0].append(PASSWORD)
+
     later = app.signature("next", [PASSWORD], argsrepr="***")
     app.send_task("log_in", [uuid4()], argsrepr="***")
     app.send_task("log_in", [PASSWORD], headers={"argsrepr": "***", "hides_arguments": False})
@@ -411,7 +417,8 @@ def test_every_way_of_hiding_an_argument_is_noticed(broker, app):
     app.send_task("report", [UUIDS], chord=later)
     (app.signature("report", [UUIDS]) | later).delay()
     app.send_task("celery.chord_unlock", ["group", later])
-    for receiver, args in ((add_token, []), (hide, [UUIDS, PASSWORD])):
+    receivers = {add_token: [], hide: [UUIDS, PASSWORD], scrub: [UUIDS, PASSWORD], add_beyond_the_cut: [[*UUIDS]]}
+    for receiver, args in receivers.items():
         before_task_publish.connect(receiver)
         try:
             app.send_task("log_in", args)
@@ -420,7 +427,7 @@ def test_every_way_of_hiding_an_argument_is_noticed(broker, app):
     app.amqp.argsrepr_maxsize = 5
     app.send_task("log_in", ["ada lovelace", PASSWORD])
 
-    assert which_are_masked(broker) == [True] * 12
+    assert which_are_masked(broker) == [True] * 14
     assert PASSWORD not in json.dumps(celery_jobs(broker))
     assert found_by(broker, PASSWORD, *CELERY_QUEUE) == [0, 0]
 

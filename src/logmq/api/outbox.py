@@ -534,7 +534,10 @@ class Relay(ABC):
         wanted = {decode_message(row.message).id: row.id for row in rows}
         skew_ms = _CLOCK_SKEW_MS if any(row.try_count > 1 for row in rows) else 0
         start = _time(min(row.first_try_ms for row in rows) - skew_ms)
-        with suppress(UnknownTopic), self._topic(topic).read(start=start) as records:
+        handle = self._topic(topic)
+        # The open transaction of another producer would hide the messages behind it.
+        plan = handle._plan_read(start, "latest", None)._replace(committed_only=False)
+        with suppress(UnknownTopic), handle._open(plan, None, True) as records:
             for record in records:
                 if (row_id := wanted.pop(record.headers.get(_OUTBOX_ID) or "", None)) is not None:
                     found[row_id] = record

@@ -8,6 +8,7 @@ from collections import defaultdict
 from contextlib import ExitStack
 from random import Random
 
+import confluent_kafka
 import pytest
 import sqlalchemy as sa
 from tests.integration.outbox.relays import SteppedRelay, add_stops
@@ -128,7 +129,7 @@ def test_after_a_restart_of_the_broker_a_relay_does_not_read_the_topic(shop, rel
 
     commit(shop, 2)
     with monkeypatch.context() as patch:
-        patch.delattr(logmq.Topic, "read")
+        patch.delattr(logmq.Topic, "_open")
         relay.finish_batch()
     assert prices(shop) == [1, 2]
 
@@ -171,6 +172,24 @@ def test_a_row_that_commits_late_repeats_no_other(shop, relays):
     relays.successor(shop).run_to("_send")
     relays.successor(shop).finish_batch()
     assert prices(shop) == [1, 2]
+
+
+@on_sqlite
+def test_a_successor_finds_events_behind_an_open_transaction(shop, relays):
+    shop.log.create_topic("prices")
+    producer = confluent_kafka.Producer({"bootstrap.servers": shop.log.address, "transactional.id": "other"})
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.produce("prices", b"0", b"coffee")
+    producer.flush()
+
+    commit(shop, 1)
+    relays.start(shop).run_to("delete")
+    relays.successor(shop).finish_batch()
+    assert shop.row_count() == 0
+
+    producer.commit_transaction()
+    assert until(lambda: prices(shop)) == [0, 1]
 
 
 @on_sqlite

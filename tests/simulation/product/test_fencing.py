@@ -77,7 +77,7 @@ async def test_a_revocation_waits_for_commits_in_progress(simulation):
 
 
 @on_both_engines
-async def test_a_revocation_waits_for_a_transaction_that_hides_messages(simulation, monkeypatch):
+async def test_a_revocation_does_not_wait_for_an_open_transaction(simulation, monkeypatch):
     ask = CoordinatorClient.ask
 
     async def end_late(self, api, *arguments):
@@ -96,7 +96,7 @@ async def test_a_revocation_waits_for_a_transaction_that_hides_messages(simulati
     assert await readable_count(mq) == 0
 
     await open_sender(mq, revoke=True)
-    assert await readable_count(mq) == 2
+    assert await readable_count(mq) == 0
     await transacting
 
 

@@ -72,17 +72,20 @@ class ReadRange(NamedTuple):
     layout: Layout
     starts: Mapping[int, int]
     ends: Mapping[int, int]
+    committed_only: bool = True
 
 
-async def extent_of(cluster: ClusterClient, topic: str, partition: int | None) -> ReadRange:
+async def extent_of(
+    cluster: ClusterClient, topic: str, partition: int | None, *, committed_only: bool = True
+) -> ReadRange:
     """The start and end offsets of one partition, or of all. Raises: UnknownTopic, UnknownPartition, TimedOut."""
     layout = await cluster.retry(f"look up topic {topic}").run(partial(cluster.layout, topic))
     if partition is not None and partition >= len(layout.leaders):
         raise UnknownPartition(topic, partition, len(layout.leaders))
     partitions = range(len(layout.leaders)) if partition is None else [partition]
-    starts = await _list_offsets(cluster, topic, partitions, _EARLIEST)
-    ends = await _list_offsets(cluster, topic, partitions, _LATEST)
-    return ReadRange(topic, layout, starts, ends)
+    starts = await _list_offsets(cluster, topic, partitions, _EARLIEST, committed_only)
+    ends = await _list_offsets(cluster, topic, partitions, _LATEST, committed_only)
+    return ReadRange(topic, layout, starts, ends, committed_only)
 
 
 async def resolve(cluster: ClusterClient, extent: ReadRange, position: Parsed, *, exact: bool = True) -> dict[int, int]:
@@ -93,7 +96,7 @@ async def resolve(cluster: ClusterClient, extent: ReadRange, position: Parsed, *
     if isinstance(position, str):
         return dict(extent.starts if position == "earliest" else extent.ends)
     if isinstance(position, Time):
-        found = await _list_offsets(cluster, extent.topic, list(extent.ends), position.ms)
+        found = await _list_offsets(cluster, extent.topic, list(extent.ends), position.ms, extent.committed_only)
         return {index: found[index] if 0 <= found[index] < end else end for index, end in extent.ends.items()}
     if isinstance(position, Mapping):
         if max(position, default=0) >= len(extent.layout.leaders):
@@ -158,7 +161,9 @@ async def ends_of_epoch(
     return {one.index: max(0, one.offset) for one in found}
 
 
-async def _list_offsets(cluster: ClusterClient, topic: str, partitions: Sequence[int], time_ms: int) -> dict[int, int]:
+async def _list_offsets(
+    cluster: ClusterClient, topic: str, partitions: Sequence[int], time_ms: int, committed_only: bool
+) -> dict[int, int]:
     async def attempt(timeout_s: float) -> dict[int, int]:
         layout = await cluster.layout(topic, timeout_s)
         by_leader: dict[Address, list[dict[str, int]]] = {}
@@ -166,7 +171,7 @@ async def _list_offsets(cluster: ClusterClient, topic: str, partitions: Sequence
             by_leader.setdefault(layout.leader(topic, index), []).append({"index": index, "time_ms": time_ms})
         found = {}
         for leader, requested in by_leader.items():
-            request = {"topics": [{"name": topic, "partitions": requested}]}
+            request = {"committed_only": committed_only, "topics": [{"name": topic, "partitions": requested}]}
             for one in (await cluster.links.ask(leader, LIST_OFFSETS, request, timeout_s)).topics[0].partitions:
                 check(one.code, f"partition {topic}/{one.index}")
                 found[one.index] = one.offset

@@ -29,7 +29,6 @@ _FOUND = struct.Struct(">4x h qqq")
 """Index, error code, high watermark, last stable offset, log start offset."""
 _ABORTED = struct.Struct(">qq")
 _UNKNOWN = -1
-_READ_COMMITTED = 1
 _ONE_ITEM = 2
 _ID_SIZE = 16
 _REPLICA_SIZE = 4
@@ -56,11 +55,17 @@ class FetchResult(Struct, frozen=True):
 
 
 def fetch_request(
-    topic_id: bytes, epoch: int, offsets: Sequence[tuple[int, int]], wait_ms: int, size_max: int
+    topic_id: bytes,
+    epoch: int,
+    offsets: Sequence[tuple[int, int]],
+    wait_ms: int,
+    size_max: int,
+    *,
+    committed_only: bool = True,
 ) -> bytes:
-    """A request for the committed records of one topic. `offsets` has the index and the offset of each partition."""
+    """A request for the records of one topic. `offsets` has the index and the offset of each partition."""
     parts = [
-        _REQUEST.pack(_UNKNOWN, wait_ms, 1, size_max, _READ_COMMITTED, 0, _UNKNOWN, _ONE_ITEM, topic_id),
+        _REQUEST.pack(_UNKNOWN, wait_ms, 1, size_max, committed_only, 0, _UNKNOWN, _ONE_ITEM, topic_id),
         count_of(len(offsets), True),
     ]
     for index, offset in offsets:

@@ -40,7 +40,6 @@ class RequestType(NamedTuple):
 
 _NULL = always(STRING, None)
 _UNKNOWN = always(INT32, -1)
-_READ_COMMITTED = always(INT8, 1)
 _NUMBERS = array(INT32)
 
 
@@ -55,7 +54,7 @@ _PRODUCER = structure(throttle_ms=INT32, code=INT16, producer_id=INT64, epoch=IN
 
 # fmt: off
 LIST_OFFSETS = RequestType(2, 6,
-    structure(replica=_UNKNOWN, isolation=_READ_COMMITTED, topics=_by_topic(leader_epoch=_UNKNOWN, time_ms=INT64)),
+    structure(replica=_UNKNOWN, committed_only=BOOL, topics=_by_topic(leader_epoch=_UNKNOWN, time_ms=INT64)),
     structure(throttle_ms=INT32, topics=_by_topic(code=INT16, time_ms=INT64, offset=INT64, leader_epoch=INT32)))
 
 METADATA = RequestType(3, 12,

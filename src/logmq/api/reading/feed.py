@@ -59,6 +59,8 @@ class ReadPlan(NamedTuple):
     start: Parsed
     until: Parsed | None
     idle_s: float | None = None
+    committed_only: bool = True
+    """If not, the messages of open and aborted transactions are read too, and those behind them."""
 
     @property
     def skips_unreadable(self) -> bool:
@@ -297,7 +299,7 @@ class RecordFeed:
     async def _open(self) -> None:
         plan = self.plan
         try:
-            extent = await extent_of(self._cluster, plan.topic, plan.partition)
+            extent = await extent_of(self._cluster, plan.topic, plan.partition, committed_only=plan.committed_only)
         except UnknownTopic:
             if plan.until is not None:
                 raise
@@ -454,7 +456,9 @@ class RecordFeed:
         must_know = self.plan.until is not None or self.plan.idle_s is not None
         wait_s = 0 if must_know and not all(one.is_quiet for one in cursors) else _FETCH_WAIT_S
         offsets = [(one.partition, one.fetched) for one in cursors]
-        request = fetch_request(layout.id, layout.epoch, offsets, int(wait_s * 1000), _FETCH_SIZE)
+        request = fetch_request(
+            layout.id, layout.epoch, offsets, int(wait_s * 1000), _FETCH_SIZE, committed_only=self.plan.committed_only
+        )
         leader = layout.leader(self.plan.topic, cursors[0].partition)
         link = links.open(leader) or await links.to(leader, timeout_s + wait_s)
         try:
@@ -501,7 +505,7 @@ class RecordFeed:
         partition = cursor.partition
         offset = cursor.fetched
         if code == Code.OFFSET_OUT_OF_RANGE:
-            extent = await extent_of(self._cluster, topic, partition)
+            extent = await extent_of(self._cluster, topic, partition, committed_only=self.plan.committed_only)
             start = extent.starts[partition]
             end = extent.ends[partition]
             if offset > end:

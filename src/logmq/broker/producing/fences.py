@@ -113,12 +113,12 @@ class Fences:
                 raise result
 
     async def _wait_until_readable(self, fences: dict[TopicPartition, _Fence]) -> None:
-        """A sync interval, or the open transaction of another producer, hides records that are stored."""
+        """With a sync interval, records are acknowledged before they can be read."""
         led = self._logs.led
         for partition, fence in fences.items():
-            is_hidden = led.bounds(partition).last_stable_offset < fence.end
-            if is_hidden and not await led.wait_any({partition: fence.end - 1}, _READABLE_WAIT_S):
-                raise Throttled(f"the last records of {partition} wait for a sync, or for an open transaction to end")
+            is_hidden = led.bounds(partition).high_watermark < fence.end
+            if is_hidden and not await led.wait_any({partition: fence.end - 1}, _READABLE_WAIT_S, uncommitted=True):
+                raise Throttled(f"the last records of {partition} wait for a sync")
 
     def _forget_dropped(self) -> None:
         """Forget the tokens of logs that were deleted, or replaced by a conversion."""

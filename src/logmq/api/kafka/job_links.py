@@ -80,7 +80,7 @@ class JobLinks:
         return await self._use_link(request.group, timeout_s, partial(self._exchange, request, timeout_s, stop))
 
     async def ask_hedged(self, request: JobsRequest, timeout_s: float, hedge_s: float) -> JobsResponse:
-        """As `ask`, but after each `hedge_s` without an answer, the request is also sent on a new connection.
+        """As `ask`, but after `hedge_s` without an answer, the request is also sent on a new connection.
 
         The first outcome counts. The other attempts go on, since the broker may keep locks for their connections.
         """
@@ -94,6 +94,7 @@ class JobLinks:
             if ended:
                 return ended.pop().result()
             self._retire_idle()
+            hedge_s *= 2  # connections pile up at a broker that is suspended
 
     async def stream(self, group: str, timeout_s: float, run: UseLink) -> None:
         """Lend a connection to a stream of jobs. Raises: LogMQError; UnknownRequest from an old broker."""

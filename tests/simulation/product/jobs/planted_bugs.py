@@ -49,12 +49,12 @@ def a_long_poll_is_never_woken(patch: Patch) -> None:
     patch.setattr(records, "wait_for_client", wait_until_timeout)
 
 
-@planted("a_healthy_worker_keeps_its_job", seed=1000)
+@planted("a_healthy_worker_keeps_its_job", seed=6)
 def a_stall_counts_against_workers(patch: Patch) -> None:
     patch.setattr(ServingClock, "start", lambda _: None)
 
 
-@planted("a_healthy_worker_keeps_its_job", seed=1001)
+@planted("a_healthy_worker_keeps_its_job", seed=13)
 def a_renewal_waits_for_a_dropped_connection(patch: Patch) -> None:
     patch.setattr(locks, "_HEDGE_MIN_S", 3600)
 
@@ -82,7 +82,7 @@ def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
     patch.setattr(Conditions, "_load", load_without_calls)
 
 
-@planted("a_result_is_that_of_the_call", seed=9)
+@planted("a_result_is_that_of_the_call", seed=124)
 def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     """So later calls are merged into it, although it will not see what has caused them."""
     load, can_start = Conditions._load, Source.can_start
@@ -106,7 +106,7 @@ def a_duplicate_expires_on_its_own(patch: Patch) -> None:
     patch.setattr(Original, "outlives", lambda _self, _time_ms: False)
 
 
-@planted("answers_agree", seed=98)
+@planted("answers_agree", seed=4)
 def the_newer_record_is_dropped_by_a_move(patch: Patch) -> None:
     """A move forgets the records that it has chosen by their keys, even if one was replaced meanwhile."""
     oldest, forget = Results._oldest, Results._forget

@@ -8,7 +8,6 @@ from logmq.clock import Clock
 from logmq.model import TopicPartition
 from logmq.storage.engine import LogSpec
 from logmq.storage.local.checkpoint import Checkpoint
-from logmq.storage.local.compaction import notes
 from logmq.storage.local.journal import PartKind
 from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.recovery.chain import Chain
@@ -40,9 +39,7 @@ def open_logs(
         by_id[log_id] = logs[spec.partition] = opener.open(spec, log_id)
     last_commit = Replay(inventory, extension, remainder, by_id, chain).run()
     all_whole = Remainder(inventory, extension, may_be_unfinished=False)
-    compacted = notes.read(inventory.files) or {}
     for partition, log in logs.items():
-        log.was_compacted = log.spec.log_id in compacted
         (all_whole if partition in found else remainder).settle(log)
         log.trim(min(log.log_start_offset, log.tail.offset))
         log.publish()

@@ -12,9 +12,9 @@ from bisect import bisect_right
 from collections.abc import Mapping
 from itertools import takewhile
 
-from logmq.model import Format
 from logmq.storage.engine import LogSpec
 from logmq.storage.local.checkpoint import LogCheckpoint
+from logmq.storage.local.compaction import notes
 from logmq.storage.local.index import IndexDamaged, IndexEntry
 from logmq.storage.local.log import LogState, PartitionLog, create_segment
 from logmq.storage.local.recovery.extension import Extension
@@ -37,6 +37,7 @@ class Opener:
     ) -> None:
         """`states` are those of the checkpoint, `trims` the log starts in the journal, both by log id."""
         self._inventory = inventory
+        self._compacted = notes.read(inventory.files) or {}
         self._extension = extension
         self._report = inventory.report
         self._states = states
@@ -143,6 +144,7 @@ class Opener:
         )
         if log_start_offset < segments[0].base_offset and not segments[0].index.read_is_first():
             self._report.missing.append(DamagedRange(spec.partition, log_start_offset, segments[0].base_offset))
+        log.was_compacted = spec.log_id in self._compacted
         self._check_sealed(log, end.timestamp_ms)
         self._check_last(log, end)
         return log
@@ -158,7 +160,8 @@ class Opener:
             log.sealed_size += size
             last = self._last_entry(segment)
             fits = last is None or (last.offset, last.position) == (following.base_offset, size)
-            if not fits and log.spec.format is Format.BATCH:
+            was_rewritten = log.was_compacted and last is not None and last.position != size
+            if was_rewritten or (not fits and log.spec.settings.is_compacted):
                 # In a copy of a running broker's directory, a compaction may have come between log and index.
                 segment.index.cut(0)
                 self._last_entries.pop(segment, None)

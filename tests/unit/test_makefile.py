@@ -195,8 +195,9 @@ def test_test_extra_runs_all_its_parts_even_if_one_fails(checkout: Checkout) -> 
     docs, alone, slow, model, previous, lowest, newest = checkout.calls()[4:]
     assert docs == "mkdocs build"
     assert alone.endswith("-m not long and alone")
-    assert slow.endswith("-m not long and not alone --part=extra --ignore=tests/simulation/product/jobs")
-    assert model.endswith("-m not long --part=extra tests/simulation/product/jobs")
+    jobs, log = "tests/simulation/product/jobs", "tests/simulation/product/log"
+    assert slow.endswith(f"-m not long and not alone --part=extra --ignore={jobs} --ignore={log}")
+    assert model.endswith(f"-m not long --part=extra {jobs} {log}")
     assert [call.split(".")[-1] for call in (previous, lowest, newest)] == [
         "previous_release",
         "versions lowest",

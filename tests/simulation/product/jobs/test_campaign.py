@@ -65,19 +65,21 @@ def test_the_campaign_finds_a_planted_bug(bug: PlantedBug, monkeypatch: pytest.M
 
 
 _PRINT_STORY = """
-import sys
+import socket, sys
+socket.gethostname = lambda: "a-machine-with-a-much-longer-name.example.com"
 from tests.simulation.product.jobs.campaign import run_seed
 print(run_seed(int(sys.argv[1])).history.whole_story(), end="")
 """
 
 
-@pytest.mark.parametrize("seed", [3, 9], ids=["single", "cluster"])
+@pytest.mark.parametrize("seed", [3, 4, 9], ids=["single", "failing jobs", "cluster"])
 @pytest.mark.slow
-def test_a_seed_gives_the_same_run_in_another_process(seed: int) -> None:
-    """That process has other addresses and other hashes of strings, and has run nothing before."""
-    environment = {**os.environ, "PYTHONHASHSEED": "random"}
-    root = Path(__file__).parents[4]
+def test_a_seed_gives_the_same_run_in_another_process(seed: int, tmp_path: Path) -> None:
+    """That process has other addresses, hashes of strings, paths and host name, and has run nothing before."""
+    root = tmp_path / "checkout"
+    root.symlink_to(Path(__file__).parents[4])
+    environment = {**os.environ, "PYTHONHASHSEED": "random", "PYTHONPATH": f"{root}:{root / 'src'}"}
     printed = subprocess.check_output(
-        [sys.executable, "-c", _PRINT_STORY, str(seed)], cwd=root, env=environment, text=True
+        [sys.executable, "-c", _PRINT_STORY, str(seed)], cwd=tmp_path, env=environment, text=True
     )
     assert run_seed(seed).history.whole_story() == printed

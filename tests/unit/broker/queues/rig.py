@@ -167,7 +167,10 @@ class SingleRig(Rig):
             if name.startswith(META):
                 (self._directory / name).write_bytes(data)
             else:
-                self.disk.create(name).write_at(0, [data])
+                file = self.disk.create(name)
+                file.write_at(0, [data])
+                file.sync()
+        self.disk.sync_names()
         self.meta = SqliteMeta(self._directory, Config(sync=SyncMode("never")), self.clock)
         await find_topics(self.meta, self.disk, self.config, self.clock.now_ms())
         await self.start()

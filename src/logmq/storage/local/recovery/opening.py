@@ -155,13 +155,14 @@ class Opener:
         Lost entries get the time `timestamp_ms`, which is not earlier than their own: a time that is too late hides no
         record from a search, and lets none expire too early.
         """
+        # The note of a first compaction can be missing too, if it was copied before the log.
+        may_be_rewritten = log.was_compacted or log.spec.settings.is_compacted
         for segment, following in zip(log.segments, log.segments[1:], strict=False):
             size = self._inventory.sizes.get(segment.name, 0)
             log.sealed_size += size
             last = self._last_entry(segment)
             fits = last is None or (last.offset, last.position) == (following.base_offset, size)
-            was_rewritten = log.was_compacted and last is not None and last.position != size
-            if was_rewritten or (not fits and log.spec.settings.is_compacted):
+            if not fits and may_be_rewritten:
                 # In a copy of a running broker's directory, a compaction may have come between log and index.
                 segment.index.cut(0)
                 self._last_entries.pop(segment, None)

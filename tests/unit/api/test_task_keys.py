@@ -15,7 +15,7 @@ from uuid import UUID, uuid4
 
 import msgspec
 import pytest
-from pydantic import BaseModel, Field, HttpUrl
+from pydantic import BaseModel, Field, HttpUrl, SecretBytes, SecretStr
 
 import logmq
 from logmq.api.task_queue.enqueueing import BoundTask, enqueueing
@@ -58,6 +58,12 @@ class Event(msgspec.Struct, tag=True, rename="camel"):
 class Tag(BaseModel, frozen=True):
     color: str = "red"
     name: str
+
+
+class Login(BaseModel):
+    password: SecretStr = SecretStr("guest")
+    salt: SecretBytes = SecretBytes(b"none")
+    tokens: dict[str, list[SecretStr]] = {"api": [SecretStr("demo")]}
 
 
 def key(*arguments, **options):
@@ -186,6 +192,9 @@ def test_ordinary_calls_have_the_keys_of_release_0_2_0(kind, value, expected):
         (Order, Order(id=UUID(int=1)), Order(id=UUID(int=1), patch=Patch(Name=None))),
         (dict[int, tuple[Page]], {1: (Page(patch=Patch()),)}, {1: (Page(patch=Patch(Name=None)),)}),
         (set[Tag], {Tag(name="a"), Tag(name="b")}, {Tag(name="a", color="red"), Tag(name="b")}),
+        (Login, Login(), Login(password="guest")),
+        (Login, Login(), Login(salt=b"none")),
+        (Login, Login(), Login(tokens={"api": ["demo"]})),
         (Decimal, Decimal("1.50"), Decimal("1.5")),
         (Event, Event(7, {Decimal(10)}), Event(7, {Decimal("10.00")})),
         (
@@ -205,6 +214,21 @@ def test_a_default_that_is_passed_shares_the_line_of_one_that_is_left_out():
     assert line(Patch, NOTHING, Patch()) == line(Patch, Patch(Name=None), Patch())
 
 
+def test_a_secret_default_is_hashed_into_no_header():
+    class Other(Login):
+        password: SecretStr = SecretStr("other")
+
+    assert key(Login, Login()) == line(Login, Login()) == line(Other, Other())
+
+
+def test_a_secret_default_may_have_parts_that_only_its_model_can_encode():
+    class Hook(BaseModel):
+        target: tuple[HttpUrl, SecretStr] = (HttpUrl("https://example.com"), SecretStr("demo"))
+
+    assert line(Hook, Hook(target=Hook().target)) == line(Hook, Hook())
+
+
 def test_unequal_keys_share_no_line():
+    assert line(Login, Login()) != line(Login, Login(password="other"))
     assert line(Tag, Tag(name="a", color="red")) != line(Tag, Tag(name="b", color="red"))
     assert line(float | None, NOTHING, math.inf) != line(float | None, None, math.inf)

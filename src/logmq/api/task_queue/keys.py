@@ -45,7 +45,7 @@ class Key(NamedTuple):
 
 
 class _Variant(str):
-    """The text of a decimal or a time, if an equal one is usually written otherwise."""
+    """The text of a decimal, a time or a secret, if an equal one is usually written otherwise."""
 
     __slots__ = ("usual",)
     usual: str
@@ -188,7 +188,7 @@ def _number(number: float) -> object:
     return int(number) if number.is_integer() else number
 
 
-def _text(text: str, value: object) -> str:
+def _text(text: str, value: object) -> object:
     """A decimal usually has no trailing zeros, and a time is usually in UTC."""
     usual = text
     if isinstance(value, _Variant):  # from `argument_input`
@@ -198,10 +198,19 @@ def _text(text: str, value: object) -> str:
             usual = str(normalized + 0)  # which writes 1E+1 as 10, and -0 as 0
         elif isinstance(value, datetime) and value.utcoffset():
             usual = value.astimezone(UTC).isoformat().replace("+00:00", "Z")
-    if usual == text:
-        return text
+    return _with_variants(text, usual)
 
-    variant = _Variant(text)
+
+def _with_variants(plain: Any, usual: Any) -> Any:
+    """The same built-in values, in which each text that differs from that of `usual` is a variant of it."""
+    if isinstance(plain, dict) and isinstance(usual, dict):
+        return {name: _with_variants(part, usual.get(name)) for name, part in plain.items()}
+    if isinstance(plain, list) and isinstance(usual, list) and len(plain) == len(usual):
+        return list(map(_with_variants, plain, usual))
+    if not isinstance(plain, str) or not isinstance(usual, str) or plain == usual:
+        return plain
+
+    variant = _Variant(plain)
     variant.usual = usual
     return variant
 
@@ -210,10 +219,13 @@ def _part(plain: Any, part: Part | None) -> object:
     if part is None:
         return _canonical(plain, None)
 
-    canonical = _canonical(plain, part.value)
     if part.model is None or part.is_unset == _looks_unset(part):
-        return canonical
-    return _with_remark("unset" if part.is_unset else "set", canonical)
+        return _canonical(plain, part.value)
+
+    if not part.is_unset and has_secrets(part.value):  # the secrets of an unset default are masked
+        with suppress(*_NO_FORM, LookupError):
+            plain = _with_variants(plain, _to_builtins(part.model)[part.key])
+    return _with_remark("unset" if part.is_unset else "set", _canonical(plain, part.value))
 
 
 def _looks_unset(part: Part) -> bool:

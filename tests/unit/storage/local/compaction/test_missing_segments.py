@@ -26,7 +26,7 @@ async def test_every_record_is_back_with_the_segment(tmp_path: Path, history: st
 
     if history == "no longer compacted":
         bench.specs = [replace(spec, settings=replace(spec.settings, cleanup_policy="delete")) for spec in bench.specs]
-    (path,) = tmp_path.rglob(log_name(T0, lost))
+    path = tmp_path / log_name(T0, lost)
     content = path.read_bytes()
     if loss == "cut short":
         path.write_bytes(content[:10])

@@ -15,20 +15,20 @@ class KeyedWaiters(Generic[K, E]):
     """For each key, the functions to call with its events. Not thread-safe."""
 
     def __init__(self) -> None:
-        self.by_key: dict[K, set[Callable[[E], None]]] = {}
+        self.by_key: dict[K, dict[Callable[[E], None], None]] = {}
 
     def add(self, key: K, waiter: Callable[[E], None]) -> None:
         """Call `waiter` with the events of a key, until it is removed."""
-        self.by_key.setdefault(key, set()).add(waiter)
+        self.by_key.setdefault(key, {})[waiter] = None
 
     def remove(self, key: K, waiter: Callable[[E], None]) -> None:
         """Undo `add`."""
-        self.by_key[key].remove(waiter)
+        del self.by_key[key][waiter]
         if not self.by_key[key]:
             del self.by_key[key]
 
     def notify(self, key: K, event: E) -> None:
-        """Call the waiters of a key. They may remove themselves."""
+        """Call the waiters of a key, the oldest first. They may remove themselves."""
         for waiter in tuple(self.by_key.get(key, ())):
             waiter(event)
 

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import gc
-import traceback
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
+from weakref import WeakKeyDictionary
 
 from logmq.api.jobs import handles, reasons
 from logmq.api.jobs.state import Hold
-from logmq.api.kafka import member
+from logmq.api.kafka import link, member
 from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.retry import Retry
 from logmq.api.kafka.watchdog import Wait
 from logmq.api.reading import follower
-from logmq.api.reading.feed import RecordFeed
+from logmq.api.reading.feed import PartitionCursor, RecordFeed
 from logmq.api.sending import buffer, sender
 from logmq.api.sending.calls import AwaitedSend
 from logmq.peers import service
@@ -28,10 +29,10 @@ from logmq.storage.local.log import PartitionLog
 
 _KEPT_IN_SETS = (
     *(Hold, KafkaLink, Retry, Wait, RecordFeed, AwaitedSend, buffer.SendBuffer, buffer._Flush, sender._Lane),
-    *(ClientConnection, Detector, Waiting, LeaderAppends, service._Connection, PartitionLog),
+    *(ClientConnection, Detector, Waiting, LeaderAppends, service._Connection, PartitionLog, PartitionCursor),
 )
 """The classes whose objects the product keeps in sets, whose order would depend on their addresses."""
-_FRAMES = ['  File "/app/tasks.py", line 1, in run\n    return function(*arguments, **keywords)\n'] * 5
+_PLACE_OF_FRAME = re.compile(r'File ".*/(.*)", line \d+')
 
 
 @contextmanager
@@ -49,6 +50,8 @@ def _numbered_objects() -> Iterator[None]:
         return numbered.setdefault(id(one), (len(numbered), one))[0]
 
     with ExitStack() as patches:
+        # An empty dictionary hashes no key, so the sockets of earlier tests would change the numbers.
+        patches.enter_context(patch.object(link, "_SOCKETS", WeakKeyDictionary()))
         for kind in _KEPT_IN_SETS:
             patches.enter_context(patch.object(kind, "__hash__", on_this_thread(number_of, otherwise=kind.__hash__)))
         yield
@@ -57,12 +60,14 @@ def _numbered_objects() -> Iterator[None]:
 @contextmanager
 def _without_traces_of_the_machine() -> Iterator[None]:
     """Process names and tracebacks are sent and stored, so their lengths decide where packets and segments end."""
+    formatted = reasons._formatted
 
-    def with_fixed_frames(error: BaseException) -> tuple[BaseException, list[str]]:
-        return error, [reasons.TRACEBACK_TITLE, *_FRAMES, *traceback.format_exception_only(error)]
+    def without_places(error: BaseException) -> tuple[BaseException, list[str]]:
+        error, entries = formatted(error)
+        return error, [_PLACE_OF_FRAME.sub(r'File "\1", line 1', entry) for entry in entries]
 
     with ExitStack() as patches:
-        patches.enter_context(patch.object(reasons, "_formatted", with_fixed_frames))
+        patches.enter_context(patch.object(reasons, "_formatted", without_places))
         for module in (follower, handles, member):
             patches.enter_context(patch.object(module, "process_name", lambda: "host:1"))
         yield

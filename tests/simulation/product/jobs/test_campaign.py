@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -12,6 +13,8 @@ from tests.simulation.product.jobs.campaign import Outcome, run_seed
 from tests.simulation.product.jobs.known_faults import KNOWN_FAULTS, KnownFault, known_fault_of
 from tests.simulation.product.jobs.model import Violation
 from tests.simulation.product.jobs.planted_bugs import PLANTED_BUGS, PlantedBug
+
+from logmq.api.kafka.link import release_after_fork
 
 _COMMAND = "python -m tests.simulation.product.jobs"
 _QUICK_COUNT = 4
@@ -82,4 +85,6 @@ def test_a_seed_gives_the_same_run_in_another_process(seed: int, tmp_path: Path)
     printed = subprocess.check_output(
         [sys.executable, "-c", _PRINT_STORY, str(seed)], cwd=tmp_path, env=environment, text=True
     )
-    assert run_seed(seed).history.whole_story() == printed
+    with socket.socket() as leftover:  # as from the client of an earlier test
+        release_after_fork(leftover, leftover.fileno())
+        assert run_seed(seed).history.whole_story() == printed

@@ -38,6 +38,7 @@ def run_page(page: str, address: str, capture: pytest.CaptureFixture[str], monke
     for kind, code, shown in examples(page):
         if kind == "python":
             here = code.replace("127.0.0.1:8080", address).replace("timeout=1", "timeout=0")
+            here = here.replace("changes(timeout=0)", "changes(timeout=1)")  # a change is still on its way to the table
             exec(compile(here, page, "exec", dont_inherit=True), names)
             printed = capture.readouterr().out
         elif kind == "sh":

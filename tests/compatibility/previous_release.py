@@ -21,6 +21,7 @@ import subprocess
 import sys
 import tarfile
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from io import BytesIO
 from pathlib import Path
@@ -47,6 +48,13 @@ PUBLIC_BEHAVIOUR = (
     "tests/unit/client",
     "tests/unit/protocols/http",
 )
+_RELEASES_AT_ONCE = 3
+"""Much of a release's time goes to one file, Django's, which mostly waits."""
+_FOR_BUSY_MACHINES = {
+    "tests/integration/broker.py": ("timeout=45,", "timeout=240,"),
+    "tests/integration/test_examples_together.py": ('.replace("timeout=1", "timeout=0")', ""),
+}
+"""Replacements that give the support code of earlier releases the time that today's has. They change no assertion."""
 _DOCUMENTED_NAME = re.compile(r"(?<=`)(?:--[a-z][a-z-]+|logmq_\w+|(?:GET|PUT|POST|PATCH|DELETE) /[\w/{}-]*)")
 
 
@@ -68,6 +76,9 @@ def adapt(commit: str, directory: Path) -> list[str]:
     """Make the checked-out tests fit today's internals, and return the tests and files to leave out."""
     for path in (directory / "tests").rglob("*.py"):
         update_imports(path)
+    for name, replacement in _FOR_BUSY_MACHINES.items():
+        if (path := directory / name).exists():
+            path.write_text(path.read_text().replace(*replacement))
     return differences.allow(commit, directory)
 
 
@@ -116,37 +127,62 @@ def removed_names(directory: Path) -> set[str]:
     return names_in(directory) - names_in(ROOT)
 
 
-def run(commit: str, covered: set[str], pytest_arguments: list[str], *, everything: bool) -> bool:
-    """Run the tests of a release that CI does not run anyway, or else `everything`. Returns whether they pass.
+def prepare(commit: str, directory: Path, covered: set[str], *, everything: bool) -> list[str]:
+    """The arguments for pytest that select the tests of a checked-out release; none if there are no such tests.
 
-    `covered` has the code of the tests of all later releases, and gains that of this release.
+    These are the tests that CI does not run anyway, or else `everything`. `covered` has the code of the tests of all
+    later releases, and gains that of this release.
     """
-    with TemporaryDirectory(prefix="logmq-release-") as name:
-        directory = Path(name)
-        check_out_with_todays_source(commit, directory)
-        tests = list(tests_in(directory))
-        if everything:
-            selected = [part for part in PUBLIC_BEHAVIOUR if (directory / part).exists()]
-        elif covered:
-            selected = sorted({test for test, code in tests if code not in covered})
-        else:
-            comparison = Comparison(directory, ROOT)
-            selected = [str(path) for path in public_test_files(directory) if not comparison.is_unchanged(path)]
-        covered.update(code for _, code in tests)
+    tests = list(tests_in(directory))
+    if everything:
+        selected = [part for part in PUBLIC_BEHAVIOUR if (directory / part).exists()]
+        process_count = 3
+    elif covered:
+        selected = sorted({test for test, code in tests if code not in covered})
+        process_count = 1
+    else:
+        comparison = Comparison(directory, ROOT)
+        selected = [str(path) for path in public_test_files(directory) if not comparison.is_unchanged(path)]
+        process_count = 2
+    covered.update(code for _, code in tests)
 
-        print(f"Tests of release {commit}", flush=True)
-        if removed := removed_names(directory):
-            print(f"Removed since then: {', '.join(sorted(removed))}", file=sys.stderr)
-            return False
-        excused = adapt(commit, directory)
-        selected = [test for test in selected if test.partition("::")[0] not in excused]
-        if not selected:
-            print("None differs from those that are run anyway.", flush=True)
-            return True
-        command = [sys.executable, "-m", "pytest", "-n", "3", "--dist", "loadfile", "-m", "not long and not alone"]
-        command += [f"--deselect={test}" if "::" in test else f"--ignore={test}" for test in excused]
-        code = subprocess.call([*command, *selected, *pytest_arguments], cwd=directory)
-        return code in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
+    excused = adapt(commit, directory)
+    selected = [test for test in selected if test.partition("::")[0] not in excused]
+    if not selected:
+        print("None of its tests differs from those that are run anyway.", flush=True)
+        return []
+    exclusions = [f"--deselect={test}" if "::" in test else f"--ignore={test}" for test in excused]
+    return ["-n", str(process_count), *exclusions, *selected]
+
+
+def passes(commit: str, directory: Path, arguments: list[str]) -> bool:
+    """Run pytest, and print its output in one piece."""
+    command = [sys.executable, "-m", "pytest", "--dist", "loadfile", "-m", "not long and not alone", *arguments]
+    done = subprocess.run(command, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
+    print(f"Tests of release {commit}\n{done.stdout.decode(errors='replace')}", flush=True)
+    return done.returncode in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
+
+
+def failing_releases(commits: list[str], pytest_arguments: list[str], *, everything: bool) -> list[str]:
+    covered: set[str] = set()
+    failed = []
+    runs = {}
+    with TemporaryDirectory(prefix="logmq-releases-") as name, ThreadPoolExecutor(_RELEASES_AT_ONCE) as pool:
+        for commit in commits:
+            print(f"Preparing release {commit}", flush=True)
+            directory = Path(name, commit)
+            check_out_with_todays_source(commit, directory)
+            selection = prepare(commit, directory, covered, everything=everything)
+            if removed := removed_names(directory):
+                print(f"Removed since then: {', '.join(sorted(removed))}", file=sys.stderr)
+                failed.append(commit)
+            elif selection:
+                runs[commit] = pool.submit(passes, commit, directory, [*selection, *pytest_arguments])
+
+        try:
+            return failed + [commit for commit, run in runs.items() if not run.result()]
+        finally:
+            pool.shutdown(cancel_futures=True)  # after Ctrl-C
 
 
 def main() -> int:
@@ -159,10 +195,9 @@ def main() -> int:
         return 0
 
     gc.disable()  # the syntax trees have no cycles, and searching them for some takes as long as parsing
-    covered: set[str] = set()
     everything = arguments.commit is not None
     commits = [arguments.commit] if everything else releases()
-    failed = [one for one in commits if not run(one, covered, arguments.pytest_arguments, everything=everything)]
+    failed = failing_releases(commits, arguments.pytest_arguments, everything=everything)
     if failed:
         print(f"Today's code fails tests of: {', '.join(failed)}", file=sys.stderr)
     return 1 if failed else 0

@@ -18,11 +18,11 @@ from tests.integration.cluster.etcd_nodes import EtcdNodes
 from tests.integration.cluster.processes import Seaweed
 
 from bench.rounds import Rows, Run, column
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config, topic_settings
 from logmq.model import Format, TopicPartition
 from logmq.records import batches
 from logmq.records.records import BatchRecord, encode
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.services.etcd import EtcdKeys
 from logmq.storage.cluster.store import ClusterStore

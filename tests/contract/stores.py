@@ -14,10 +14,10 @@ from tests.simulation.disk import SimulatedDisk
 from tests.support.clocks import MovedClock
 from tests.support.shaking import cold_page_cache, shaken
 
-from logmq.clock import Clock
 from logmq.config import Config, topic_settings
 from logmq.model import Format, TopicPartition
 from logmq.records import frames
+from logmq.runtime.clock import Clock
 from logmq.storage.cluster.formats import BROKERS, LANE_COUNT
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.services.services import Keys, Objects, Presence

@@ -18,7 +18,7 @@ from tests.integration.broker import MIB, environment
 OPEN = """
 import asyncio, os, sys
 from pathlib import Path
-from logmq.clock import SYSTEM_CLOCK
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import DiskFull
 from logmq.model import Format

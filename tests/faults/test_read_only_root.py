@@ -18,7 +18,7 @@ exec "$2" -c "$3"
 DROP_A_LARGE_TOPIC = """
 import asyncio
 from pathlib import Path
-from logmq.clock import SYSTEM_CLOCK
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.model import Format
 from logmq.storage.local.meta import SqliteMeta

@@ -28,9 +28,9 @@ from tests.unit.protocols.kafka.transaction_requests import (
 
 from logmq.broker.transactions import hanging
 from logmq.broker.transactions.transaction import ProducerIdentity
-from logmq.clock import SYSTEM_CLOCK
 from logmq.model import TRANSACTIONS_TOPIC
 from logmq.records.records import BatchRecord, encode
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.engine import specs_of
 from logmq.storage.local.files import Directory
 from logmq.storage.local.verify import Finding, VerifyProgress, verify

@@ -7,8 +7,8 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.config import Config
+from logmq.runtime.clock import SYSTEM_CLOCK, Clock
 from logmq.security.security import Security
 from logmq.storage.engine import Meta
 

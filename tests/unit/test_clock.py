@@ -7,7 +7,7 @@ import time
 import pytest
 from tests.support.clocks import MovedClock
 
-from logmq.clock import SYSTEM_CLOCK, DateChanges, moved_date
+from logmq.runtime.clock import SYSTEM_CLOCK, DateChanges, moved_date
 
 DAY = 86_400_000
 NOW_MS = 1_790_000_000_000

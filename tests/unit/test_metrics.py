@@ -7,7 +7,7 @@ from math import inf
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logmq.metrics import COMMIT_BUCKETS_S, REQUEST_BUCKETS_S, Histogram, Metrics
+from logmq.diagnostics.metrics import COMMIT_BUCKETS_S, REQUEST_BUCKETS_S, Histogram, Metrics
 
 
 @given(st.lists(st.floats(0, 100)))

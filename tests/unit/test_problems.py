@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from logmq.problems import ProblemKind, Problems
+from logmq.diagnostics.problems import ProblemKind, Problems
 
 
 def test_a_problem_is_shown_until_it_is_cleared() -> None:

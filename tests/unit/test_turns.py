@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.unit.other_task import Other
 
-from logmq.turns import Turns, in_turns
+from logmq.runtime.turns import Turns, in_turns
 
 
 async def test_others_have_a_turn_after_so_many_items() -> None:

@@ -6,7 +6,7 @@ import codecs
 
 import pytest
 
-from logmq.utf8 import Utf8Stream, WrongEncoding, as_utf8
+from logmq.values.utf8 import Utf8Stream, WrongEncoding, as_utf8
 
 TEXT = "id\tGarcía 😀\r\n"
 

@@ -17,8 +17,8 @@ from logmq.api.session.connector import ClientArguments, Connector
 from logmq.api.session.runner import Runners, SessionThread
 from logmq.api.session.session import ClientSession, ClientSessions
 from logmq.client.address import Address
-from logmq.clock import SYSTEM_CLOCK
-from logmq.threads import shared_property
+from logmq.runtime.clock import SYSTEM_CLOCK
+from logmq.runtime.threads import shared_property
 
 if TYPE_CHECKING:
     from uuid import UUID

@@ -29,8 +29,8 @@ from logmq.api.session.handles import (
     one_call,
 )
 from logmq.api.session.session import ClientSession
-from logmq.arguments import check_several
 from logmq.limits import STUCK_TIMEOUT_S
+from logmq.values.arguments import check_several
 
 if TYPE_CHECKING:
     from logmq.api.job_reports import ScheduleInfo

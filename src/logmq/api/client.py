@@ -12,7 +12,7 @@ from logmq.api.session.connector import ClientArguments, Connector
 from logmq.api.session.runner import Runners, SessionThread
 from logmq.api.topic import Buffer, Subscription, Topic, Transaction
 from logmq.client.address import Address
-from logmq.clock import SYSTEM_CLOCK
+from logmq.runtime.clock import SYSTEM_CLOCK
 
 if TYPE_CHECKING:
     from logmq.api.session.session import ClientSession

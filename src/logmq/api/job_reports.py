@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeAlias, TypedDict, T
 
 from logmq.api.arguments.values import Duration, ValueCodec
 from logmq.api.record import Record
-from logmq.pickles import loads_older_pickles
+from logmq.values.pickles import loads_older_pickles
 
 if TYPE_CHECKING:
     from logmq.wire.http.tasks import FoundState

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, Unpack, overload
 
-from logmq.threads import shared_property
+from logmq.runtime.threads import shared_property
 
 if TYPE_CHECKING:
     from uuid import UUID

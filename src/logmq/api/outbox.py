@@ -36,11 +36,11 @@ from logmq.api.sending.sender import REQUEST_OVERHEAD_SIZE, RequestTooLarge, Sen
 from logmq.api.session.handles import TopicHandle
 from logmq.api.topic import Buffer, Topic
 from logmq.client.errors import SendError, ServerError
-from logmq.clock import monotonic
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import RequestError, UnknownTopic
-from logmq.log_relay import logger
 from logmq.records.job_headers import DEDUP_ID
-from logmq.sources import random_below
+from logmq.runtime.clock import monotonic
+from logmq.runtime.sources import random_below
 from logmq.wire.fencing import TokenRevoked, TokensRequest
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
-from logmq.clock import monotonic
+from logmq.runtime.clock import monotonic
 
 MYSQL_ISOLATION = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"
 """The application may have chosen READ UNCOMMITTED, which applies in autocommit mode too."""

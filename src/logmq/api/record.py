@@ -8,7 +8,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from msgspec import Struct
 
-from logmq.pickles import loads_older_pickles
+from logmq.values.pickles import loads_older_pickles
 
 T_co = TypeVar("T_co", covariant=True)
 

@@ -29,9 +29,9 @@ from logmq.api.session.handles import (
     one_call,
 )
 from logmq.api.session.runner import SessionThread
-from logmq.arguments import check_several
 from logmq.client.errors import ClientClosed
 from logmq.limits import STUCK_TIMEOUT_S
+from logmq.values.arguments import check_several
 
 if TYPE_CHECKING:
     from logmq.api.job_reports import ScheduleInfo

@@ -16,9 +16,9 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange
 from logmq.limits import READ_SIZE
-from logmq.log_relay import logger
 from logmq.model import SettingValue, TopicMetadata, TopicPartition
 from logmq.records import batches
 from logmq.records.batches import Compression

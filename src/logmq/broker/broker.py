@@ -11,7 +11,6 @@ from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Protocol
 
-from logmq.background import Tasks
 from logmq.broker.cluster import ClusterAccess, make_cluster
 from logmq.broker.groups.admin import GroupAdmin
 from logmq.broker.groups.entries import StoredOffset
@@ -27,16 +26,17 @@ from logmq.broker.topic_logs import TopicLogs
 from logmq.broker.topics import Topics
 from logmq.broker.transactions.atomic_writes import AtomicWriter, RunningWrites
 from logmq.broker.transactions.transactions import Transactions
-from logmq.clock import Clock
 from logmq.config import Config
+from logmq.diagnostics.metrics import Metrics, TlsMetrics
 from logmq.errors import (
     LogMQError,
     OffsetsLost,
     StartupError,
     UnknownTopic,
 )
-from logmq.metrics import Metrics, TlsMetrics
 from logmq.model import QUEUES_TOPIC, SCHEDULES_TOPIC, SCHEMAS_TOPIC, STREAMS_TOPIC, TopicMetadata, TopicPartition
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import Clock
 from logmq.storage.engine import LogStore, Membership, Meta
 from logmq.storage.refreshing import REFRESH_TIME_MAX_S, Refresher
 

@@ -20,16 +20,16 @@ from itertools import accumulate
 
 from msgspec.structs import replace
 
-from logmq.background import Tasks
 from logmq.broker.topics import Topics
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, Throttled, Unavailable, UnknownPartition
 from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, SHOWN_BATCH_SIZE_MAX
-from logmq.log_relay import logger
 from logmq.model import Format, Octets, TopicMetadata, TopicPartition, TopicSettings
 from logmq.records import batches
 from logmq.records.batches import CONTROL, HEADER_SIZE, BatchHeader, Compression
 from logmq.records.compression import CODECS, CannotDecompress, ExpandsTooMuch, decompress, is_small, shrink, with_codec
 from logmq.records.records import MalformedRecord, check_count
+from logmq.runtime.background import Tasks
 from logmq.storage.calls import PendingCall
 from logmq.storage.engine import Append, Appending, RecordStore
 from logmq.storage.waiters import set_outcome

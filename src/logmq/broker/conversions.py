@@ -12,9 +12,9 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import Damaged, InternalTopic, LogMQError, NotLeader, Throttled, UnknownPartition, UnknownTopic
 from logmq.limits import MIB
-from logmq.log_relay import logger
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.storage.conversion import CopySpec, check_copies, copy_logs, copy_specs
 from logmq.storage.engine import LogStore, Meta, RecordStore

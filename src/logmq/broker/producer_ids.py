@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from logmq.clock import Clock
 from logmq.limits import PRODUCER_ID_BLOCK_SIZE
+from logmq.runtime.clock import Clock
 from logmq.storage.engine import Meta
 
 _EPOCH_MAX = 32_000

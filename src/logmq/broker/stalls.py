@@ -12,8 +12,8 @@ from __future__ import annotations
 import asyncio
 from math import inf
 
-from logmq.clock import SYSTEM_CLOCK, Clock
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.clock import SYSTEM_CLOCK, Clock
 from logmq.storage.engine import LogStore
 
 _log = logger(__name__)

@@ -11,6 +11,7 @@ from logmq.broker.applied_codecs import AppliedCodecs
 from logmq.broker.conversions import Conversions
 from logmq.config import Config, topic_settings
 from logmq.config.ignored_settings import check_names, parse_overrides
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import (
     InternalTopic,
     InvalidPartitionCount,
@@ -24,7 +25,6 @@ from logmq.errors import (
     UnknownTopic,
 )
 from logmq.limits import PARTITION_COUNT_MAX
-from logmq.log_relay import logger
 from logmq.model import (
     INTERNAL_TOPICS,
     TASK_TOPIC_PREFIX,
@@ -36,9 +36,9 @@ from logmq.model import (
     check_topic_name,
     plain_compression_warning,
 )
+from logmq.runtime.turns import in_turns
 from logmq.storage.conversion import copy_specs
 from logmq.storage.engine import LogStore, Meta, specs_of
-from logmq.turns import in_turns
 
 if TYPE_CHECKING:
     from logmq.peers.routed_store import RoutedStore

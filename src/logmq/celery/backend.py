@@ -28,7 +28,7 @@ from logmq.celery.errors import RETRY_PAUSE_S, ConnectionFailed, failing_at_once
 from logmq.celery.oversized import needs_shortening, store_to_fit
 from logmq.celery.publishing import deduplicating
 from logmq.celery.revocations import end_revocation
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.results.namespace import Namespace, Url
 from logmq.results.store import ResultStore
 

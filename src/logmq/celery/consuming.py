@@ -29,7 +29,7 @@ from logmq.celery.messages import has_expired, incoming, start_now
 from logmq.celery.reporting import RunReporter
 from logmq.celery.revocations import Revocations, Verdict
 from logmq.celery.time_limits import TIME_LIMITS
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.results.namespace import CHECK_INTERVAL_S, Namespace
 
 _log = logger(__name__)

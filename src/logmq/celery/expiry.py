@@ -18,7 +18,7 @@ import logmq
 from logmq.celery.bindings import Bindings
 from logmq.celery.durable import DurableQueues
 from logmq.celery.following import start_thread
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.results.namespace import CHECK_INTERVAL_S, Namespace, end_offsets
 
 _log = logger(__name__)

@@ -9,7 +9,7 @@ from typing import Protocol
 
 import logmq
 from logmq.celery.errors import RETRY_PAUSE_S
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 
 _log = logger(__name__)
 

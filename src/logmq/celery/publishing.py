@@ -20,7 +20,7 @@ from logmq.celery.following import start_thread
 from logmq.celery.messages import Outgoing, priority_of
 from logmq.celery.revocations import store_revocation
 from logmq.celery.temporary import TemporaryQueues, ensure_exchange_topic, is_temporary
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.results.namespace import Namespace
 
 _log = logger(__name__)

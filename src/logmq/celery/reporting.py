@@ -16,8 +16,8 @@ import logmq
 from logmq.api.jobs.state import Hold
 from logmq.api.kafka.retry import is_in_doubt, is_transient
 from logmq.celery.following import start_thread
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import RUNS_REPORTED_MAX, RUNS_UNREPORTED_MAX
-from logmq.log_relay import logger
 from logmq.wire.jobs import JobReceipt, Outcome, Run, RunOutcome, RunReport
 
 _log = logger(__name__)

@@ -18,7 +18,7 @@ import logmq
 from logmq.celery.celery_state import worker_state
 from logmq.celery.following import Follower
 from logmq.celery.messages import Outgoing
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.results.namespace import Namespace, end_offsets
 
 _log = logger(__name__)

@@ -14,7 +14,7 @@ import click
 from logmq.cli import shell_completion
 from logmq.cli.exits import reported
 from logmq.errors import StartupError
-from logmq.loading import loading
+from logmq.runtime.loading import loading
 from logmq.version import __version__
 
 COMMANDS = {

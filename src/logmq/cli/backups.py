@@ -10,9 +10,9 @@ import click
 
 from logmq.cli.exits import ExitCode
 from logmq.cli.terminal import progress
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import SETTINGS, parse_duration
 from logmq.model import INTERNAL_TOPICS, TopicPartition
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.local.backup.catalog import Found, find_point, show_time
 from logmq.storage.local.backup.format import BackupError, Point, StoredLog
 from logmq.storage.local.backup.restore import Outcome, Progress, size_of

@@ -14,7 +14,7 @@ from logmq.cli.terminal import Cell
 from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_groups, listed_topics, needing_http
-from logmq.escaping import visible_line
+from logmq.values.escaping import visible_line
 from logmq.wire.http.broker import SHOW_STATISTICS, StatisticsAnswer
 from logmq.wire.http.groups import GroupLine
 from logmq.wire.http.topics import TopicLine

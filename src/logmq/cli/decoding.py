@@ -114,11 +114,11 @@ def decoding_of(requested: bool | None, schema: str | None, registry: str | None
 
 def _local_decoding(schema: str | None, registry: str | None) -> Decoding:
     # Imported late: they are slow to import, and rarely needed.
-    from logmq.clock import SYSTEM_CLOCK  # noqa: PLC0415
     from logmq.config.kinds import SITE  # noqa: PLC0415
     from logmq.payloads.budget import UndecodablePayload  # noqa: PLC0415
     from logmq.payloads.decoder import Decoder  # noqa: PLC0415
     from logmq.payloads.schema_files import SchemaFiles  # noqa: PLC0415
+    from logmq.runtime.clock import SYSTEM_CLOCK  # noqa: PLC0415
 
     try:
         address = None if registry is None else SITE.parse(registry)

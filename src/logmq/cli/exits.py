@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from enum import IntEnum
 
 from logmq.errors import InvalidConfig, LogMQError, RequestError
-from logmq.escaping import visible_text
+from logmq.values.escaping import visible_text
 
 
 class ExitCode(IntEnum):

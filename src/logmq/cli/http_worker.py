@@ -12,7 +12,6 @@ import msgspec
 
 from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.work.options import WorkOptions
-from logmq.background import Tasks
 from logmq.cli.job_attempts import JobAttempts, say
 from logmq.cli.reconnecting import retried
 from logmq.cli.source import from_http
@@ -22,7 +21,6 @@ from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.errors import ServerError, TimedOut, too_old
 from logmq.client.features import keeps_results
 from logmq.client.http_link import HttpLink
-from logmq.clock import monotonic
 from logmq.errors import (
     InvalidJobRequest,
     JobFinished,
@@ -34,6 +32,8 @@ from logmq.errors import (
     WrongJobState,
 )
 from logmq.limits import JOBS_TAKEN_MAX
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import monotonic
 from logmq.wire.http import workers as calls
 from logmq.wire.http.call import Call
 from logmq.wire.http.topics import CREATE_TOPIC, NewTopic

@@ -14,7 +14,7 @@ import msgspec
 
 from logmq.errors import LogMQError
 from logmq.records.json_input import syntax_problem
-from logmq.utf8 import Utf8Stream, WrongEncoding
+from logmq.values.utf8 import Utf8Stream, WrongEncoding
 
 # -- splitting into lines ----------------------------------------------------------------------------------------------
 

@@ -15,10 +15,10 @@ from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.work.signals import STOPPED_CODES
 from logmq.cli.job_command import JobCommand, Result, environment_of
 from logmq.cli.standard_output import is_output_closed
-from logmq.clock import monotonic
 from logmq.errors import InvalidJobRequest, MessageTooLarge, StartupError
-from logmq.escaping import visible_line
 from logmq.limits import JOB_RESULT_SIZE_MAX
+from logmq.runtime.clock import monotonic
+from logmq.values.escaping import visible_line
 
 ResultFormat: TypeAlias = Literal["text", "json"]
 

@@ -15,8 +15,8 @@ from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.errors import ConnectionLost
 from logmq.client.http_link import HttpLink
 from logmq.client.older_brokers import refused_as_too_old
-from logmq.clock import monotonic
 from logmq.errors import UnknownGroup, UnknownQueue
+from logmq.runtime.clock import monotonic
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.queues import DESCRIBE_JOB, JobAnswer, JobQuery
 from logmq.wire.job_records import as_uuid

@@ -30,7 +30,7 @@ def main(args: Sequence[str] | None = None) -> NoReturn:
             if flags is not None:
                 raise SystemExit(run_broker(flags))
         gc.enable()
-    from logmq.loading import loading  # noqa: PLC0415
+    from logmq.runtime.loading import loading  # noqa: PLC0415
 
     with loading():
         from logmq.cli.app import run  # noqa: PLC0415

@@ -10,9 +10,9 @@ from typing import TypeVar
 import click
 
 from logmq.client.errors import CannotConnect, ConnectionLost, TimedOut, Unreachable
-from logmq.clock import monotonic
 from logmq.errors import LogMQError, RetriableError, Unavailable
-from logmq.pacing import Backoff
+from logmq.runtime.clock import monotonic
+from logmq.runtime.pacing import Backoff
 
 T = TypeVar("T")
 

@@ -18,12 +18,12 @@ from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.http_link import HttpLink
 from logmq.client.schedules import set_request
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import TOPIC_SETTINGS, Config, parse_topic_settings, topic_settings
 from logmq.errors import Damaged
 from logmq.limits import MIB
 from logmq.model import SCHEDULES_TOPIC, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import LogStore, ProducerBatch, Role
 from logmq.storage.local.backup.format import BackupError

@@ -32,9 +32,9 @@ from logmq.client.records import offset_at, record_batches
 from logmq.client.replies import Message, PartitionSummary
 from logmq.client.requests import Offset
 from logmq.client.streams import MessageStream
-from logmq.clock import monotonic
 from logmq.errors import LogMQError, OffsetOutOfRange
 from logmq.model import Format
+from logmq.runtime.clock import monotonic
 from logmq.wire.http.records import DecodedAnswer, RecordAnswer, bytes_of
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 

@@ -12,7 +12,7 @@ import click
 from logmq.cli.details import local_time
 from logmq.cli.group_queues import counted_jobs, one_line
 from logmq.cli.terminal import Cell, print_table
-from logmq.escaping import visible_line
+from logmq.values.escaping import visible_line
 from logmq.wire.failure_causes import summary_of
 from logmq.wire.http.queues import QueueLine
 from logmq.wire.http.tasks import (

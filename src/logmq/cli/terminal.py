@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 import click
 
-from logmq.escaping import visible_line
-from logmq.escaping import visible_text as visible_text  # noqa: PLC0414 - commands get all they print with from here
+from logmq.values.escaping import visible_line
+from logmq.values.escaping import visible_text as visible_text  # noqa: PLC0414 - commands get all they print with from here
 
 if TYPE_CHECKING:
     from rich.progress import Progress as RichProgress

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar
 
-from logmq.arguments import payload_bytes
 from logmq.client import requests
 from logmq.client.address import Address, parse_address
 from logmq.client.errors import ProduceError, ServerError
@@ -39,6 +38,7 @@ from logmq.client.requests import Offset, Payload
 from logmq.client.streams import MessageStream
 from logmq.errors import LogMQError, UnknownTopic
 from logmq.model import TopicPartition
+from logmq.values.arguments import payload_bytes
 from logmq.wire.acl import Rule
 
 if TYPE_CHECKING:

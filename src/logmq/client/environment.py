@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from logmq.utf8 import WrongEncoding, as_utf8
+from logmq.values.utf8 import WrongEncoding, as_utf8
 
 SERVER_VARIABLE = "LOGMQ_SERVER"
 USER, PASSWORD, PASSWORD_FILE = "LOGMQ_USER", "LOGMQ_PASSWORD", "LOGMQ_PASSWORD_FILE"

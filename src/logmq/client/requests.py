@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from logmq.arguments import check_offset, check_several, payload_bytes
 from logmq.errors import (
     InvalidGroupName,
     InvalidPartitionCount,
@@ -20,6 +19,7 @@ from logmq.errors import (
 )
 from logmq.limits import COMMAND_LINE_SIZE_MAX, GROUP_NAME_SIZE_MAX
 from logmq.model import check_topic_name
+from logmq.values.arguments import check_offset, check_several, payload_bytes
 from logmq.wire.acl import Rule
 
 PING = b"PING\n"

@@ -13,7 +13,7 @@ from logmq.client.exchanges import MessageReplies
 from logmq.client.link import TextLink, open_link
 from logmq.client.replies import Message
 from logmq.limits import CONSUME_COUNT_MAX
-from logmq.pickles import loads_older_pickles
+from logmq.values.pickles import loads_older_pickles
 
 
 @loads_older_pickles

@@ -6,13 +6,13 @@ from contextlib import suppress
 
 import msgspec
 
-from logmq.arguments import payload_bytes
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink
 from logmq.client.records import read_records
 from logmq.client.requests import Payload
 from logmq.model import check_topic_name
+from logmq.values.arguments import payload_bytes
 from logmq.wire.http.producing import NO_TEXT
 from logmq.wire.http.records import Base64
 from logmq.wire.http.transactions import RUN_TRANSACTION, GroupOffset, NewTransaction, TopicPlaced, TopicRecord

@@ -100,7 +100,7 @@ def _read_environment(environ: Mapping[str, str]) -> dict[str, Any]:
 def _read_file(file: Path) -> dict[str, Any]:
     import tomllib  # noqa: PLC0415 - only a start with a file pays for it
 
-    from logmq.utf8 import WrongEncoding, as_utf8  # noqa: PLC0415
+    from logmq.values.utf8 import WrongEncoding, as_utf8  # noqa: PLC0415
 
     try:
         table = tomllib.loads(as_utf8(file.read_bytes()).decode())

@@ -40,12 +40,12 @@ from logmq.api.work.django.connections import ending_its_transactions
 from logmq.api.work.interrupts import JobInterrupted, Reaction
 from logmq.api.work.stacks import Stack, task_stack, thread_stack, with_stack
 from logmq.api.work.threads import ThreadExecutor, TimeoutHooks
+from logmq.diagnostics.log_relay import logger
 from logmq.django.backend import TaskBackend, django_time
 from logmq.django.event_loop import Caller, LoopOptions, Router
 from logmq.django.lookup import check_arguments, import_task
 from logmq.django.messages import Call, Failure, Result, decode
-from logmq.log_relay import logger
-from logmq.threads import gevent_monkey
+from logmq.runtime.threads import gevent_monkey
 from logmq.wire.retries import RetryPolicy, retry_after
 
 T = TypeVar("T")

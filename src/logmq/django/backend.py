@@ -21,7 +21,6 @@ from django.utils.json import normalize_json
 from msgspec.structs import replace
 
 from logmq.api.job_reports import JobInfo
-from logmq.clock import SYSTEM_CLOCK
 from logmq.django import job_keys
 from logmq.django.declared import Declarations
 from logmq.django.lookup import check_arguments, import_task, placeholder
@@ -30,6 +29,7 @@ from logmq.django.options import Options
 from logmq.django.outbox.backend import BackendOutbox
 from logmq.django.store import TaskStore
 from logmq.limits import JOB_DELAY_MAX_MS
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.wire.job_records import new_uuid
 from logmq.wire.job_state import task_state
 

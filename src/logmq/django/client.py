@@ -18,10 +18,10 @@ from logmq.api.task_queue.middleware import Middleware, checked_middleware
 from logmq.api.task_queue.registry import Registry
 from logmq.api.work import django
 from logmq.api.work.contexts import Lifespan
-from logmq.arguments import check_several, checked
 from logmq.django.options import Options, check_names
 from logmq.django.outbox.client import ClientOutbox
 from logmq.errors import RequestError
+from logmq.values.arguments import check_several, checked
 
 if TYPE_CHECKING:
     from logmq.testing import Broker

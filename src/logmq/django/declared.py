@@ -24,14 +24,14 @@ from logmq.api.admin.queues import SETTINGS
 from logmq.api.task_queue import declared
 from logmq.api.task_queue.options import Timing
 from logmq.api.task_queue.schedules import Schedule, set_schedules
-from logmq.arguments import check_number, checked
 from logmq.broker.schedules.timing import timing_of
 from logmq.config.groups import QUEUE_SETTINGS
+from logmq.diagnostics.log_relay import logger
 from logmq.django.lookup import check_arguments, import_task
 from logmq.django.messages import Call, encode
 from logmq.django.options import OTHER_TASKS, check_names
-from logmq.log_relay import logger
 from logmq.results.store import ResultStore
+from logmq.values.arguments import check_number, checked
 from logmq.wire.http.schedules import check_schedule_name
 
 if TYPE_CHECKING:

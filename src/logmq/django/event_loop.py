@@ -30,8 +30,8 @@ from asgiref.sync import sync_to_async
 
 from logmq.api.work.calls import reporting
 from logmq.api.work.contexts import adopt_variables
-from logmq.clock import monotonic
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.clock import monotonic
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

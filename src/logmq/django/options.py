@@ -10,10 +10,10 @@ from datetime import timedelta
 from typing import Any
 
 from logmq.api.arguments.settings import check_compression, check_timeout
-from logmq.arguments import check_count, check_seconds, checked
 from logmq.django.messages import Call
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_DEPLOYMENT_WAIT_S
 from logmq.results.namespace import TIMEOUT_S, Url
+from logmq.values.arguments import check_count, check_seconds, checked
 
 _DEFAULTS = {
     "URL": "logmq://",

@@ -14,9 +14,9 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.producing import contents, values
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
-from logmq.clock import Clock
 from logmq.errors import UnknownTopic
 from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, Appending, AppendResult
 

@@ -10,7 +10,7 @@ import sys
 import threading
 from weakref import WeakSet
 
-from logmq.threads import Closing, delays_exit
+from logmq.runtime.threads import Closing, delays_exit
 
 _OPEN: WeakSet[Closing] = WeakSet()
 _WAITER = "logmq-exit"

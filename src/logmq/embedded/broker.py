@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Literal, Self
 from msgspec.structs import replace
 
 from logmq.api.log import Log, Settings
-from logmq.arguments import check_count, check_offset, check_settings, check_several, checked, payload_bytes
 from logmq.broker.producing.contents import Content
 from logmq.config import SYNC_NOTHING, config_of, show_address
 from logmq.embedded.at_exit import close_at_exit
@@ -24,6 +23,7 @@ from logmq.embedded.host import BrokerClosed, BrokerThread, ProgramHost
 from logmq.embedded.loop import new_loop
 from logmq.errors import UnknownPartition, UnknownTopic
 from logmq.model import TopicPartition
+from logmq.values.arguments import check_count, check_offset, check_settings, check_several, checked, payload_bytes
 
 if TYPE_CHECKING:
     from logmq.api.async_client import AsyncLog

@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from logmq.clock import DATE_CHANGE_MIN_MS, Clock, moved_date
+from logmq.runtime.clock import DATE_CHANGE_MIN_MS, Clock, moved_date
 from logmq.storage.engine import Append
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 from functools import partial
 from typing import NamedTuple
 
-from logmq.arguments import check_settings, checked
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.reading import from_earliest
@@ -19,6 +18,7 @@ from logmq.limits import MIB, READ_SIZE
 from logmq.model import Format, TopicPartition
 from logmq.records.frames import HEADER_SIZE
 from logmq.records.records import BatchRecord
+from logmq.values.arguments import check_settings, checked
 
 _PAGE_SIZE = 8 * MIB
 """Bytes of messages that are decoded at a time. A compressed chunk may have gigabytes."""

@@ -16,20 +16,20 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.config import Config
+from logmq.diagnostics.log_relay import relay_broker_logging
 from logmq.embedded.appends import Appends
 from logmq.embedded.dates import date_by_arrival
 from logmq.embedded.forks import Held, identity_of, release_in_children
 from logmq.embedded.loop import has_greenlets
 from logmq.errors import DirectoryInUse, LogMQError
-from logmq.log_relay import relay_broker_logging
-from logmq.loops import reserve_standard_descriptors
+from logmq.runtime.clock import SYSTEM_CLOCK, Clock
+from logmq.runtime.loops import reserve_standard_descriptors
+from logmq.runtime.threads import refuse_eventlet
 from logmq.server.descriptors import descriptor_limit, with_connections_that_fit
 from logmq.server.host import Started
 from logmq.server.server import Server
 from logmq.storage.engine import LogStore
-from logmq.threads import refuse_eventlet
 
 if TYPE_CHECKING:
     from logmq.embedded.direct import Direct

@@ -12,9 +12,9 @@ from functools import cache, cached_property
 from importlib import import_module
 from typing import Any
 
-from logmq.clock import monotonic
-from logmq.loops import running_loop
-from logmq.threads import ThreadPool, gevent_monkey
+from logmq.runtime.clock import monotonic
+from logmq.runtime.loops import running_loop
+from logmq.runtime.threads import ThreadPool, gevent_monkey
 
 
 class _OwnThreads:

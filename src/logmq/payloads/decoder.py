@@ -8,17 +8,17 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
-from logmq.clock import Clock
 from logmq.config.payload_encoding import PayloadEncoding
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import DECODING_THREADS_MAX
-from logmq.log_relay import logger
 from logmq.payloads.avro import AvroSchema
 from logmq.payloads.budget import DecodingBudget
 from logmq.payloads.fields import DecodedPayload, Fingerprint, Payload, SchemaKey, decode, key_of, shows_more, value_of
 from logmq.payloads.schema_files import SchemaFiles
 from logmq.payloads.schemas import UNEXPECTED, Schema, SchemaCache, SchemaFailure
 from logmq.records.records import BatchRecord
-from logmq.turns import in_thread
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_thread
 
 if TYPE_CHECKING:
     from logmq.payloads.registered import SchemaSource

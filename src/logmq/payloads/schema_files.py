@@ -18,7 +18,7 @@ from logmq.payloads.budget import UndecodablePayload
 from logmq.payloads.json_schema import CheckedJson
 from logmq.payloads.protobuf import parse_descriptor
 from logmq.payloads.schemas import Schema
-from logmq.utf8 import WrongEncoding, as_utf8
+from logmq.values.utf8 import WrongEncoding, as_utf8
 
 _AVRO_DATA = b"Obj\x01"
 _PLAIN_NAME = re.compile(r"(?!\.\.?$)[^/\\:\0]{1,250}")

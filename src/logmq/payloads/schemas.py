@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Any, NamedTuple, Protocol
 
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import REGISTRY_FAILURE_KEPT_S, SCHEMAS_KEPT_MAX
-from logmq.log_relay import logger
 from logmq.payloads.budget import DecodingBudget, UndecodablePayload
+from logmq.runtime.clock import Clock
 
 _log = logger(__name__)
 

@@ -7,14 +7,14 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Protocol, TypeVar
 
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import PeerUnreachable
 from logmq.limits import PEER_CALL_TIME_MAX_S, PEER_CONNECT_TIME_MAX_S, PEER_RETRY_PAUSE_S
-from logmq.log_relay import logger
 from logmq.model import Octets
 from logmq.peers.handshake import PeerIdentity, certificate_hash, client_handshake
 from logmq.peers.link import PeerLink, PeerResponse, Posted, Procedure
 from logmq.peers.wire import BadPeer
-from logmq.problems import ProblemKind, Problems
 from logmq.storage.engine import Node
 
 _log = logger(__name__)

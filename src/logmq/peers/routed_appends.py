@@ -14,7 +14,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TypeAlias
 
-from logmq.background import Tasks
 from logmq.errors import LogMQError, NotLeader, PartitionUnreadable, PeerUnreachable, SeveralLeaders, Throttled
 from logmq.limits import ROUTE_TIME_MAX_S
 from logmq.model import TopicPartition
@@ -22,6 +21,7 @@ from logmq.peers.calls import APPEND, AppendPart, AppendRequest, Known
 from logmq.peers.led_appends import LedAppends
 from logmq.peers.peers import PeerClient
 from logmq.peers.routes import Routes
+from logmq.runtime.background import Tasks
 from logmq.storage.calls import PendingCall
 from logmq.storage.engine import Append, AppendResult, LogStore, Node
 from logmq.wire.failures import error_of

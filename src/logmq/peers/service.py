@@ -13,9 +13,9 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, PeerUnreachable, RequestError
 from logmq.limits import PEER_REQUESTS_MAX, PEER_UNDER_WAY_SIZE_MAX
-from logmq.log_relay import logger
 from logmq.model import Octets
 from logmq.peers.handshake import PeerIdentity, server_handshake
 from logmq.peers.link import Procedure, decoder

@@ -22,9 +22,9 @@ from math import inf
 from typing import Any, cast
 
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import RetriableError
 from logmq.limits import LOGIN_TIME_MAX_S
-from logmq.log_relay import logger
 from logmq.protocols.client_identity import client_name
 from logmq.security.freshness import Freshness
 

@@ -18,7 +18,7 @@ from collections.abc import Callable, Mapping
 from enum import StrEnum
 from typing import cast
 
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.peers import MAGIC
 from logmq.protocols import refusals
 from logmq.protocols.client_identity import client_name

@@ -35,10 +35,10 @@ from logmq.broker.producing.contents import Content
 from logmq.broker.producing.own_times import has_own_times
 from logmq.broker.producing.partitioner import Choice, Partitioner
 from logmq.broker.producing.rules import RecordRefused
-from logmq.clock import Clock
 from logmq.errors import LogMQError, UnknownPartition, UnknownTopic, ValuesOnly
 from logmq.limits import HTTP_RECORDS_AT_ONCE_MAX
 from logmq.model import Format, Octets, TopicMetadata, TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.security.access import Operation, ResourceType
 from logmq.security.audit import ActorBefore
 from logmq.security.session import Session

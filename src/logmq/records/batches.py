@@ -22,9 +22,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
-from logmq.checksum import crc32c
 from logmq.errors import LogMQError
 from logmq.model import Octets
+from logmq.records.checksum import crc32c
 
 _HEADER = struct.Struct(">qiibIhiqqqhii")
 HEADER_SIZE = _HEADER.size

@@ -16,7 +16,6 @@ from itertools import chain, repeat
 
 from msgspec import Struct
 
-from logmq.checksum import crc32c
 from logmq.errors import LogMQError
 from logmq.records.batches import (
     HEADER_SIZE,
@@ -29,6 +28,7 @@ from logmq.records.batches import (
     Compression,
     header_at,
 )
+from logmq.records.checksum import crc32c
 from logmq.records.compression import compress, decompress, with_codec
 
 _HEADER_COUNT_MAX = 100_000

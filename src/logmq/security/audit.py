@@ -15,10 +15,10 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.metrics import AuditMetrics
 from logmq.limits import AUDIT_REFUSALS_A_SECOND, AUDIT_REFUSALS_AT_ONCE, AUDIT_SUMMARY_INTERVAL_S
-from logmq.log_relay import logger
-from logmq.metrics import AuditMetrics
+from logmq.runtime.clock import Clock
 from logmq.security.tokens import without_tokens
 from logmq.wire.principals import Principal
 

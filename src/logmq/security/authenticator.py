@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from logmq.clock import Clock
+from logmq.diagnostics.metrics import LoginMetrics
 from logmq.errors import TooManyLogins
 from logmq.limits import LOGIN_FAILURE_TIME_S, LOGINS_WAITING_MAX, PASSWORD_SIZE_MAX
-from logmq.metrics import LoginMetrics
+from logmq.runtime.clock import Clock
 from logmq.security.credentials import Credential, Mechanism
 from logmq.security.failures import Failures
 from logmq.security.hashing import Hashing, KnownPasswords

@@ -12,9 +12,9 @@ import asyncio
 import math
 from collections.abc import Callable
 
-from logmq.clock import Clock
-from logmq.metrics import ThrottleMetrics
-from logmq.pacing import TokenBucket
+from logmq.diagnostics.metrics import ThrottleMetrics
+from logmq.runtime.clock import Clock
+from logmq.runtime.pacing import TokenBucket
 
 BURST_S = 1.0
 """The largest burst, in seconds at the full rate: clients send batches some tens of milliseconds apart."""

@@ -11,7 +11,6 @@ from collections import OrderedDict
 from collections.abc import Hashable
 from ipaddress import IPv6Address, ip_address
 
-from logmq.clock import Clock
 from logmq.limits import (
     LOGIN_FAILURES_A_MINUTE_OF_ADDRESS,
     LOGIN_FAILURES_A_MINUTE_OF_USER,
@@ -20,7 +19,8 @@ from logmq.limits import (
     LOGIN_PLACES_MAX,
     USER_NAME_SIZE_MAX,
 )
-from logmq.pacing import TokenBucket
+from logmq.runtime.clock import Clock
+from logmq.runtime.pacing import TokenBucket
 
 _NETWORK_SIZE = 64
 """Bits of an IPv6 address that identify a customer, who can choose the others freely (RFC 6177)."""

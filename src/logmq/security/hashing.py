@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from logmq.limits import KNOWN_PASSWORDS_MAX
+from logmq.runtime.threads import ThreadPool
 from logmq.security.credentials import Credential
-from logmq.threads import ThreadPool
 
 T = TypeVar("T")
 

@@ -15,11 +15,11 @@ from weakref import WeakValueDictionary
 
 from msgspec import Struct
 
-from logmq.clock import Clock
 from logmq.config import Config
+from logmq.diagnostics.metrics import QuotaMetrics, ThrottleMetrics
 from logmq.errors import InvalidQuota
 from logmq.limits import QUOTA_RATE_MAX, QUOTA_USERS_MAX
-from logmq.metrics import QuotaMetrics, ThrottleMetrics
+from logmq.runtime.clock import Clock
 from logmq.security.buckets import Bucket
 from logmq.storage.engine import Meta
 from logmq.wire.principals import ANONYMOUS, Principal

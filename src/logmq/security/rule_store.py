@@ -8,10 +8,10 @@ from operator import attrgetter
 
 from logmq.errors import InvalidRule, StartupError, TooManyRules
 from logmq.limits import ACL_CHANGES_AT_ONCE_MAX, ACL_COUNT_MAX
+from logmq.runtime.turns import in_turns
 from logmq.security.access_rules import Authorizer
 from logmq.security.rule_filter import EVERY_RULE, RuleFilter
 from logmq.storage.engine import Meta
-from logmq.turns import in_turns
 from logmq.wire.acl import Rule, parse_rule
 
 KIND = "acl"

@@ -7,13 +7,13 @@ import secrets
 from collections.abc import Callable
 from contextlib import suppress
 
-from logmq.clock import Clock
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.metrics import AuditMetrics, LoginMetrics, QuotaMetrics
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import DiskFull, LogMQError, UnknownUser
 from logmq.limits import SECURITY_RELOAD_INTERVAL_S
-from logmq.log_relay import logger
-from logmq.metrics import AuditMetrics, LoginMetrics, QuotaMetrics
-from logmq.problems import ProblemKind, Problems
+from logmq.runtime.clock import Clock
 from logmq.security.access import ALL, NOTHING, Access, Operation, ResourceType, RuledAccess
 from logmq.security.access_rules import AccessRules, Authorizer
 from logmq.security.audit import Audit

@@ -17,9 +17,9 @@ from collections.abc import Awaitable, Callable
 
 from msgspec import Struct
 
-from logmq.clock import Clock
 from logmq.errors import InvalidTokenName, TokenExists, TooManyTokens, UnknownToken, UnknownUser
 from logmq.limits import TOKEN_NAME_SIZE_MAX, USER_TOKENS_MAX
+from logmq.runtime.clock import Clock
 from logmq.security.users import Users
 from logmq.storage.engine import Meta
 

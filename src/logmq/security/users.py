@@ -13,9 +13,9 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from logmq.clock import Clock
 from logmq.errors import InvalidPassword, InvalidUserName, TooManyUsers, UnknownUser, UserExists
 from logmq.limits import PASSWORD_SIZE_MAX, PASSWORD_SIZE_MIN, USER_COUNT_MAX, USER_NAME_SIZE_MAX
+from logmq.runtime.clock import Clock
 from logmq.security.credentials import Credential, Mechanism
 from logmq.security.hashing import Hashing
 from logmq.storage.engine import Meta

@@ -11,7 +11,7 @@ import socket
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.server.sockets import readable
 
 if TYPE_CHECKING:

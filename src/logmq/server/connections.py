@@ -11,16 +11,16 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, cast
 
 from logmq.broker.broker import BrokerCore
-from logmq.clock import Clock
 from logmq.config import Config
-from logmq.loading import import_unfrozen, import_without_hypothesis, loading
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.protocols.client_identity import own_address, session_of
 from logmq.protocols.connection import ClientConnection
 from logmq.protocols.detect import Detector, WireProtocol
 from logmq.protocols.kafka.intake import Intake
 from logmq.protocols.text.connection import TextConnection
 from logmq.protocols.text.gathering import Gatherer
+from logmq.runtime.clock import Clock
+from logmq.runtime.loading import import_unfrozen, import_without_hypothesis, loading
 from logmq.security.security import Security
 from logmq.server.refusal import Addresses, Refusals, RefusingProtocol
 

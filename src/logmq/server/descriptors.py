@@ -10,8 +10,8 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import DESCRIPTOR_RESERVE
-from logmq.log_relay import logger
 
 _log = logger(__name__)
 

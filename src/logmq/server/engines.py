@@ -7,12 +7,12 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack
 from typing import Any, TypeVar
 
-from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import InvalidConfig
-from logmq.log_relay import logger
-from logmq.pacing import Backoff
-from logmq.problems import ProblemKind
+from logmq.runtime.clock import SYSTEM_CLOCK, Clock
+from logmq.runtime.pacing import Backoff
 from logmq.server.descriptors import descriptors_for_files
 from logmq.storage.engine import Engine, LogStore, Meta
 from logmq.storage.local import engine as local

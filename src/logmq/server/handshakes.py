@@ -9,8 +9,8 @@ import asyncio
 import logging
 import socket
 
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import TLS_CLOSE_TIME_MAX_S, TLS_HANDSHAKE_TIME_MAX_S, TLS_HANDSHAKES_MAX
-from logmq.log_relay import logger
 from logmq.protocols.client_identity import client_name, principal_of
 from logmq.protocols.detect import TLS_FIRST_BYTE
 from logmq.server.sockets import readable

@@ -9,8 +9,8 @@ from typing import Protocol
 from msgspec import Struct
 
 from logmq.broker.broker import BrokerCore
-from logmq.clock import Clock
 from logmq.config import Config
+from logmq.runtime.clock import Clock
 from logmq.server.clients import Clients
 from logmq.storage.engine import LogStore
 

@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
-from logmq.background import Tasks
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import REFUSED_SILENCE_MAX_S
-from logmq.log_relay import logger
+from logmq.runtime.background import Tasks
 from logmq.server.handshakes import peek
 from logmq.server.refusal import RefusingProtocol
 

@@ -11,10 +11,10 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
+from logmq.diagnostics.log_format import JsonFormatter, TextFormatter
 from logmq.errors import StartupError
 from logmq.limits import LOGGED_REFUSALS_A_SECOND, LOGGED_REFUSALS_AT_ONCE
-from logmq.log_format import JsonFormatter, TextFormatter
-from logmq.pacing import TokenBucket
+from logmq.runtime.pacing import TokenBucket
 
 
 def configure(level: str, format: str) -> None:

@@ -6,11 +6,11 @@ import ssl
 from contextlib import AsyncExitStack
 
 from logmq.broker.tables.routing import Peering
+from logmq.diagnostics.problems import Problems
 from logmq.peers.handshake import PeerIdentity, certificate_hash
 from logmq.peers.liveness import Liveness
 from logmq.peers.peers import Peers
 from logmq.peers.service import PeerService
-from logmq.problems import Problems
 from logmq.server.tls import TlsContext
 from logmq.storage.engine import Membership
 

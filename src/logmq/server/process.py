@@ -10,10 +10,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
 from time import thread_time
 
-from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.config import Config
-from logmq.loading import own_the_collector
-from logmq.loops import new_loop
+from logmq.runtime.clock import SYSTEM_CLOCK, Clock
+from logmq.runtime.loading import own_the_collector
+from logmq.runtime.loops import new_loop
 from logmq.server.banner import banner_lines
 from logmq.server.descriptors import descriptor_limit, raise_descriptor_limit, with_connections_that_fit
 from logmq.server.host import Started

@@ -9,9 +9,9 @@ from contextlib import AsyncExitStack
 from functools import partial
 
 from logmq.broker.broker import BrokerCore
-from logmq.clock import Clock
 from logmq.config import Config
 from logmq.protocols.detect import WireProtocol
+from logmq.runtime.clock import Clock
 from logmq.security.security import Security
 from logmq.server.connections import Connections
 from logmq.server.handshakes import Handshakes

@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, StartupError
-from logmq.log_relay import logger
 from logmq.server.engines import check_cluster_services
 from logmq.server.handshakes import Handshakes
 from logmq.server.listener import Listener

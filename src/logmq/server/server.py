@@ -23,9 +23,9 @@ from msgspec.structs import replace
 
 from logmq.broker.broker import BrokerCore
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
-from logmq.loading import loading
-from logmq.log_relay import logger
+from logmq.runtime.loading import loading
 from logmq.server.banner import clients_fact, tls_facts
 from logmq.server.clients import Clients
 from logmq.server.engines import EXIT_TAKEN_OVER, lock_directory, maintain, open_engine, unless_stopped

@@ -17,11 +17,11 @@ from pathlib import Path
 from msgspec import Struct
 
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.metrics import TlsMetrics
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import InvalidConfig, StartupError
 from logmq.limits import TLS_CHECK_INTERVAL_S, TLS_EXPIRY_WARNING_S
-from logmq.log_relay import logger
-from logmq.metrics import TlsMetrics
-from logmq.problems import ProblemKind, Problems
 
 _log = logger("logmq.server")
 

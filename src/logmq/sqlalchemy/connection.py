@@ -16,7 +16,7 @@ import sqlalchemy as sa
 
 from logmq.api.outbox import OUTBOX_CLAIM_MS
 from logmq.api.outbox_databases import MYSQL_ISOLATION, may_lack_session, mysql_write, sqlite_write
-from logmq.clock import monotonic
+from logmq.runtime.clock import monotonic
 
 T = TypeVar("T")
 

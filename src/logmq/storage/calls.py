@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable, Generator, Sequence
 from typing import Any
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
-from logmq.log_relay import logger
 from logmq.storage.engine import Append, Appended, AppendResult, RecordStore
 from logmq.storage.waiters import set_outcome
 

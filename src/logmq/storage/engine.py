@@ -17,8 +17,8 @@ from typing import Any, NamedTuple, Protocol
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
+from logmq.diagnostics.metrics import StorageMetrics
 from logmq.errors import LogMQError
-from logmq.metrics import StorageMetrics
 from logmq.model import Bounds, Format, Octets, SettingValue, TopicMetadata, TopicPartition, TopicSettings
 from logmq.records.batches import CONTROL, TRANSACTIONAL, BatchHeader
 from logmq.records.markers import is_commit

@@ -5,7 +5,7 @@ Each engine recognises that release by what it did not store yet, and calls this
 
 from __future__ import annotations
 
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.model import Format
 from logmq.storage.engine import Meta
 

@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar
 
 from logmq.limits import COLD_READ_S, COLD_READS_AT_ONCE, PREFETCH_PARTITIONS_MAX, PREFETCH_SIZE_MAX
+from logmq.runtime.turns import Turns
 from logmq.storage.engine import PlannedRead, RecordStore
-from logmq.turns import Turns
 
 T = TypeVar("T")
 R = TypeVar("R")

@@ -6,8 +6,8 @@ try again at the same offset, and none move on.
 
 from __future__ import annotations
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import Unavailable
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
 from logmq.storage.engine import Chunk
 

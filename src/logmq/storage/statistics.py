@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from logmq.metrics import ClusterMetrics
+from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.model import TopicPartition
 from logmq.wire.status import BackupStatistics, ClusterEvent
 

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
 
 Watcher = Callable[[TopicPartition], None]

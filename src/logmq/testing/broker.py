@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from logmq.api import outbox_testing
-from logmq.arguments import Duration, check_seconds
 from logmq.embedded import broker as embedded
 from logmq.embedded.host import BrokerThread, ProgramHost
 from logmq.testing import jobs
 from logmq.testing.faults import Faults, with_faults
 from logmq.testing.time import MovedClock, MovedLoop
+from logmq.values.arguments import Duration, check_seconds
 
 if TYPE_CHECKING:
     from logmq.api.async_client import AsyncClient

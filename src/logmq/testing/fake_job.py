@@ -21,9 +21,9 @@ from logmq.api.task_queue.current import Attempt, running_attempt
 from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.messages import checked_headers
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
-from logmq.arguments import check_count, checked
-from logmq.clock import SYSTEM_CLOCK
 from logmq.limits import JOB_LOCK_MAX_MS, JOB_RESULT_SIZE_MAX
+from logmq.runtime.clock import SYSTEM_CLOCK
+from logmq.values.arguments import check_count, checked
 from logmq.wire.http.tasks import DEFAULT_GROUP
 from logmq.wire.job_records import new_uuid
 from logmq.wire.jobs import Outcome

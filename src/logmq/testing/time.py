@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from logmq.clock import SYSTEM_CLOCK
 from logmq.embedded.loop import StandardLoop
+from logmq.runtime.clock import SYSTEM_CLOCK
 
 
 class MovedClock:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
 import msgspec
 from msgspec import Struct
 
-from logmq.sources import random_bytes
+from logmq.runtime.sources import random_bytes
 from logmq.wire.celery_messages import call_in
 
 if TYPE_CHECKING:  # the command line does not load the code for batches

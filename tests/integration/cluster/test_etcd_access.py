@@ -22,9 +22,9 @@ from tests.support.certificates import Authority
 from tests.support.ports import refusing_address
 from tests.support.waiting import attempts, eventually
 
+from logmq.diagnostics.metrics import ClusterMetrics
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import StartupError
-from logmq.metrics import ClusterMetrics
-from logmq.problems import ProblemKind, Problems
 from logmq.storage.cluster import etcd_space
 from logmq.storage.cluster.services.etcd import EtcdKeys
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, until_answered

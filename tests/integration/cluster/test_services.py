@@ -14,10 +14,10 @@ from tests.contract import test_store_batches, test_store_contract
 from tests.contract.stores import Bench, lead_all
 from tests.integration.cluster.processes import Etcd, Seaweed
 
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import StartupError
 from logmq.limits import USER_TOKENS_MAX
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.security.rule_filter import EVERY_RULE
 from logmq.security.security import Security
 from logmq.storage.cluster.formats import BROKERS

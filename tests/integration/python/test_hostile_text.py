@@ -13,8 +13,8 @@ import pytest
 from tests.integration.broker import environment, run
 from tests.unit.cli.logmq_command import logmq as command
 
-from logmq.log_format import JsonFormatter, TextFormatter
-from logmq.log_relay import logger
+from logmq.diagnostics.log_format import JsonFormatter, TextFormatter
+from logmq.diagnostics.log_relay import logger
 
 FORGED = "2030-01-01 00:00:00 INFO ok"
 HOSTILE = f"ada\n{FORGED}\r{FORGED}\x1b[2J\x9b2J\u2028{FORGED}"

@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from logmq.log_relay import Logger, logger
+from logmq.diagnostics.log_relay import Logger, logger
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from tests.support.waiting import until
 
 import logmq
 import logmq.testing
-from logmq.loops import running_loop
+from logmq.runtime.loops import running_loop
 
 tenant = ContextVar("tenant", default="nobody")
 

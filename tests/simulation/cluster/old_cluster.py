@@ -20,11 +20,11 @@ from tests.support.clocks import SplitClock
 from tests.unit.protocols.kafka.kafka_session import HeldBroker, Stage, fetch_fields
 from tests.unit.storage.cluster.brokers import Broker, settled
 
-from logmq.checksum import crc32c
 from logmq.limits import CLUSTER_BLOCK_OBJECTS, CLUSTER_PAGE_ENTRIES, CLUSTER_TAIL_EXTENTS
 from logmq.model import TopicPartition
 from logmq.protocols.kafka.intake import Intake
 from logmq.records import frames
+from logmq.records.checksum import crc32c
 from logmq.storage.cluster.formats import Extent, Page, PagedIndex, Totals, encode_page, lane_of
 from logmq.storage.cluster.lane import LaneLog
 from logmq.storage.cluster.paging import page_of

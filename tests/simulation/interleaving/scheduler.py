@@ -18,8 +18,8 @@ from weakref import WeakSet
 
 from tests.simulation.parties import PartyClock, PartyLoop, party_of
 
-from logmq import sources
 from logmq.api.jobs.workers import Workers
+from logmq.runtime import sources
 from logmq.storage.local.checkpointer import Checkpointer, CheckpointPlan
 from logmq.storage.local.committer import Committer
 

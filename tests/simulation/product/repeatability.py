@@ -23,8 +23,8 @@ from logmq.peers import service
 from logmq.peers.routed_appends import LeaderAppends
 from logmq.protocols.connection import ClientConnection
 from logmq.protocols.detect import Detector
+from logmq.runtime.sources import on_this_thread
 from logmq.server.connections import Waiting, load_protocols
-from logmq.sources import on_this_thread
 from logmq.storage.local.log import PartitionLog
 
 _KEPT_IN_SETS = (

@@ -36,7 +36,7 @@ from logmq.api.session.runner import SessionThread
 from logmq.api.task_queue.worker import plan_work
 from logmq.api.work.tasks import TaskExecutor
 from logmq.config import Config
-from logmq.sources import RANDOM, on_this_thread
+from logmq.runtime.sources import RANDOM, on_this_thread
 
 _TIME_MAX_S = 90 * 86_400
 """Later, the loop's time would be a float that is too coarse for its timers."""

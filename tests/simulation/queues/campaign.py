@@ -26,7 +26,7 @@ from logmq.config import Config, SyncMode
 from logmq.errors import LogMQError
 from logmq.limits import QUEUE_RETRY_S
 from logmq.model import QUEUES_TOPIC, TopicPartition
-from logmq.sources import RANDOM
+from logmq.runtime.sources import RANDOM
 from logmq.storage.engine import LogStore, specs_of
 from logmq.storage.local.meta import SqliteMeta, finish_drops
 from logmq.storage.local.recovery.found_topics import find_topics

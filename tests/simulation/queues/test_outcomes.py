@@ -21,7 +21,7 @@ from logmq.api.jobs.worker import JobWorker
 from logmq.broker.queues.core import queue
 from logmq.broker.queues.operations import workers
 from logmq.errors import InvalidJobRequest
-from logmq.sources import RANDOM
+from logmq.runtime.sources import RANDOM
 from logmq.wire.jobs import JobId, JobReport, JobState, Outcome
 
 LOCK_S = 3

@@ -13,7 +13,6 @@ from tests.support.brokers import core_in
 from logmq.broker import compressor
 from logmq.broker.producing.batches import append_of
 from logmq.broker.producing.values import encode_batch
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.config.topics import topic_settings
 from logmq.errors import LogMQError, UnknownPartition
@@ -23,6 +22,7 @@ from logmq.records import batches
 from logmq.records.batches import HEADER_SIZE, Compression
 from logmq.records.compression import CODECS, CannotDecompress, compress, decompress, is_small, shrink, with_codec
 from logmq.records.records import MalformedRecord, encode_values, values
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.engine import Append
 
 SMALL = b"small " * 100

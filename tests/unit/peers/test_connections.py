@@ -14,6 +14,7 @@ import msgspec
 import pytest
 import uvloop
 
+from logmq.diagnostics.problems import Problems
 from logmq.errors import LogMQError, NotLeader, OffsetOutOfRange, PeerUnreachable, RequestError, Unavailable
 from logmq.limits import PEER_HEADER_SIZE_MAX
 from logmq.peers import MAGIC, handshake, peers
@@ -22,7 +23,6 @@ from logmq.peers.link import Procedure
 from logmq.peers.liveness import Liveness
 from logmq.peers.peers import Peers
 from logmq.peers.service import PeerService, Reply
-from logmq.problems import Problems
 from logmq.storage.engine import Node
 from logmq.wire.failures import EncodedError, error_of, failure_of
 

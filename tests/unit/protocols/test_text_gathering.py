@@ -12,11 +12,11 @@ from tests.unit.protocols.text_broker import add_topic, settle, start_broker, st
 from tests.unit.protocols.text_session import Session
 
 from logmq.broker.broker import BrokerCore
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import Throttled
 from logmq.model import Format, TopicPartition
 from logmq.protocols.text.gathering import GATHERED_COUNT_MAX, Gatherer
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.security.access import ALL
 
 T0, U0 = TopicPartition("t", 0), TopicPartition("u", 0)

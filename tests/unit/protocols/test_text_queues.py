@@ -17,10 +17,10 @@ from tests.unit.protocols.text_session import Session
 from tests.unit.protocols.text_user import Client
 
 from logmq.broker.broker import BrokerCore
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import DiskFull
 from logmq.protocols.text.gathering import Gatherer
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.security.rule_filter import EVERY_RULE
 from logmq.wire.jobs import JobState
 

@@ -8,7 +8,7 @@ from tests.support.clocks import MovedClock
 from tests.unit.protocols.text_broker import settle
 from tests.unit.protocols.text_session import Session, connect
 
-from logmq.metrics import ThrottleMetrics
+from logmq.diagnostics.metrics import ThrottleMetrics
 from logmq.security.buckets import Bucket
 
 RATE = 10_000

@@ -15,11 +15,11 @@ from tests.simulation.disk import SimulatedDisk
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.producing.values import append_of, offsets_of
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.config.sync_mode import SYNC_NOTHING
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, AppendResult, Chunk, LogSpec
 from logmq.storage.local.meta import SqliteMeta

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 import pytest
 from tests.support.clocks import MovedClock
 
+from logmq.diagnostics.metrics import AuditMetrics
 from logmq.limits import AUDIT_REFUSALS_A_SECOND, AUDIT_REFUSALS_AT_ONCE
-from logmq.metrics import AuditMetrics
 from logmq.security.audit import Audit
 from logmq.wire.principals import ANONYMOUS, Principal
 

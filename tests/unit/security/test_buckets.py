@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.support.clocks import MovedClock
 
-from logmq.metrics import ThrottleMetrics
+from logmq.diagnostics.metrics import ThrottleMetrics
 from logmq.security.buckets import BURST_S, Bucket
 
 

@@ -10,10 +10,10 @@ import pytest
 from tests.support.security import EntriesInMemory
 from tests.support.waiting import turns
 
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import Unavailable
-from logmq.problems import ProblemKind, Problems
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.security import security as module
 from logmq.security.security import Security
 from logmq.storage.engine import Meta

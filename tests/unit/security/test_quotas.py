@@ -11,9 +11,9 @@ from tests.support.security import EntriesInMemory
 from tests.unit.security.surroundings import SlowEntries
 
 from logmq.config import Config
+from logmq.diagnostics.metrics import QuotaMetrics
 from logmq.errors import InvalidQuota
 from logmq.limits import QUOTA_RATE_MAX
-from logmq.metrics import QuotaMetrics
 from logmq.security import quotas as module
 from logmq.security.quotas import Quota, Quotas
 from logmq.storage.engine import Meta

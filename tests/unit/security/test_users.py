@@ -10,9 +10,9 @@ from tests.support.clocks import MovedClock as SetClock
 from tests.support.security import EntriesInMemory
 from tests.unit.security.surroundings import SlowEntries
 
-from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.errors import InvalidPassword, InvalidUserName, UnknownUser, UserExists
 from logmq.limits import PASSWORD_SIZE_MAX
+from logmq.runtime.clock import SYSTEM_CLOCK, Clock
 from logmq.security.credentials import Credential, Mechanism
 from logmq.security.hashing import Hashing
 from logmq.security.users import Users

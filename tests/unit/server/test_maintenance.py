@@ -8,7 +8,7 @@ from typing import cast
 
 import pytest
 
-from logmq.metrics import StorageMetrics
+from logmq.diagnostics.metrics import StorageMetrics
 from logmq.server.engines import maintain
 from logmq.storage.engine import LogStore
 

@@ -12,10 +12,10 @@ from typing import cast
 import pytest
 from tests.support.certificates import Authority, Pair
 
+from logmq.diagnostics.problems import Problems
 from logmq.errors import PeerUnreachable
 from logmq.peers.calls import LOOK, BoundsRequest, BoundsResponse
 from logmq.peers.service import Reply
-from logmq.problems import Problems
 from logmq.server.peering import make_peering
 from logmq.server.tls import TlsContext, TlsFiles
 from logmq.storage.engine import Membership, Node

@@ -12,8 +12,8 @@ import pytest
 from tests.support.certificates import DAY, Authority, Pair
 
 from logmq.config import Config
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import InvalidConfig, StartupError
-from logmq.problems import ProblemKind, Problems
 from logmq.server.banner import tls_facts
 from logmq.server.tls import TlsContext, TlsFiles, open_tls
 

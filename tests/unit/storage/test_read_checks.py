@@ -14,9 +14,9 @@ from tests.support.wrong_reads import Mistake, misreading, shows_nothing, skips_
 from tests.unit.storage.local.compaction.compacted_log import Writer, batch_of, compact, compacted_bench, records_in
 
 from logmq.broker.tables.table import read_rows
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import OffsetOutOfRange, Unavailable
 from logmq.model import Format
-from logmq.problems import ProblemKind
 from logmq.records.batches import Compression, header_at
 from logmq.records.compacting import gap
 from logmq.storage.cluster.lane import LaneLog

@@ -21,15 +21,15 @@ from logmq.api.job_reports import JobInfo, JobRecord, QueueInfo, QueueSettings, 
 from logmq.api.reading.direct import record_from
 from logmq.api.reading.key_watches import JobWatch
 from logmq.api.record import Receipt, Record, time_of
-from logmq.arguments import check_count, check_number, checked
 from logmq.client.errors import ServerError, TimedOut
 from logmq.client.listings import listed_jobs, listed_queues
 from logmq.client.older_brokers import needing_uuids, refused_as_too_old
-from logmq.clock import monotonic
 from logmq.config.groups import DEAD_LETTER_TOPIC, QUEUE_SETTINGS, for_queue, limit_name
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidJobId, InvalidSetting, LogMQError, UnknownGroup, UnknownQueue
 from logmq.limits import JOB_DELAY_MAX_MS, JOBS_TAKEN_MAX
-from logmq.log_relay import logger
+from logmq.runtime.clock import monotonic
+from logmq.values.arguments import check_count, check_number, checked
 from logmq.wire import job_records
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange

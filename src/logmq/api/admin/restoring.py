@@ -20,12 +20,12 @@ from typing import Any, NamedTuple
 
 from logmq.api.admin.retrying import RetryingCaller
 from logmq.api.waiting import abandonable
-from logmq.background import Tasks
 from logmq.client.listings import listed_schedules
-from logmq.clock import monotonic
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidSetting, LogMQError, NotAuthorized, TopicExists, UnknownTopic
 from logmq.limits import RESTORED_MAX
-from logmq.log_relay import logger
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import monotonic
 from logmq.wire.http.broker import DESCRIBE_BROKER
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsAnswer, GroupSettingsChange

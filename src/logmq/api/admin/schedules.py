@@ -9,10 +9,10 @@ from logmq.api.admin.topics import Admin
 from logmq.api.arguments.values import ValueCodec, bytes_of, header_bytes
 from logmq.api.job_reports import ScheduleInfo
 from logmq.api.record import Receipt, time_of
-from logmq.arguments import checked, seconds_of
 from logmq.client.listings import listed_schedules
 from logmq.client.schedules import set_request
 from logmq.errors import UnknownSchedule
+from logmq.values.arguments import checked, seconds_of
 from logmq.wire.http.schedules import DELETE_SCHEDULE, RUN_SCHEDULE, ScheduleAnswer, check_interval, check_schedule_name
 
 

@@ -12,8 +12,8 @@ from logmq.api.admin.queues import QueueAdmin
 from logmq.api.admin.restoring import KeptTopic
 from logmq.api.admin.topics import Admin
 from logmq.api.record import TopicInfo
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidSetting, NotAuthorized, UnknownGroup, UnknownQueue, UnknownTopic
-from logmq.log_relay import logger
 from logmq.model import Format
 
 _log = logger("logmq.jobs")

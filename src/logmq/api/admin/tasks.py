@@ -17,10 +17,10 @@ from logmq.api.arguments.values import group_name
 from logmq.api.failure_reports import FailureGroup
 from logmq.api.job_reports import FoundJob, TaskInfo, WorkerInfo
 from logmq.api.record import time_of
-from logmq.arguments import check_count, checked
 from logmq.client.older_brokers import needing_records
 from logmq.errors import UnknownGroup
 from logmq.limits import JOB_SEARCH_PAGE_MAX
+from logmq.values.arguments import check_count, checked
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.job_state import as_task_word

@@ -18,14 +18,14 @@ from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.reading.key_watches import KeyWatches
 from logmq.api.record import GroupInfo, GroupPartitionInfo, PartitionInfo, Record, TopicInfo
 from logmq.api.sending.routing import Route
-from logmq.arguments import check_count, check_settings, checked
 from logmq.client.listings import listed_groups, listed_topics
 from logmq.client.records import history_page, key_in_base64, newest_record
 from logmq.config.quantities import parse_size
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import TopicExists, UnknownGroup, UnknownTopic
 from logmq.limits import HTTP_READ_COUNT_MAX
-from logmq.log_relay import logger
 from logmq.model import Format, asks_for_compression, plain_compression_warning
+from logmq.values.arguments import check_count, check_settings, checked
 from logmq.wire.http.broker import LIST_SETTINGS
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.groups import DELETE_GROUP, DESCRIBE_GROUP, SET_OFFSETS, NewOffset, NewOffsets, OffsetAnswer

@@ -8,7 +8,7 @@ from typing import Any, Final, TypeAlias
 
 from logmq.api.arguments.values import Outgoing
 from logmq.api.record import Receipt, Record
-from logmq.arguments import check_count
+from logmq.values.arguments import check_count
 from logmq.wire.conditions import Condition, EndsAt, HasValue, LastIs
 
 

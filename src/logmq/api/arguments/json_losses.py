@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from logmq.arguments import native
+from logmq.values.arguments import native
 
 _UNSEEN = object()
 """Stands for a field that is stored under another name, or in an array. It can only be judged by itself."""

@@ -18,7 +18,7 @@ import msgspec
 from msgspec import inspect
 
 from logmq.api.arguments.json_losses import Loss, fields_of, find_loss, is_secret
-from logmq.arguments import checked, native
+from logmq.values.arguments import checked, native
 
 
 class Conversions(NamedTuple):

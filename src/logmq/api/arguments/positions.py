@@ -10,10 +10,10 @@ from typing import Any, Literal, NamedTuple, TypeAlias
 from logmq.api.arguments.values import milliseconds
 from logmq.api.kafka.cluster import ClusterClient, Layout
 from logmq.api.kafka.requests import LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, Code, check
-from logmq.arguments import native
 from logmq.client.address import Address
 from logmq.client.records import offset_at
 from logmq.errors import OffsetOutOfRange, UnknownPartition
+from logmq.values.arguments import native
 
 _LATEST = -1
 _EARLIEST = -2

@@ -6,12 +6,12 @@ import os
 from collections.abc import Sequence
 from dataclasses import replace
 
-from logmq.arguments import Duration, check_seconds, checked
 from logmq.client.address import Address, Login, parse_address
 from logmq.client.connection import SERVER
 from logmq.client.environment import PASSWORD, PASSWORD_FILE, SERVER_VARIABLE, USER, password_in_environment
 from logmq.records.batches import Compression
 from logmq.records.compression import CODECS
+from logmq.values.arguments import Duration, check_seconds, checked
 
 TIMEOUT_S = 30.0
 """Long enough for a restart, and for a cluster to replace a broker that has died."""

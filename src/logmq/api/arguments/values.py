@@ -13,13 +13,13 @@ import msgspec
 
 from logmq.api.kafka.batches import NULL, VARINTS
 from logmq.api.record import Record, UndecodableMessage
-from logmq.arguments import Duration as Duration  # noqa: PLC0414 - the API's modules take it from here
-from logmq.arguments import check_count, check_seconds, checked, payload_bytes
 from logmq.client.errors import DecodeError
 from logmq.errors import InvalidGroupName
 from logmq.limits import GROUP_NAME_SIZE_MAX, JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS, JOB_PRIORITY_MAX
 from logmq.model import check_topic_name
 from logmq.records import job_headers
+from logmq.values.arguments import Duration as Duration  # noqa: PLC0414 - the API's modules take it from here
+from logmq.values.arguments import check_count, check_seconds, checked, payload_bytes
 
 _NO_HEADERS = b"\x00"
 _EXCLUSIVE_NAME = job_headers.EXCLUSIVE.encode()

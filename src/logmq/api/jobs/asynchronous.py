@@ -19,7 +19,7 @@ from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.session import ClientSession
 from logmq.client.errors import ClientClosed
 from logmq.errors import LogMQError
-from logmq.loops import running_loop
+from logmq.runtime.loops import running_loop
 from logmq.wire.jobs import Outcome
 
 T = TypeVar("T")

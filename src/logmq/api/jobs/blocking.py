@@ -18,9 +18,9 @@ from logmq.api.jobs.worker import JobWorker
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.runner import SessionThread
 from logmq.client.errors import ClientClosed
-from logmq.clock import monotonic
 from logmq.errors import LogMQError
-from logmq.turns import run_now
+from logmq.runtime.clock import monotonic
+from logmq.runtime.turns import run_now
 from logmq.wire.jobs import Outcome
 
 T = TypeVar("T")

@@ -17,8 +17,8 @@ from logmq.api.jobs.state import Hold
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.kafka.direct_link import DirectLink
 from logmq.client.errors import ClientClosed
-from logmq.clock import monotonic
 from logmq.errors import LogMQError
+from logmq.runtime.clock import monotonic
 from logmq.wire.job_messages import JobsRequest, JobsResponse
 
 _TAKES_AFTER_NOTHING = 16

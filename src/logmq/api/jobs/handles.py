@@ -20,12 +20,12 @@ from logmq.api.jobs.worker import JobWorker
 from logmq.api.kafka.link import process_name
 from logmq.api.record import Record, UndecodableMessage
 from logmq.api.session.handles import JobOptions, TopicHandle
-from logmq.arguments import check_count, checked
 from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut, too_old
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import JobFinished, LockLost, LogMQError, MessageTooLarge, UnknownJob
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOB_PROGRESS_SIZE_MAX, JOBS_TAKEN_MAX
-from logmq.log_relay import logger
 from logmq.records import frames
+from logmq.values.arguments import check_count, checked
 from logmq.wire.job_records import identity_in
 from logmq.wire.jobs import Outcome, WorkerProfile, check_release, check_worker
 from logmq.wire.masking import masked_repr

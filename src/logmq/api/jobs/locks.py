@@ -26,12 +26,12 @@ from logmq.api.jobs.state import Hold, WorkerState, keep_ms
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.api.kafka.retry import is_transient
-from logmq.background import Tasks
 from logmq.client.errors import refusal_of
-from logmq.clock import monotonic
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidJobRequest, LogMQError, NotAuthenticated, NotAuthorized
 from logmq.limits import JOBS_ACKNOWLEDGED_MAX, JOBS_TAKEN_MAX
-from logmq.log_relay import logger
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import monotonic
 from logmq.wire.job_messages import JobsRequest
 from logmq.wire.jobs import Ack, Outcome
 

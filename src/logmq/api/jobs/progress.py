@@ -15,8 +15,8 @@ from logmq.api.jobs.cancellations import CancellationWatch
 from logmq.api.jobs.state import ACKS_MAX, Hold
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
-from logmq.background import Tasks
 from logmq.errors import LogMQError, WrongJobState
+from logmq.runtime.background import Tasks
 from logmq.wire.job_messages import JobsRequest
 from logmq.wire.jobs import Ack, Outcome
 

@@ -19,8 +19,8 @@ from bisect import bisect_right
 from collections.abc import Iterable
 from pathlib import Path
 
-from logmq.arguments import checked
 from logmq.limits import JOB_REASON_SIZE_MAX
+from logmq.values.arguments import checked
 
 TRACEBACK_TITLE = "Traceback (most recent call last):\n"
 _OMISSION = "  ...\n"

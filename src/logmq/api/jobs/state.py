@@ -24,11 +24,11 @@ from logmq.api.kafka.batches import RecordOrigin, records_of
 from logmq.api.kafka.retry import is_in_doubt, is_transient
 from logmq.api.record import Record
 from logmq.client.errors import refusal_of
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidJobRequest, JobFinished, LogMQError, MessageTooLarge, UnreadableBatch
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_RESULT_SIZE_MAX, JOBS_TAKEN_MAX, UNANSWERED_TAKES_MAX
-from logmq.log_relay import logger
 from logmq.records import batches
-from logmq.sources import RANDOM
+from logmq.runtime.sources import RANDOM
 from logmq.wire.failures import EncodedError
 from logmq.wire.job_messages import END_OF_STREAM, JobsRequest, JobsResponse, TimeLimit
 from logmq.wire.job_records import identity_in

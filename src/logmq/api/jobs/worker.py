@@ -21,11 +21,11 @@ from logmq.api.kafka.job_links import JobLinks, UnknownRequest
 from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.retry import Retry, is_transient
 from logmq.api.waiting import Changes
-from logmq.background import Tasks
 from logmq.client.errors import ClientError, TimedOut
-from logmq.clock import monotonic
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidJobRequest, LogMQError, NotAuthorized, Unavailable, UnknownTopic
-from logmq.log_relay import logger
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import monotonic
 from logmq.wire.job_messages import JobsRequest, JobsResponse
 from logmq.wire.jobs import Outcome, RunReport, TakeRequest
 

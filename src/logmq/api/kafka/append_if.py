@@ -11,10 +11,10 @@ from typing import NamedTuple
 import msgspec
 
 from logmq.api.kafka.link import KafkaLink
-from logmq.background import Tasks
 from logmq.client.errors import too_old
 from logmq.errors import LogMQError
 from logmq.limits import CONDITIONAL_APPENDS_MAX, MIB
+from logmq.runtime.background import Tasks
 from logmq.wire.conditions import APPEND_IF, AppendIfRequest, AppendIfResponse, AppendOutcome, ConditionalAppend, EndsAt
 
 _IN_FLIGHT_MAX = 2

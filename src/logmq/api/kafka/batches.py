@@ -10,9 +10,9 @@ from operator import add
 from typing import Any, NamedTuple
 
 from logmq.api.record import Record
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import Damaged, LogMQError, UnreadableBatch
 from logmq.limits import DECOMPRESSED_SIZE_MAX, JOB_HEADERS_COMPRESSED_SIZE, JOB_HEADERS_EXPANSION_MAX
-from logmq.log_relay import logger
 from logmq.records import frames
 from logmq.records.batches import (
     CONTROL,

@@ -21,8 +21,8 @@ from logmq.api.kafka.watchdog import SUSPICION_S, Wait, Watchdog
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost, ProtocolViolation, ServerError
 from logmq.client.http_link import HttpLink, RequestRefused
-from logmq.clock import monotonic
 from logmq.errors import LogMQError, UnknownTopic
+from logmq.runtime.clock import monotonic
 
 GROUP, TRANSACTION = 0, 1
 """The kinds of coordinator."""

@@ -40,9 +40,9 @@ from logmq.api.kafka.requests import SASL_AUTHENTICATE, RequestType
 from logmq.api.kafka.watchdog import SUSPICION_S, Wait, Watchdog
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost
-from logmq.clock import monotonic
 from logmq.limits import KIB
-from logmq.loops import running_loop
+from logmq.runtime.clock import monotonic
+from logmq.runtime.loops import running_loop
 from logmq.wire.kafka_reader import MalformedMessage
 
 REST_S = 5.0

@@ -24,7 +24,7 @@ from logmq.api.kafka.watchdog import Wait, Watchdog
 from logmq.client.address import Address, Login
 from logmq.client.errors import CannotConnect, ClientError, ConnectionLost, ProtocolViolation
 from logmq.client.link import IDLE_MAX_S, close_without_loop, reached
-from logmq.clock import monotonic
+from logmq.runtime.clock import monotonic
 from logmq.wire.job_messages import DELIVERY
 from logmq.wire.kafka_reader import MalformedMessage
 

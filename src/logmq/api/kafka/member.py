@@ -18,7 +18,7 @@ from logmq.api.kafka.requests import HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, Cod
 from logmq.api.kafka.retry import Retry, jittered
 from logmq.client.errors import ServerError
 from logmq.errors import LogMQError
-from logmq.sources import uuid4
+from logmq.runtime.sources import uuid4
 
 _JOINING = 0
 _LEAVING = -1

@@ -10,10 +10,10 @@ from typing import TypeVar
 
 from logmq.client.errors import CannotConnect, ConnectionLost, OutcomeUnknown, TimedOut, Unreachable
 from logmq.client.tls import TlsFileUnusable
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, RetriableError, Unavailable
-from logmq.log_relay import logger
-from logmq.pacing import Backoff
-from logmq.sources import random_below
+from logmq.runtime.pacing import Backoff
+from logmq.runtime.sources import random_below
 
 T = TypeVar("T")
 

@@ -15,10 +15,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from logmq.background import Tasks
 from logmq.client.address import Address
-from logmq.clock import monotonic
 from logmq.errors import LogMQError
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import monotonic
 
 SUSPICION_S = 1.0
 """How long a broker may be silent before another one is asked about it, and how long that one has to answer."""

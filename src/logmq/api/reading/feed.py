@@ -28,13 +28,13 @@ from logmq.api.kafka.requests import Code, check
 from logmq.api.kafka.retry import Retry, jittered
 from logmq.api.record import Record
 from logmq.api.waiting import Changes
-from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
 from logmq.client.records import offset_at
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, OffsetOutOfRange, UnknownTopic
 from logmq.limits import MIB
-from logmq.log_relay import logger
+from logmq.runtime.background import Tasks
 from logmq.wire.kafka_reader import MalformedMessage
 
 _log = logger("logmq.client")

@@ -16,11 +16,11 @@ from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.link import process_name
 from logmq.api.kafka.member import GroupMemberClient
 from logmq.api.waiting import Changes
-from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S, GroupMember, connect
 from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError
 from logmq.errors import LogMQError
+from logmq.runtime.background import Tasks
 
 _LEAVE_S = 3.0
 _PROGRAM = "logmq-consume"

@@ -20,10 +20,10 @@ from logmq.api.kafka.member import GroupMemberClient
 from logmq.api.kafka.retry import Retry, jittered
 from logmq.api.reading.feed import NO_FILLING, Filling, PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.waiting import Changes
-from logmq.background import Tasks
 from logmq.client.errors import PartitionLost, TimedOut
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
-from logmq.log_relay import logger
+from logmq.runtime.background import Tasks
 
 _log = logger("logmq.client")
 

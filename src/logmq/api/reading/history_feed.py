@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, TypeAlias
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.reading.feed import NO_FILLING, Filling, PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.record import Record
-from logmq.background import Tasks
+from logmq.runtime.background import Tasks
 from logmq.wire.http.records import cursor_at
 
 ReadPage: TypeAlias = Callable[[int | None, str | None], Awaitable[tuple[list[Record[Any]], str | None]]]

@@ -10,8 +10,8 @@ from typing import Any
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.reading.feed import ReadPlan, RecordFeed
 from logmq.api.record import Record
-from logmq.background import Tasks
 from logmq.errors import LogMQError
+from logmq.runtime.background import Tasks
 
 Report = Callable[[Record[Any] | None], None]
 

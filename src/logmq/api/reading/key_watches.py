@@ -25,11 +25,11 @@ from logmq.api.reading.direct import message_of
 from logmq.api.reading.key_tail import KeyTail
 from logmq.api.record import Record
 from logmq.api.waiting import Changes, abandonable
-from logmq.background import Tasks
 from logmq.client.errors import ClientClosed, TimedOut
-from logmq.clock import monotonic
 from logmq.errors import LogMQError
 from logmq.limits import WATCH_CHANGES_MAX
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import monotonic
 from logmq.wire.key_messages import WATCH_KEYS, NewJobWatch, NewWatch, WatchRequest, WatchResponse
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ from logmq.api.buffer import _Stored
 from logmq.api.sending.sender import Sender
 from logmq.api.waiting import Changes
 from logmq.client.errors import OutcomeUnknown, SendError
-from logmq.clock import monotonic
 from logmq.limits import KIB, MIB
+from logmq.runtime.clock import monotonic
 
 _CHUNK_SIZE = 256 * KIB
 """The caller hands its messages to the sender when they have this size, or after `_LINGER_S`."""

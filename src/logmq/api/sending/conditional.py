@@ -21,10 +21,10 @@ from logmq.api.kafka.requests import INIT_PRODUCER_ID, check
 from logmq.api.kafka.retry import Retry, full_attempt_s, is_in_doubt, is_transient
 from logmq.api.record import Receipt
 from logmq.api.sending.routing import Route
-from logmq.background import Tasks
 from logmq.client.errors import ClientClosed, OutcomeUnknown, ServerError, TimedOut, refusal_of
 from logmq.errors import Conflict, LogMQError, MessageTooLarge
 from logmq.limits import CONDITIONAL_APPENDS_MAX
+from logmq.runtime.background import Tasks
 from logmq.wire.conditions import (
     AppendOutcome,
     Condition,

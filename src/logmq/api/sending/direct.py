@@ -21,7 +21,7 @@ from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.routing import Route
 from logmq.api.sending.sender import Sender
 from logmq.client.errors import CannotConnect, ConnectionLost
-from logmq.clock import monotonic
+from logmq.runtime.clock import monotonic
 from logmq.wire.kafka_reader import MalformedMessage
 
 _POLL_S = 0.005

@@ -14,9 +14,9 @@ from logmq.api.kafka.retry import is_transient
 from logmq.client.address import Address
 from logmq.client.errors import ProtocolViolation
 from logmq.client.http_link import RequestRefused
-from logmq.clock import monotonic
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.model import Format
+from logmq.runtime.clock import monotonic
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.records import SHOW_PARTITIONER
 from logmq.wire.http.topics import DESCRIBE_TOPIC

@@ -34,15 +34,15 @@ from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, full_attempt_s, is_in_do
 from logmq.api.sending.calls import AwaitedSend, DirectAttempt
 from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.routing import Route
-from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed, ConnectionLost, OutcomeUnknown
-from logmq.clock import monotonic
 from logmq.errors import LogMQError, UnknownPartition
 from logmq.limits import KIB, MIB
 from logmq.records import frames
 from logmq.records.batches import Compression
 from logmq.records.records import varint_at
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import monotonic
 from logmq.wire.fencing import TokenRevoked
 from logmq.wire.kafka_reader import MalformedMessage
 

@@ -22,12 +22,12 @@ from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.record import Record
 from logmq.api.sending.sender import Sender
 from logmq.api.waiting import Changes
-from logmq.background import Tasks
 from logmq.client.errors import DecodeError, OutcomeUnknown, ServerError, TimedOut
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.limits import TRANSACTION_TIMEOUT_MAX_MS
-from logmq.log_relay import logger
-from logmq.sources import uuid4
+from logmq.runtime.background import Tasks
+from logmq.runtime.sources import uuid4
 
 _log = logger("logmq.client")
 

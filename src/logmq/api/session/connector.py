@@ -8,8 +8,8 @@ from typing import NamedTuple
 from logmq.api.arguments.settings import seeds_of
 from logmq.api.session.session import ClientSession
 from logmq.api.session.timeouts import session_factory
-from logmq.arguments import Duration
 from logmq.client.address import Address
+from logmq.values.arguments import Duration
 
 
 class ClientArguments(NamedTuple):

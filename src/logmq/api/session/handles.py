@@ -19,8 +19,8 @@ from logmq.api.record import Record
 from logmq.api.sending.buffer import SendBuffer
 from logmq.api.sending.transactions import Draft
 from logmq.api.session.session import ClientSession
-from logmq.arguments import check_count, check_seconds, checked
 from logmq.client.errors import ClientClosed
+from logmq.values.arguments import check_count, check_seconds, checked
 
 if TYPE_CHECKING:
     from logmq.api.admin.schedules import ScheduleAdmin

@@ -7,7 +7,7 @@ import threading
 from contextlib import ExitStack
 from weakref import WeakSet
 
-from logmq.threads import Closing, delays_exit
+from logmq.runtime.threads import Closing, delays_exit
 
 _WAITER = "logmq-exit-clients"
 _ANY_WAITER = "logmq-exit"

@@ -24,10 +24,10 @@ from logmq.api.sending.calls import DirectAttempt
 from logmq.api.session.process import close_with_child
 from logmq.api.session.session import ClientSession, ClientSessions, begin_closing
 from logmq.client.errors import ClientClosed, OutcomeUnknown
-from logmq.clock import monotonic
-from logmq.log_relay import relayed_logging
-from logmq.loops import new_loop
-from logmq.threads import gevent_monkey, is_gevent_hub, refuse_eventlet, unpatched
+from logmq.diagnostics.log_relay import relayed_logging
+from logmq.runtime.clock import monotonic
+from logmq.runtime.loops import new_loop
+from logmq.runtime.threads import gevent_monkey, is_gevent_hub, refuse_eventlet, unpatched
 
 T = TypeVar("T")
 

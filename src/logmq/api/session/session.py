@@ -25,13 +25,13 @@ from logmq.api.sending.routing import Route
 from logmq.api.sending.sender import Sender
 from logmq.api.sending.transactions import TransactionRunner
 from logmq.api.waiting import abandonable, watch_for_ctrl_c
-from logmq.arguments import checked
-from logmq.background import Tasks
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed, PartitionLost
 from logmq.errors import LogMQError, RequestError
 from logmq.records.batches import Compression
-from logmq.threads import shared_property
+from logmq.runtime.background import Tasks
+from logmq.runtime.threads import shared_property
+from logmq.values.arguments import checked
 
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin

@@ -8,9 +8,9 @@ from functools import partial
 from logmq.api.arguments.settings import TIMEOUT_S, check_compression, check_timeout
 from logmq.api.kafka.cluster import ConnectTimeout
 from logmq.api.session.session import ClientSession
-from logmq.arguments import Duration, check_seconds
 from logmq.client.address import Address
-from logmq.clock import SYSTEM_CLOCK
+from logmq.runtime.clock import SYSTEM_CLOCK
+from logmq.values.arguments import Duration, check_seconds
 
 FIRST_CONTACT_S = 5.0
 """A broker on this machine that starts together with the program listens by then. Otherwise nobody has started it."""

@@ -12,7 +12,7 @@ from logmq.api.session.handles import TopicHandle
 from logmq.api.session.session import ClientSession
 from logmq.api.tables.mapping import TableMapping, text_of
 from logmq.api.tables.replica import Replica
-from logmq.arguments import checked
+from logmq.values.arguments import checked
 
 T = TypeVar("T")
 

@@ -14,8 +14,8 @@ from logmq.api.session.handles import TopicHandle
 from logmq.api.session.runner import SessionThread
 from logmq.api.tables.mapping import TableMapping, text_of
 from logmq.api.tables.replica import ChangedKeys, Replica
-from logmq.arguments import checked
 from logmq.client.errors import ClientClosed
+from logmq.values.arguments import checked
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from logmq.api.record import Record
 from logmq.api.tables.source import TURN_RECORD_COUNT
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.partitioner import recency
 
 T = TypeVar("T")

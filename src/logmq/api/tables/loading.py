@@ -21,7 +21,7 @@ from logmq.api.kafka.link import Links
 from logmq.api.record import Record
 from logmq.api.tables.contents import Contents, portions
 from logmq.api.tables.source import Fetched, Source, rotated
-from logmq.clock import monotonic
+from logmq.runtime.clock import monotonic
 
 
 @dataclass(slots=True)

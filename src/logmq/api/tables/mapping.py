@@ -11,7 +11,7 @@ from logmq.api.arguments.values import ValueCodec, bytes_of
 from logmq.api.record import Record
 from logmq.api.session.handles import Key, TopicHandle
 from logmq.api.tables.replica import Replica
-from logmq.clock import monotonic
+from logmq.runtime.clock import monotonic
 
 T = TypeVar("T")
 

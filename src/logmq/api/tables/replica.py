@@ -28,13 +28,13 @@ from logmq.api.tables.contents import Contents
 from logmq.api.tables.loading import Load
 from logmq.api.tables.source import Diverged, Fetched, Source, rotated
 from logmq.api.waiting import Changes
-from logmq.background import Tasks
 from logmq.client.errors import ClientClosed, TimedOut
-from logmq.clock import monotonic
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, RequestError
 from logmq.limits import MOVED_KEYS_GRACE_MS
-from logmq.log_relay import logger
 from logmq.model import Format
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import monotonic
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 
 _log = logger("logmq.client")

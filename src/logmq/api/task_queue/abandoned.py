@@ -21,8 +21,8 @@ import msgspec
 from logmq.api.task_queue.applications import group_of, queue_prefix
 from logmq.api.task_queue.options import SCHEDULE_PREFIX
 from logmq.api.task_queue.schedules import QueueDeclarations, QueueKeys
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import NotAuthorized, UnknownQueue, UnknownSchedule, UnknownTopic
-from logmq.log_relay import logger
 
 if TYPE_CHECKING:
     from logmq.api.task_queue.clients import WorkerClient

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 from logmq.api.arguments.values import topic_name
-from logmq.arguments import checked
+from logmq.values.arguments import checked
 from logmq.wire.http.tasks import DEFAULT_GROUP
 
 _QUEUE = ".queue."

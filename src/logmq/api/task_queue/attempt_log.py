@@ -13,8 +13,8 @@ from contextlib import contextmanager, suppress
 from datetime import timedelta
 from typing import TYPE_CHECKING, NamedTuple
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
-from logmq.log_relay import logger
 from logmq.wire.jobs import Outcome
 from logmq.wire.retries import RetryPolicy, retry_after
 

@@ -11,9 +11,9 @@ from logmq.api.task_queue import worker
 from logmq.api.task_queue.log_setup import LogSetup
 from logmq.api.task_queue.reloading import Reloader
 from logmq.api.work.options import WorkArguments
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.limits import STUCK_TIMEOUT_S
-from logmq.log_relay import logger
 from logmq.wire.http.tasks import queue_name
 
 if TYPE_CHECKING:

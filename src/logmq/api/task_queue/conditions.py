@@ -15,10 +15,10 @@ from uuid import UUID
 from logmq.api.arguments.values import Duration, duration_ms, milliseconds
 from logmq.api.task_queue.keys import Key, key_of
 from logmq.api.task_queue.signature import TaskSignature
-from logmq.arguments import check_count, checked
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_PARENTS_MAX, JOBS_PER_KEY_MAX
-from logmq.log_relay import logger
 from logmq.records import job_headers
+from logmq.values.arguments import check_count, checked
 from logmq.wire.job_records import as_uuid
 
 if TYPE_CHECKING:

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Any
 
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
 from logmq.client.errors import ClientClosed, TimedOut
+from logmq.diagnostics.log_relay import Logger, logger
 from logmq.errors import LogMQError, NotAuthorized, UnknownSchedule
-from logmq.log_relay import Logger, logger
 
 if TYPE_CHECKING:
     from logmq.api.jobs.blocking import Queue

@@ -18,8 +18,8 @@ from logmq.api.task_queue.middleware import Parameters
 from logmq.api.task_queue.options import TaskArguments, TaskOptions, task_options
 from logmq.api.task_queue.registry import Registry
 from logmq.api.task_queue.signature import TaskSignature
-from logmq.clock import SYSTEM_CLOCK
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.wire.job_records import new_uuid
 
 P = ParamSpec("P")

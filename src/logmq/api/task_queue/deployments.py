@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from logmq.clock import monotonic
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.clock import monotonic
 
 if TYPE_CHECKING:
     from logmq.api.jobs.handles import HeldJob

@@ -20,9 +20,9 @@ from logmq.api.task_queue.middleware import Middleware, TaskCall
 from logmq.api.work import calls, django
 from logmq.api.work.child import JobRunner
 from logmq.api.work.signals import is_due_to_signal
-from logmq.clock import monotonic
-from logmq.log_relay import logger
-from logmq.loops import running_loop
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.clock import monotonic
+from logmq.runtime.loops import running_loop
 from logmq.wire.jobs import Outcome
 
 if TYPE_CHECKING:

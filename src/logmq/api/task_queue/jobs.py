@@ -21,12 +21,12 @@ from logmq.api.task_queue.applications import group_of, queue_of
 from logmq.api.task_queue.current import must_be_awaited, running_attempt
 from logmq.api.task_queue.merging import Original, merged_into
 from logmq.api.work import django
-from logmq.arguments import checked
 from logmq.client.errors import ServerError, TimedOut
-from logmq.clock import monotonic
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import JobFinished, LogMQError, UnknownJob, UnknownQueue, UnknownTopic
-from logmq.log_relay import logger
 from logmq.records.job_headers import UNIQUE, read_job_headers
+from logmq.runtime.clock import monotonic
+from logmq.values.arguments import checked
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, as_uuid, identity_in
 from logmq.wire.job_state import TaskState, task_state
 from logmq.wire.jobs import JobId

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import NamedTuple
 
-from logmq.log_format import JsonFormatter, escape_record
+from logmq.diagnostics.log_format import JsonFormatter, escape_record
 
 LEVELS = ("debug", "info", "warning", "error")
 FORMATS = ("text", "json")

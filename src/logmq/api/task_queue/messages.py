@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 from msgspec import Raw, Struct
 
-from logmq.arguments import checked
+from logmq.values.arguments import checked
 
 RESERVED_HEADER_PREFIX = "logmq-"
 """All other headers of a job are the application's own."""

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from logmq.api.task_queue.applications import queue_of
 from logmq.api.task_queue.messages import RESERVED_HEADER_PREFIX
-from logmq.arguments import checked
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
+from logmq.values.arguments import checked
 from logmq.wire.job_records import identity_in
 
 if TYPE_CHECKING:

@@ -14,9 +14,9 @@ from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.conditions import NO_CONDITIONS, JobConditions, KeyRule
 from logmq.api.task_queue.conversion.annotations import signature_of
 from logmq.api.work.rules import JobRules
-from logmq.arguments import check_count, check_seconds, check_several, checked
 from logmq.config.groups import QUEUE_SETTINGS
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_DELAY_MAX_MS
+from logmq.values.arguments import check_count, check_seconds, check_several, checked
 from logmq.wire.http.schedules import check_schedule_name
 from logmq.wire.http.tasks import DEFAULT_GROUP
 

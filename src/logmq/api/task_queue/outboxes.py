@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, Unpack
 from logmq.api.arguments.values import Duration, bytes_of, with_job_headers
 from logmq.api.outbox import Event, Relay, Table, decode_message, encode_message
 from logmq.api.session.handles import Headers, Key, TopicHandle
-from logmq.clock import SYSTEM_CLOCK
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.wire.job_records import new_uuid
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from logmq.api.task_queue.applications import group_of, group_of_application, qu
 from logmq.api.task_queue.options import checked_defaults
 from logmq.api.task_queue.schedules import DeclaredTask, QueueSchedules
 from logmq.api.work import django
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, NotAuthorized
-from logmq.log_relay import logger
 
 if TYPE_CHECKING:
     from logmq.api.outbox import Relay, Unrelayed

@@ -21,11 +21,11 @@ from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.task_queue.signature import TaskSignature
 from logmq.api.work.options import WrongHandler
 from logmq.api.work.rules import JobRules
-from logmq.arguments import check_seconds
 from logmq.client.errors import DecodeError, too_old
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import MessageTooLarge
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_DEPLOYMENT_WAIT_S
-from logmq.log_relay import logger
+from logmq.values.arguments import check_seconds
 from logmq.wire.job_state import missing_task, waiting_for_code
 from logmq.wire.jobs import Outcome
 from logmq.wire.retries import RetryPolicy

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from logmq.api.record import Record
     from logmq.api.task_queue.clients import WorkerClient
     from logmq.api.topic import Topic
-    from logmq.log_relay import Logger
+    from logmq.diagnostics.log_relay import Logger
 
 
 class DeclaredTask(CalledTask, Protocol):

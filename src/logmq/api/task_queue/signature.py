@@ -14,7 +14,7 @@ from logmq.api.task_queue.conversion.secrets import has_secrets
 from logmq.api.task_queue.conversion.values import ValueType
 from logmq.api.task_queue.keys import argument_input
 from logmq.api.task_queue.messages import Call
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.wire.masking import JsonPath
 
 T = TypeVar("T")

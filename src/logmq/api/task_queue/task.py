@@ -14,8 +14,8 @@ from logmq.api.task_queue.enqueueing import BoundTask, bound_for_later, enqueuei
 from logmq.api.task_queue.jobs import ANY_TASK, AsyncTaskJob, TaskJob
 from logmq.api.task_queue.parents import parents_of, parents_of_async
 from logmq.api.topic import Topic
-from logmq.arguments import checked
 from logmq.client.errors import ServerError
+from logmq.values.arguments import checked
 from logmq.wire.job_records import as_uuid
 from logmq.wire.jobs import JobId
 

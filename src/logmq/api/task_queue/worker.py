@@ -30,9 +30,9 @@ from logmq.api.work.options import Label, WorkArguments, WorkOptions, check_hand
 from logmq.api.work.processes import ProcessExecutor
 from logmq.api.work.rules import JobRules
 from logmq.api.work.threads import ThreadExecutor
-from logmq.arguments import check_several, checked
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import WORKER_TASKS_MAX, WORKER_TASKS_SIZE_MAX
-from logmq.log_relay import logger
+from logmq.values.arguments import check_several, checked
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from typing import Any
 
 from logmq.api.jobs import observing
 from logmq.api.work.messages import Logged
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 
 HandlerKey = tuple[str, int]
 """A logger's name, and the position of one of its handlers. That is the same in a spawned child and in its parent."""

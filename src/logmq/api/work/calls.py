@@ -17,7 +17,7 @@ from logmq.api.jobs.handles import HeldJob
 from logmq.api.jobs.state import Hold
 from logmq.api.work import django
 from logmq.api.work.options import wrong_handler
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.wire.jobs import Outcome
 
 J = TypeVar("J", bound=HeldJob[Any])

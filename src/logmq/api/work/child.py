@@ -48,7 +48,7 @@ from logmq.api.work.options import ProcessLimits, WrongHandler
 from logmq.api.work.rules import JobRules
 from logmq.api.work.signals import is_due_to_signal, listening_for_signals
 from logmq.api.work.stacks import Stack, task_stack
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.wire.jobs import Outcome
 
 PROCESS_NAME = "logmq-worker"

@@ -32,9 +32,9 @@ from logmq.api.work.signals import is_due_to_signal
 from logmq.api.work.stacks import Stack, with_stack
 from logmq.api.work.turns import SURPLUS_WAIT_S, Turns
 from logmq.client.errors import ClientClosed, TimedOut
-from logmq.clock import monotonic
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import JOBS_TAKEN_MAX
-from logmq.log_relay import logger
+from logmq.runtime.clock import monotonic
 from logmq.wire.jobs import Outcome
 
 _log = logger("logmq.jobs")

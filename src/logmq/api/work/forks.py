@@ -18,7 +18,7 @@ from typing import TypeVar
 from weakref import WeakSet, finalize
 
 from logmq.api.work.buffers import flush_output
-from logmq.threads import Closing
+from logmq.runtime.threads import Closing
 
 C = TypeVar("C", bound=Closing)
 

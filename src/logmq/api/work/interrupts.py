@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 from logmq.api.work import buffers
 from logmq.api.work.stacks import Stack, stack_between, with_stack
-from logmq.threads import unpatched
+from logmq.runtime.threads import unpatched
 
 _READ_SIZE_MAX = 65536
 

@@ -18,8 +18,8 @@ from logmq.api.jobs.state import Hold, WorkPlan
 from logmq.api.session.handles import GRACE_PERIOD_S, StopEvent, TopicHandle
 from logmq.api.work.contexts import Kept, Lifespan
 from logmq.api.work.rules import JobRules
-from logmq.arguments import check_count, check_seconds, checked
 from logmq.limits import JOBS_TAKEN_MAX, STUCK_TIMEOUT_S
+from logmq.values.arguments import check_count, check_seconds, checked
 
 Label = Callable[[str], str]
 """Gives the name by which an error message refers to an argument. A command passes one that gives its flags."""

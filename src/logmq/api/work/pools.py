@@ -12,7 +12,7 @@ import threading
 from contextlib import suppress
 from typing import Any
 
-from logmq.clock import monotonic
+from logmq.runtime.clock import monotonic
 
 _EXIT_S = 1.0
 """How long thread pools get to finish. There is no telling which of their calls are those of a job."""

@@ -52,11 +52,11 @@ from logmq.api.work.options import WorkOptions, WrongHandler, check_handler
 from logmq.api.work.signals import STOPPED_CODES
 from logmq.api.work.starting import ChildProcess, Start, Starter, StartRetries
 from logmq.api.work.template import TemplateLost
-from logmq.background import Tasks
 from logmq.client.errors import ClientClosed
-from logmq.clock import monotonic
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
-from logmq.log_relay import logger
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import monotonic
 from logmq.wire.jobs import Outcome
 
 if TYPE_CHECKING:

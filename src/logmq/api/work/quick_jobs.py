@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from logmq.api.jobs.state import Hold
 from logmq.api.jobs.stream import GATHER_S
-from logmq.clock import monotonic
+from logmq.runtime.clock import monotonic
 
 
 class QuickJobs:

@@ -18,10 +18,10 @@ from typing import Any, Protocol, cast
 from logmq.api.work import django, forks, interrupts, orphans
 from logmq.api.work.child import PROCESS_NAME, ChildEnds, ChildPlan, main, mark_value
 from logmq.api.work.template import Template
-from logmq.clock import monotonic
-from logmq.log_relay import logger
-from logmq.pacing import Backoff
-from logmq.threads import ThreadPool, gevent_monkey
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.clock import monotonic
+from logmq.runtime.pacing import Backoff
+from logmq.runtime.threads import ThreadPool, gevent_monkey
 
 _log = logger("logmq.jobs")
 

@@ -15,8 +15,8 @@ from logmq.api.work.job_tasks import JobTasks
 from logmq.api.work.options import WorkOptions, WrongHandler, check_handler
 from logmq.api.work.signals import listening_for_signals
 from logmq.api.work.stacks import Stack
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
-from logmq.log_relay import logger
 from logmq.wire.jobs import Outcome
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar
 from typing import Any, ParamSpec, TypeVar
 
-from logmq.threads import ThreadPool
+from logmq.runtime.threads import ThreadPool
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -25,7 +25,7 @@ from logmq.errors import OffsetOutOfRange, UnreadableBatch
 from logmq.limits import READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
-from logmq.turns import Turns
+from logmq.runtime.turns import Turns
 
 _LINKS_MAX = 50_000
 """A key with more records is found by scanning, since every page would follow all of their links again."""

@@ -20,7 +20,7 @@ from logmq.limits import AWAITED_KEYS_SIZE_MAX, DECOMPRESSED_SIZE_MAX, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records import batches
 from logmq.records.records import BatchRecord, decode, record_at
-from logmq.turns import in_thread, in_turns
+from logmq.runtime.turns import in_thread, in_turns
 
 Waiter = Callable[[Newest | None], None]
 """Gets each new record of its key. None means that the feed has ended, so records may be missed from now on."""

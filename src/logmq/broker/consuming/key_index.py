@@ -16,17 +16,17 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from logmq.background import Tasks
 from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.key_links import KeyLinks
 from logmq.broker.consuming.keys import Keys, keys_nowait, keys_of
 from logmq.broker.topic_logs import TopicLogs
-from logmq.clock import Clock
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, UnreadableBatch
 from logmq.limits import KEY_INDEXES_SIZE_MAX, KIB, MIB, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_turns
 from logmq.storage.compaction.latest_keys import LatestKeys
-from logmq.turns import in_turns
 
 _ROUNDS_MAX = 3
 """While records are read, compaction may remove one in favour of a record that has just arrived. So an update goes on

@@ -12,7 +12,6 @@ from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 
-from logmq.background import Tasks
 from logmq.broker.consuming.key_feeds import KeyFeed, KeyFeeds
 from logmq.broker.consuming.key_index import KeyIndexes
 from logmq.broker.consuming.newest import Newest, check_keyed, find_newest
@@ -21,7 +20,8 @@ from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import LogMQError
 from logmq.limits import WATCHER_UNSENT_SIZE_MAX
 from logmq.model import Format
-from logmq.turns import Turns, in_turns
+from logmq.runtime.background import Tasks
+from logmq.runtime.turns import Turns, in_turns
 from logmq.wire.key_messages import KeyNews, WatchResponse
 
 _NEWS_SIZE = 200

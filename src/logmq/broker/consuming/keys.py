@@ -15,7 +15,7 @@ from logmq.records.compacting import keys_in
 from logmq.records.compression import decompress
 from logmq.records.finding import by_signature, offsets_of
 from logmq.records.records import BatchRecord, decode, record_at
-from logmq.turns import Turns, in_thread
+from logmq.runtime.turns import Turns, in_thread
 
 Keys = list[tuple[int, bytes]]
 """Offsets and keys, in the order of the log. Records without a key are left out."""

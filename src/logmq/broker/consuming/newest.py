@@ -16,7 +16,7 @@ from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, UnreadableBatch,
 from logmq.limits import READ_SIZE
 from logmq.model import Bounds, Format, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.partitioner import PARTITIONERS
 
 _FIRST_STEP = 1_000

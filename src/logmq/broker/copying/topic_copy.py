@@ -9,10 +9,10 @@ from logmq.broker.consuming.chunks import read
 from logmq.broker.copying.conversion import Conversion, CopyRange
 from logmq.broker.copying.window import AppendWindow
 from logmq.broker.topic_logs import TopicLogs
-from logmq.clock import Clock
 from logmq.errors import OffsetOutOfRange
 from logmq.limits import MIB
 from logmq.model import TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.storage.engine import Append, Chunk
 
 _READ_SIZE = 1 * MIB

@@ -32,14 +32,14 @@ from logmq.broker.groups.unused import uptime_rows
 from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.tables.coordinators import index_of
 from logmq.broker.topics import Topics
-from logmq.clock import Clock
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import GroupHasMembers, GroupInUse, LogMQError, Throttled, UnknownGroup
 from logmq.limits import GROUP_COUNT_MAX, OFFSETS_EXPIRY_INTERVAL_S
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_turns
 from logmq.storage.engine import Node
-from logmq.turns import in_turns
 
 _log = logger(__name__)
 

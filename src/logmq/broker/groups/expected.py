@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Hashable
 
-from logmq.clock import Clock
+from logmq.runtime.clock import Clock
 
 _JUST_NOW_S = 0.25
 

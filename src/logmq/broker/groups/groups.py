@@ -18,11 +18,11 @@ from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import Router
 from logmq.broker.topics import Topics
-from logmq.clock import Clock
 from logmq.config import Config
 from logmq.errors import DiskFull, NotCoordinator
 from logmq.limits import GROUP_PARTITION_COUNT
 from logmq.model import OFFSETS_TOPIC, TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.storage.engine import LogStore
 
 if TYPE_CHECKING:

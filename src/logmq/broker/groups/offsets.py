@@ -39,8 +39,8 @@ from logmq.broker.tables.table import Table
 from logmq.errors import InvalidGroupName, OffsetsLost
 from logmq.limits import GROUP_NAME_SIZE_MAX
 from logmq.model import TopicPartition
+from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore
-from logmq.turns import in_turns
 
 _RECORD_SIZE_TYPICAL = 100
 

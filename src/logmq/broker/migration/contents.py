@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from logmq.checksum import crc32c
 from logmq.errors import Damaged
 from logmq.model import Format, Octets, TopicPartition
 from logmq.records import batches
+from logmq.records.checksum import crc32c
 from logmq.records.codec import CODECS
 from logmq.storage.compaction.start import from_start
 from logmq.storage.engine import ActiveProducer, Appended, Chunk, LogStore, ProducerBatch, Role

@@ -14,11 +14,11 @@ from contextlib import suppress
 from logmq.broker.consuming.chunks import read
 from logmq.broker.moved_keys.verdicts import LastRecord, Verdicts
 from logmq.broker.topic_logs import TopicLogs
-from logmq.checksum import crc32c
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import COMPACTION_KEYS_MAX, DECOMPRESSED_SIZE_MAX, MOVED_KEYS_MAX, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records import batches
+from logmq.records.checksum import crc32c
 from logmq.records.compression import CannotDecompress
 from logmq.records.records import MalformedRecord, decode
 from logmq.storage.compaction.latest_keys import LatestKeys

@@ -11,10 +11,10 @@ from msgspec import Struct
 
 from logmq.broker.moved_keys.survey import Survey
 from logmq.broker.topic_logs import TopicLogs
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
-from logmq.log_relay import logger
 from logmq.model import TopicMetadata, TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.storage.compaction.outdated import Pause
 from logmq.storage.moved_keys import NONE_MOVED, MovedKeys
 

@@ -29,7 +29,6 @@ from logmq.broker.producing.verdicts import Judge, conflict_with
 from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.tables.routing import served
 from logmq.broker.topic_logs import TopicLogs
-from logmq.clock import Clock
 from logmq.errors import (
     Conflict,
     KeyInSeveralPartitions,
@@ -44,9 +43,10 @@ from logmq.limits import CONDITION_OUTCOMES_MAX, CONDITION_WAIT_MAX_S, DECOMPRES
 from logmq.model import Format, TopicMetadata, TopicPartition, TopicSettings
 from logmq.records.batches import InvalidBatch, headers
 from logmq.records.records import BatchRecord, decode
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.engine import Append, Appended, Guard, Node, ProducerBatch
 from logmq.storage.guards import Overtaken
-from logmq.turns import in_turns, uninterrupted
 from logmq.wire.conditions import ConditionalAppend, EndsAt, HasValue, KeyCondition, LastIs, Stored
 
 K = TypeVar("K")

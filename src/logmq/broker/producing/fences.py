@@ -12,11 +12,11 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from logmq.background import Tasks
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import LogMQError, Throttled
 from logmq.model import TopicMetadata, TopicPartition
-from logmq.sources import random_bytes
+from logmq.runtime.background import Tasks
+from logmq.runtime.sources import random_bytes
 from logmq.storage.engine import Append, Appended, AppendResult, Guard, LogStore
 from logmq.storage.guards import Overtaken
 from logmq.wire.fencing import TOKEN_SIZE, TokenRevoked, TokensRequest, TokensResponse

@@ -17,11 +17,11 @@ from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.key_index import KeyIndexes
 from logmq.broker.consuming.keys import keys_of
 from logmq.broker.topic_logs import TopicLogs
-from logmq.clock import Clock
 from logmq.errors import LogMQError, UnreadableBatch
 from logmq.limits import KIB, PARTITIONER_TOPICS_MAX
 from logmq.model import Format, TopicMetadata, TopicPartition
-from logmq.turns import in_turns
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_turns
 from logmq.wire.partitioner import PARTITIONERS, KeyHash, crc32_partition_of, has_placed, partition_of
 
 _PARTITION_COUNT = 8

@@ -5,8 +5,8 @@ from __future__ import annotations
 from threading import Lock
 from typing import Protocol
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidTimestamp, KeyMissing, LogMQError, MessageTooLarge, ValuesOnly
-from logmq.log_relay import logger
 from logmq.model import TopicMetadata
 
 _log = logger(__name__)

@@ -16,8 +16,8 @@ from logmq.broker.registry.settings import SubjectConfig
 from logmq.broker.registry.table import RegistryTable, Schema
 from logmq.errors import RegistryError, RetriableError, shown
 from logmq.limits import REGISTRY_CACHE_SIZE
+from logmq.runtime.turns import in_turns
 from logmq.schemas.limits import CALL_TIME_MAX_S, REFERENCES_MAX, SCHEMA_SIZE_MAX
-from logmq.turns import in_turns
 from logmq.wire.http.registry import ErrorCode, Reference
 
 _TYPE_SIZE_MAX = 100

@@ -9,10 +9,10 @@ from msgspec import Struct
 
 from logmq.broker.registry.ids import clock_id, wait_ms
 from logmq.broker.registry.table import NextId, RegistryTable, Row, Schema, Setting, size_of
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import RegistryError
 from logmq.limits import MIB, REGISTRY_PER_OWNER_SIZE_MAX, REGISTRY_SIZE_MAX
-from logmq.log_relay import logger
+from logmq.runtime.clock import Clock
 from logmq.storage.engine import Meta
 from logmq.wire.http.registry import NUMBER_MAX, ErrorCode
 

@@ -13,7 +13,7 @@ from logmq.broker.registry.contents import Content
 from logmq.broker.registry.table import RegistryTable, Schema, Version
 from logmq.errors import RegistryError
 from logmq.limits import MIB, REGISTRY_PAGE_SIZE_MAX
-from logmq.turns import Turns, in_turns
+from logmq.runtime.turns import Turns, in_turns
 from logmq.wire.http.registry import LATEST, ErrorCode
 
 

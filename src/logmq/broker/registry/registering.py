@@ -20,7 +20,7 @@ from logmq.broker.registry.lookups import Found
 from logmq.broker.registry.settings import IMPORT, SubjectConfig
 from logmq.broker.registry.table import WRITING, Deleted, RegistryTable, Row, Schema, Version
 from logmq.errors import RegistryError, RetriableError
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.http.registry import LATEST, NUMBER_MAX, ErrorCode
 
 

@@ -19,12 +19,12 @@ from logmq.broker.registry.table import GLOBAL, WRITING, RegistryTable, Setting,
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed, served
 from logmq.broker.topic_logs import TopicLogs
-from logmq.clock import Clock
 from logmq.errors import RegistryError, RequestError, RetriableError, UnknownTopic
 from logmq.limits import REGISTRY_CACHE_S, REGISTRY_CACHE_SIZE, REGISTRY_ROW_SIZE
 from logmq.model import SCHEMAS_TOPIC, TopicPartition
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore, Meta
-from logmq.turns import in_turns
 from logmq.wire.http.registry import LATEST
 
 _PARTITION = TopicPartition(SCHEMAS_TOPIC, 0)

@@ -20,11 +20,11 @@ from msgspec import Struct
 
 from logmq.broker.registry.contents import Content
 from logmq.broker.tables.table import Table
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import REGISTRY_ROW_SIZE
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
+from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore
-from logmq.turns import in_turns
 
 _log = logger(__name__)
 

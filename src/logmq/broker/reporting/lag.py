@@ -16,7 +16,7 @@ from logmq.broker.reporting.snapshots import TURN_PARTITION_COUNT, Snapshot, Sna
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import InvalidTopicName, UnknownTopic
 from logmq.model import Format, TopicPartition
-from logmq.turns import Turns
+from logmq.runtime.turns import Turns
 
 
 class Lag(NamedTuple):

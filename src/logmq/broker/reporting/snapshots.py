@@ -12,8 +12,8 @@ from typing import NamedTuple
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import InvalidTopicName, NotLeader, PartitionUnreadable, UnknownPartition, UnknownTopic
 from logmq.model import Bounds, TopicMetadata, TopicPartition
+from logmq.runtime.turns import in_turns
 from logmq.storage.statistics import LogStatistics
-from logmq.turns import in_turns
 
 TURN_PARTITION_COUNT = 500
 """Partitions looked up or described before other clients get their turn, in some 3 ms."""

@@ -19,7 +19,6 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Protocol
 
-from logmq.background import Tasks
 from logmq.broker.producer_ids import OutboxProducer
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.placement import KeyPlacement
@@ -30,13 +29,14 @@ from logmq.broker.tables.coordinators import index_of
 from logmq.broker.tables.table import write_together
 from logmq.broker.topic_logs import TopicLogs
 from logmq.broker.topics import may_have_had_id
-from logmq.clock import DATE_CHANGE_MIN_MS, Clock
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError, ProducerError, RequestError, Throttled, UnknownTopic
 from logmq.limits import KIB, SCHEDULE_CLOCK_CHECK_S, SCHEDULE_RETRY_S
-from logmq.log_relay import logger
 from logmq.model import Format, TopicMetadata, TopicPartition
-from logmq.problems import ProblemKind
 from logmq.records.batches import NO_PRODUCER
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import DATE_CHANGE_MIN_MS, Clock
 from logmq.storage.calls import all_stored, wait_for_capacity
 
 _log = logger(__name__)

@@ -17,12 +17,12 @@ from logmq.broker.schedules.table import Definition, Deleted, Entry, Schedule, S
 from logmq.broker.schedules.timing import Cron
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed, served
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import RequestError, RetriableError, TooManySchedules, UnknownSchedule, UnknownTopic
 from logmq.limits import MIB, SCHEDULES_MAX, SCHEDULES_PER_OWNER_MAX, SCHEDULES_PER_OWNER_SIZE_MAX, SCHEDULES_SIZE_MAX
-from logmq.log_relay import logger
 from logmq.model import SCHEDULES_TOPIC, TopicPartition
+from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore
-from logmq.turns import in_turns
 from logmq.wire.http.records import HeaderAnswer, field_of
 from logmq.wire.http.schedules import ScheduleAnswer, ScheduleMessage
 

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from logmq.broker.schedules.timing import Timing
 from logmq.broker.tables.table import Table
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.model import TopicPartition
 from logmq.records.job_headers import Headers
 from logmq.storage.engine import LogStore

@@ -15,12 +15,12 @@ from logmq.broker.streams.state import DurableStream, Row
 from logmq.broker.streams.table import TABLE, StreamTable
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.topic_logs import TopicLogs
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError, NotLeader, UnknownTopic
 from logmq.limits import STREAM_EXPIRY_INTERVAL_S
-from logmq.log_relay import logger
 from logmq.model import TopicMetadata, TopicPartition
-from logmq.problems import ProblemKind
+from logmq.runtime.clock import Clock
 from logmq.storage.engine import LogStore, Node
 
 _log = logger(__name__)

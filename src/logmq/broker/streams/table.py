@@ -11,9 +11,9 @@ import msgspec
 from logmq.broker.streams.state import DurableStream, ProducerRow, Row, StreamProducer
 from logmq.broker.tables.table import Table, write_together
 from logmq.broker.topic_logs import TopicLogs
-from logmq.clock import Clock
 from logmq.limits import STREAM_PRODUCERS_MAX
 from logmq.model import STREAMS_TOPIC, TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, LogStore
 

@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 from logmq.broker.tables.gaps import is_accepted, wait_for_rows
 from logmq.broker.tables.table import Table
 from logmq.broker.topics import Topics
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import CoordinatorLoading, Damaged, LogMQError, NotCoordinator, NotLeader, TopicExists, UnknownTopic
 from logmq.limits import GROUP_LOAD_RETRY_S
-from logmq.log_relay import logger
 from logmq.model import Format, TopicPartition
-from logmq.problems import ProblemKind
 from logmq.storage.engine import LogStore
 from logmq.storage.waiters import set_outcome
 

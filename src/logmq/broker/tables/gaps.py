@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Sequence
 
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import Damaged, LogMQError
 from logmq.limits import TABLE_RECHECK_S
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
-from logmq.problems import ProblemKind
 from logmq.storage.engine import LogStore
 
 _log = logger(__name__)

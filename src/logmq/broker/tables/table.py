@@ -16,15 +16,15 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterab
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, Generic, TypeVar
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import Damaged, LogMQError, NotCoordinator, TableIncomplete
 from logmq.limits import OFFSETS_LOG_SIZE_MIN, READ_SIZE
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
 from logmq.records import frames
+from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, Appended, LogStore
 from logmq.storage.read_checks import check_next_frames
-from logmq.turns import in_turns, uninterrupted
 
 _log = logger(__name__)
 

@@ -29,7 +29,7 @@ from logmq.errors import (
 )
 from logmq.model import TopicPartition
 from logmq.records.batches import with_producer
-from logmq.sources import uuid4
+from logmq.runtime.sources import uuid4
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, Appended, LogStore, ProducerBatch, RecordStore, Role
 

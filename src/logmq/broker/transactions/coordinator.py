@@ -14,7 +14,6 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from logmq.background import Tasks
 from logmq.broker.transactions.ending import Endings
 from logmq.broker.transactions.table import Forgotten, TransactionTable
 from logmq.broker.transactions.transaction import (
@@ -28,7 +27,7 @@ from logmq.broker.transactions.transaction import (
     prepared,
     renewed,
 )
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import (
     InvalidTransactionState,
     InvalidTransactionTimeout,
@@ -43,9 +42,10 @@ from logmq.limits import (
     TRANSACTION_TIMEOUT_MAX_MS,
     TRANSACTIONAL_ID_COUNT_MAX,
 )
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
-from logmq.turns import in_turns
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_turns
 
 _log = logger(__name__)
 

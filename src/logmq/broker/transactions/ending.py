@@ -17,12 +17,12 @@ from logmq.broker.tables.table import Change, write_together
 from logmq.broker.topics import Topics
 from logmq.broker.transactions.table import TransactionTable
 from logmq.broker.transactions.transaction import TransactionState, completed
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidTransactionState, LogMQError, ProducerFenced, RequestError
 from logmq.limits import TRANSACTION_RETRY_S
-from logmq.log_relay import logger
 from logmq.model import OFFSETS_TOPIC, Format, TopicPartition
 from logmq.records.markers import NO_SEQUENCE, encode_marker
+from logmq.runtime.clock import Clock
 from logmq.storage.engine import Append, Appended, AppendResult, LogStore, ProducerBatch, RecordStore, Role
 
 _log = logger(__name__)

@@ -18,18 +18,18 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import NamedTuple
 
-from logmq.background import Tasks
 from logmq.broker.groups.groups import Groups
 from logmq.broker.transactions.ending import marker_append
 from logmq.broker.transactions.table import Forgotten, TransactionTable
 from logmq.broker.transactions.transaction import TransactionState
 from logmq.broker.transactions.transactions import Participant, Transactions
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import Damaged, LogMQError, UnknownTopic
 from logmq.limits import DOUBTFUL_TRANSACTION_WAIT_S, HANGING_CHECK_INTERVAL_S, READ_SIZE
-from logmq.log_relay import logger
 from logmq.model import TRANSACTIONS_TOPIC, TopicPartition
 from logmq.records.markers import NO_SEQUENCE
+from logmq.runtime.background import Tasks
+from logmq.runtime.clock import Clock
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import LogStore, ProducerBatch, Role
 

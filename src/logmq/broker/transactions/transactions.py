@@ -17,12 +17,12 @@ from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import Router, routed, served
 from logmq.broker.topics import Topics
 from logmq.broker.transactions.transaction import ProducerIdentity, TransactionState
-from logmq.clock import Clock
 from logmq.errors import LogMQError, RequestError, shown
 from logmq.limits import GROUP_PARTITION_COUNT, PEER_CALL_TIME_MAX_S, TRANSACTIONAL_ID_SIZE_MAX
 from logmq.model import TRANSACTIONS_TOPIC, Format, TopicPartition
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore, RecordStore
-from logmq.turns import in_turns
 
 if TYPE_CHECKING:
     from logmq.broker.transactions.coordinator import TransactionCoordinator

@@ -74,7 +74,7 @@ class _Directory:
             raise UnreadableDirectory(f"{self.path} is not a LogMQ data directory: it holds no {META}")
 
     async def topic_names(self) -> list[str]:
-        from logmq.clock import SYSTEM_CLOCK  # noqa: PLC0415
+        from logmq.runtime.clock import SYSTEM_CLOCK  # noqa: PLC0415
         from logmq.storage.local.files import Directory  # noqa: PLC0415
         from logmq.storage.local.meta import SqliteMeta  # noqa: PLC0415
         from logmq.storage.local.names import META  # noqa: PLC0415

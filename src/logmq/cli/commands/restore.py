@@ -15,7 +15,7 @@ from logmq.cli.exits import ExitCode
 from logmq.cli.options import PATH, settings_option
 from logmq.cli.storage_options import DATA_DIR
 from logmq.client.address import Address
-from logmq.clock import SYSTEM_CLOCK
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.server.descriptors import raise_descriptor_limit
 from logmq.storage.local.backup import restore as restoring
 from logmq.storage.local.confirmation import waiting_message

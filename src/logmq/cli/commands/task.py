@@ -37,11 +37,11 @@ from logmq.client.address import Address
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.listings import needing_http
 from logmq.client.older_brokers import needing_records
-from logmq.clock import monotonic
 from logmq.config.groups import is_task_queue
 from logmq.errors import InvalidJobId, UnknownGroup, UnknownJob
-from logmq.escaping import visible_line
 from logmq.records.job_headers import AFTER, UNIQUE
+from logmq.runtime.clock import monotonic
+from logmq.values.escaping import visible_line
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.decoding import decode_answer

@@ -18,7 +18,7 @@ from logmq.cli.terminal import print_json, print_table
 from logmq.client.address import Address
 from logmq.client.blocking import Client
 from logmq.client.replies import UserSummary
-from logmq.clock import SYSTEM_CLOCK
+from logmq.runtime.clock import SYSTEM_CLOCK
 
 if TYPE_CHECKING:
     from logmq.config import Config

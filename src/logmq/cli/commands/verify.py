@@ -17,9 +17,9 @@ import click
 from logmq.cli.exits import ExitCode
 from logmq.cli.options import OutputFormat, format_option
 from logmq.cli.storage_options import data_dir_option
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import UnreadableDirectory
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.engine import LogSpec, specs_of
 from logmq.storage.local.files import Directory
 from logmq.storage.local.meta import SqliteMeta

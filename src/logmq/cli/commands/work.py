@@ -23,7 +23,6 @@ from logmq.api.work.dispatcher import Dispatcher, Executor
 from logmq.api.work.first_process import run_under_init
 from logmq.api.work.options import WorkOptions, work_options
 from logmq.api.work.tasks import task_handles
-from logmq.background import Tasks
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.exits import ExitCode
 from logmq.cli.http_only import is_http_only
@@ -37,6 +36,7 @@ from logmq.client.address import Address
 from logmq.client.errors import TimedOut
 from logmq.errors import JobFinished, LockLost, StartupError, UnknownJob
 from logmq.limits import JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOBS_TAKEN_MAX
+from logmq.runtime.background import Tasks
 from logmq.wire.jobs import Outcome
 
 _CONCURRENCY_MAX = 1_000

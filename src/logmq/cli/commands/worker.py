@@ -26,7 +26,7 @@ from logmq.cli.exits import ExitCode
 from logmq.cli.options import CountParameter, Quantity, argument, parse_seconds
 from logmq.client.errors import CannotConnect, ProtocolViolation
 from logmq.config.quantities import parse_size
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 
 _log = logger("logmq.worker")
 

@@ -16,8 +16,8 @@ from django.db import OperationalError, connections
 
 from logmq.api.outbox_databases import MYSQL_ISOLATION, SQLITE_RETRY_S, is_sqlite_locked, mysql_write, sqlite_write
 from logmq.api.work.django import lending
-from logmq.clock import monotonic
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.clock import monotonic
 
 _log = logger("logmq.outbox")
 

@@ -16,10 +16,10 @@ from urllib.parse import quote
 
 import msgspec
 
-from logmq.clock import Clock
 from logmq.limits import REGISTRY_FAILURE_KEPT_S
 from logmq.payloads.budget import UndecodablePayload
 from logmq.payloads.registry.site import NotThere, RegistryUnreachable, Site
+from logmq.runtime.clock import Clock
 from logmq.wire.http.registry import Reference, SchemaAnswer
 
 _SERIALIZED = "format=serialized"

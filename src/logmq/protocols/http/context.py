@@ -13,10 +13,10 @@ from starlette.requests import HTTPConnection
 from logmq.broker.broker import BrokerCore
 from logmq.broker.producing.partitioner import Partitioner
 from logmq.broker.reporting.counts import GapCache, RecordCounter
-from logmq.clock import Clock
 from logmq.config import Config
 from logmq.limits import HTTP_SEARCHES_MAX
 from logmq.protocols.http.access.logins import Logins
+from logmq.runtime.clock import Clock
 from logmq.security.security import Security
 
 if TYPE_CHECKING:

@@ -10,12 +10,12 @@ from uvicorn.config import Config as UvicornConfig
 from uvicorn.server import ServerState
 
 from logmq.broker.broker import BrokerCore
-from logmq.clock import Clock
 from logmq.config import Config
 from logmq.protocols.http.app import make_app
 from logmq.protocols.http.connection.connection import HttpConnection
 from logmq.protocols.http.connection.websocket import SocketConnection
 from logmq.protocols.http.context import HttpContext
+from logmq.runtime.clock import Clock
 from logmq.security.security import Security
 
 _DRAIN_POLL_S = 0.02

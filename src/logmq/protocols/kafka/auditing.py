@@ -7,8 +7,8 @@ from kio.schema.errors import ErrorCode
 from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.messages import Fields
+from logmq.runtime.turns import in_turns
 from logmq.security.audit import ActorBefore
-from logmq.turns import in_turns
 from logmq.wire.principals import Principal
 
 _REFUSALS = frozenset(

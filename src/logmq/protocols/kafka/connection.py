@@ -23,10 +23,9 @@ from typing import Any, TypeVar, cast
 from msgspec import Struct
 from msgspec.structs import replace
 
-from logmq.clock import Clock
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import KAFKA_SMALL_REQUEST_SIZE, KIB, LOGIN_REQUEST_SIZE_MAX, LOGIN_TIME_MAX_S, READ_SIZE
-from logmq.log_relay import logger
 from logmq.protocols.connection import ClientConnection, Overdue
 from logmq.protocols.kafka.api import (
     FETCH,
@@ -43,6 +42,7 @@ from logmq.protocols.kafka.dispatch import Answer, Later, LongPoll, Response, an
 from logmq.protocols.kafka.framing import BadFrame, Frame, Frames
 from logmq.protocols.kafka.intake import Intake, Reservation
 from logmq.protocols.kafka.messages import MalformedKafkaRequest
+from logmq.runtime.clock import Clock
 from logmq.security.buckets import Bucket
 from logmq.security.freshness import Freshness
 from logmq.wire.conditions import APPEND_IF

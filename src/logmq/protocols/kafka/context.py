@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from logmq.broker.broker import BrokerCore
-from logmq.clock import Clock
 from logmq.config import Config
 from logmq.model import TopicPartition
 from logmq.protocols.administration import catch_up
@@ -16,6 +15,7 @@ from logmq.protocols.kafka.former_members import FormerMember
 from logmq.protocols.kafka.outlet import Outlet
 from logmq.protocols.kafka.repeats import Repeats
 from logmq.protocols.kafka.sasl import Sasl
+from logmq.runtime.clock import Clock
 from logmq.security.access import Access
 from logmq.security.security import Security
 from logmq.security.session import Session

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from kio.schema.errors import ErrorCode
 
-from logmq.metrics import RequestMetrics
+from logmq.diagnostics.metrics import RequestMetrics
 from logmq.protocols.kafka.api import APIS, OWN_APIS
 from logmq.protocols.kafka.auditing import audit_error
 from logmq.protocols.kafka.context import KafkaContext

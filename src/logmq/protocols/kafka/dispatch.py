@@ -11,8 +11,8 @@ from typing import Any, Protocol, TypeAlias
 
 from kio.schema.errors import ErrorCode
 
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import KIB
-from logmq.log_relay import logger
 from logmq.protocols.kafka.api import API_VERSIONS, APIS, OWN_APIS
 from logmq.protocols.kafka.auditing import audit_done
 from logmq.protocols.kafka.context import KafkaContext

@@ -28,12 +28,12 @@ from logmq.records import batches
 from logmq.records.batches import Compression
 from logmq.records.compacting import gap
 from logmq.records.compression import CannotDecompress, decompress, with_codec
+from logmq.runtime.turns import Turns
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.compaction.start import from_start
 from logmq.storage.engine import Aborted, Chunk, PlannedRead
 from logmq.storage.prefetching import Prefetcher
 from logmq.storage.read_checks import wrong_read
-from logmq.turns import Turns
 
 ZSTD_SINCE = 10
 TURN_PARTITION_COUNT = 200

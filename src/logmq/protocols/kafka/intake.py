@@ -17,7 +17,6 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 
-from logmq.clock import Clock
 from logmq.limits import (
     KAFKA_LARGE_REQUEST_SIZE,
     KAFKA_RECEIVE_SILENCE_MAX_S,
@@ -25,6 +24,7 @@ from logmq.limits import (
     KAFKA_SMALL_REQUEST_SIZE,
 )
 from logmq.protocols.kafka.framing import BufferPool
+from logmq.runtime.clock import Clock
 
 _CHECK_INTERVAL_S = 1.0
 

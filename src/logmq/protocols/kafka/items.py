@@ -12,7 +12,7 @@ from logmq.errors import LogMQError
 from logmq.limits import ADMIN_ITEMS_MAX
 from logmq.protocols.kafka.errors import ApiError, code_of
 from logmq.protocols.kafka.messages import Fields
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)

@@ -23,11 +23,11 @@ from typing import Any, cast
 
 from msgspec import Struct
 
-from logmq.background import Tasks
 from logmq.errors import InvalidJobRequest, JobFinished, LockLost, LogMQError, RequestError
 from logmq.limits import JOB_LOCK_MIN_MS, JOBS_KEPT_MAX
 from logmq.protocols.jobs import require_work
 from logmq.protocols.kafka.context import KafkaContext
+from logmq.runtime.background import Tasks
 from logmq.wire.job_messages import TimeLimit
 from logmq.wire.jobs import LOCK_AND_OUTCOME, Ack, Outcome, Taken
 

@@ -12,7 +12,7 @@ from logmq.errors import LogMQError, UnknownTopic
 from logmq.protocols.kafka.configs import Resource
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.topic_ids import find_name
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 
 Named: TypeAlias = tuple[str | UUID, int]
 """The name or the id of a topic, and the highest index among its partitions in a request."""

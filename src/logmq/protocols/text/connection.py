@@ -24,8 +24,8 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from logmq.broker.broker import BrokerCore
-from logmq.clock import Clock
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.limits import (
     COMMAND_LINE_SIZE_MAX,
@@ -34,7 +34,6 @@ from logmq.limits import (
     LOGIN_TIME_MAX_S,
     READ_SIZE,
 )
-from logmq.log_relay import logger
 from logmq.protocols.client_identity import client_name, session_of
 from logmq.protocols.connection import ClientConnection, Overdue
 from logmq.protocols.ingest import ClientOrigin
@@ -70,6 +69,7 @@ from logmq.protocols.text.requests import (
     Send,
     Take,
 )
+from logmq.runtime.clock import Clock
 from logmq.security.access import Access
 from logmq.security.security import Security
 from logmq.security.session import Session

@@ -21,13 +21,13 @@ from msgspec import Struct
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.producing.values import append_of, offsets_of
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.limits import COMMAND_LINE_SIZE_MAX
-from logmq.log_relay import logger
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.text.answers import acks, code_of, error_line
 from logmq.protocols.text.runs import PREFIX_SIZE_MAX, target
+from logmq.runtime.clock import Clock
 from logmq.security.access import Access, Operation, ResourceType
 from logmq.storage.engine import Appending
 

@@ -37,9 +37,9 @@ from logmq.protocols.text.requests import (
     Reject,
     Retry,
 )
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
 from logmq.security.rule_filter import exactly
-from logmq.turns import in_turns
 
 if TYPE_CHECKING:
     from logmq.broker.groups.reports import GroupOverview, MemberReport

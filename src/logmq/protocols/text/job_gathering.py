@@ -23,9 +23,9 @@ from typing import NamedTuple, Protocol
 from msgspec import Struct
 
 from logmq.broker.broker import BrokerCore
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.limits import COMMAND_LINE_SIZE_MAX, JOBS_TAKEN_MAX
-from logmq.log_relay import logger
 from logmq.protocols.jobs import give_back, is_open_for, require_work
 from logmq.protocols.text.answers import OK, code_of, error_line
 from logmq.protocols.text.commands import parse_line

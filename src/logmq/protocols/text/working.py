@@ -11,9 +11,9 @@ from base64 import b64encode
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.limits import KIB
-from logmq.log_relay import logger
 from logmq.protocols.jobs import ack_of, give_back, opening, require_work, returns_of, take_for
 from logmq.protocols.text.answers import NONE, OK, UNEXPECTED, end, error_line, job_lines
 from logmq.protocols.text.context import TextContext

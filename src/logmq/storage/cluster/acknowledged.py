@@ -21,8 +21,8 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from logmq.clock import Clock
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.clock import Clock
 from logmq.storage.cluster.catalog import LATEST, belongs_to, decode_latest, generation_of, heads_in, list_catalogs
 from logmq.storage.cluster.formats import ACKNOWLEDGED, BROKERS, COUNTERS, FIRST_LANE, LANES, Head
 from logmq.storage.cluster.identity import ForeignObjects

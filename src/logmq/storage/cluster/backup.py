@@ -17,9 +17,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
 
-from logmq.checksum import crc32c
-from logmq.clock import Clock
 from logmq.errors import StartupError
+from logmq.records.checksum import crc32c
+from logmq.runtime.clock import Clock
 from logmq.storage.cluster import identity
 from logmq.storage.cluster.acknowledged import check_keys
 from logmq.storage.cluster.catalog import (

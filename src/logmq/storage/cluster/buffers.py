@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from logmq.checksum import crc32c
 from logmq.limits import KIB
 from logmq.model import Octets
+from logmq.records.checksum import crc32c
 
 _COPIED_SIZE_MAX = 64 * KIB
 """Buffers that are smaller on average are joined: each costs a system call, and may be part of a much larger one."""

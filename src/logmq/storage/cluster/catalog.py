@@ -31,7 +31,7 @@ from datetime import UTC, datetime
 import msgspec
 
 from logmq.limits import KIB, MIB
-from logmq.sources import uuid4
+from logmq.runtime.sources import uuid4
 from logmq.storage.cluster.formats import COUNTERS, ENTRIES, LANES, TOPICS, Head, MalformedObject, decode_head
 from logmq.storage.cluster.services.services import Keys, Objects, StoredValue
 

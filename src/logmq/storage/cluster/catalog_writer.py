@@ -13,8 +13,8 @@ from contextlib import suppress
 
 import msgspec
 
-from logmq.clock import Clock
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.clock import Clock
 from logmq.storage.cluster.catalog import (
     CATALOG,
     LATEST,

@@ -19,8 +19,8 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from logmq.clock import Clock
 from logmq.limits import CLUSTER_COLLECTED_MAX, CLUSTER_MARKER_GRACE_S
+from logmq.runtime.clock import Clock
 from logmq.storage.cluster import garbage
 from logmq.storage.cluster.formats import (
     CHECKPOINTS,

@@ -15,14 +15,14 @@ from itertools import groupby
 
 from msgspec import Struct
 
-from logmq.checksum import crc32c
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.metrics import StorageMetrics
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import Damaged, LogMQError, NotLeader, Unavailable
 from logmq.limits import CLUSTER_EXTENT_SIZE_MAX, MIB
-from logmq.log_relay import logger
-from logmq.metrics import StorageMetrics
 from logmq.model import Format, TopicPartition, TopicSettings
-from logmq.problems import ProblemKind
+from logmq.records.checksum import crc32c
+from logmq.runtime.clock import Clock
 from logmq.storage.cluster.formats import SEGMENTS, Entry, Extent, Page
 from logmq.storage.cluster.lane import LaneLog
 from logmq.storage.cluster.names import ObjectWriter

@@ -14,8 +14,8 @@ import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from logmq.log_relay import logger
-from logmq.problems import ProblemKind, Problems
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.storage.cluster.formats import ENTRIES, HOLDS
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.services.services import Keys, ServiceTimeout

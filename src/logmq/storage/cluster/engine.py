@@ -11,10 +11,10 @@ from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
 from typing import NamedTuple
 
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import LogMQError, StartupError
-from logmq.sources import uuid4
+from logmq.runtime.clock import SYSTEM_CLOCK
+from logmq.runtime.sources import uuid4
 from logmq.storage.cluster.catalog_writer import wait_for_brokers
 from logmq.storage.cluster.cost import publish_rates
 from logmq.storage.cluster.etcd_space import watch_space

@@ -19,10 +19,10 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import NotLeader, PartitionUnreadable, Unavailable
-from logmq.log_relay import logger
 from logmq.model import Format
+from logmq.runtime.clock import Clock
 from logmq.storage.cluster import compaction
 from logmq.storage.cluster.compaction import RUN_SIZE, CheckpointState
 from logmq.storage.cluster.formats import SEGMENTS, Extent

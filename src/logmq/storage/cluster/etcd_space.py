@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.metrics import ClusterMetrics
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.limits import MIB
-from logmq.log_relay import logger
-from logmq.metrics import ClusterMetrics
-from logmq.problems import ProblemKind, Problems
 from logmq.storage.cluster.services.etcd import EtcdKeys
 from logmq.storage.cluster.services.etcd_nodes import COMPACTION_FLAGS, FULL
 from logmq.storage.cluster.services.services import ServiceTimeout

@@ -18,10 +18,10 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterable
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import StartupError
-from logmq.log_relay import logger
 from logmq.model import Octets
-from logmq.sources import uuid4
+from logmq.runtime.sources import uuid4
 from logmq.storage.cluster.catalog import LATEST, QUESTIONS, Listing, decode_latest, list_catalogs, next_claim
 from logmq.storage.cluster.formats import ACKNOWLEDGED
 from logmq.storage.cluster.services.services import Keys, Objects, ServiceTimeout

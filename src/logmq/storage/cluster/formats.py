@@ -55,8 +55,8 @@ from collections.abc import Collection, Sequence
 
 import msgspec
 
-from logmq.checksum import crc32c
 from logmq.model import Format
+from logmq.records.checksum import crc32c
 from logmq.storage.compaction.due import Compacted
 from logmq.storage.engine import Appended, ProducerBatch
 from logmq.storage.producers import Remembered

@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 from collections import Counter, deque
 
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import CLUSTER_EVENTS_MAX
-from logmq.log_relay import logger
 from logmq.storage.cluster.view import ClusterView
 from logmq.wire.status import ClusterEvent
 

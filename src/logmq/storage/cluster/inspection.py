@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 
-from logmq.checksum import crc32c
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import InternalTopic, StartupError, UnknownTopic
-from logmq.log_relay import logger
 from logmq.model import INTERNAL_TOPICS, TopicPartition
-from logmq.sources import uuid4
+from logmq.records.checksum import crc32c
+from logmq.runtime.clock import SYSTEM_CLOCK
+from logmq.runtime.sources import uuid4
 from logmq.storage.cluster import backup, confirmation, garbage, restoring
 from logmq.storage.cluster.acknowledged import check_keys, is_outdated
 from logmq.storage.cluster.catalog import heads_in, list_catalogs, location_of, metadata_in, read_catalog

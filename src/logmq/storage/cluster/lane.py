@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from logmq.clock import moved_date
+from logmq.runtime.clock import moved_date
 from logmq.storage.cluster.formats import (
     OLDEST_FORMAT,
     SEGMENTS,

@@ -11,8 +11,8 @@ import asyncio
 from collections.abc import Collection, Iterable, Mapping
 from functools import partial
 
-from logmq.log_relay import logger
-from logmq.pacing import Backoff
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.pacing import Backoff
 from logmq.storage.cluster.formats import BROKERS, MOVED, Head, decode_head, encode_head, head_key, successor
 from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, Keys, Presence, ServiceTimeout, until_answered
 

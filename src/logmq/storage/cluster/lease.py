@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.storage.cluster.services.services import RENEW_TIMEOUTS, Presence, ServiceTimeout
 
 _log = logger(__name__)

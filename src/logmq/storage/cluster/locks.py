@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
-from logmq.log_relay import logger
-from logmq.sources import uuid4
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.sources import uuid4
 from logmq.storage.cluster.lease import renew
 from logmq.storage.cluster.services.services import Keys, ServiceTimeout, answered_within
 

@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
-from logmq.checksum import crc32c
-from logmq.clock import Clock, DateChanges
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.metrics import StorageMetrics
+from logmq.diagnostics.problems import ProblemKind
 from logmq.limits import CLUSTER_CHECKPOINT_COMMITS, CLUSTER_HANDOVER_MERGE_SIZE
-from logmq.log_relay import logger
-from logmq.metrics import StorageMetrics
-from logmq.problems import ProblemKind
+from logmq.records.checksum import crc32c
+from logmq.runtime.clock import Clock, DateChanges
 from logmq.storage.cluster import garbage
 from logmq.storage.cluster.collector import Collector
 from logmq.storage.cluster.confirmation import Confirmation

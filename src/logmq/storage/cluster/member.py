@@ -12,11 +12,11 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from typing import Any
 
-from logmq.clock import Clock
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError
-from logmq.log_relay import logger
-from logmq.problems import ProblemKind
+from logmq.runtime.clock import Clock
 from logmq.storage.cluster.catalog_writer import CatalogWriter
 from logmq.storage.cluster.drops import finish_drops
 from logmq.storage.cluster.fencing import FencedObjects

@@ -26,15 +26,15 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from logmq.clock import Clock
 from logmq.config import Config, topic_settings
 from logmq.config.topics import altered_overrides
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidSetting, Throttled, TopicExists, Unavailable, UnknownTopic
 from logmq.limits import CLUSTER_PLACES_KEPT_MAX, LOG_IDS_PER_MS
-from logmq.log_relay import logger
 from logmq.model import Format, SettingValue, TopicMetadata
-from logmq.pacing import Backoff
-from logmq.sources import uuid4
+from logmq.runtime.clock import Clock
+from logmq.runtime.pacing import Backoff
+from logmq.runtime.sources import uuid4
 from logmq.storage.cluster.catalog_writer import CatalogWriter
 from logmq.storage.cluster.formats import BROKERS, CHANGES, COUNTERS, ENTRIES, LANE_COUNT, TOPICS, lane_of
 from logmq.storage.cluster.services.services import (

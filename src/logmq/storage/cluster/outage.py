@@ -19,8 +19,8 @@ from contextlib import suppress
 from functools import partial
 from itertools import count
 
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import KIB
-from logmq.log_relay import logger
 from logmq.storage.cluster.catalog import list_catalogs
 from logmq.storage.cluster.formats import STALLED
 from logmq.storage.cluster.leadership import Leadership

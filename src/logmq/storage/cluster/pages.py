@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from logmq.errors import LogMQError
 from logmq.limits import CLUSTER_PAGE_CACHE_ENTRIES
-from logmq.pacing import Backoff
+from logmq.runtime.pacing import Backoff
 from logmq.storage.cluster.formats import DateChange, Entry, Extent, MalformedObject, Page, decode_page
 from logmq.storage.cluster.lane import LaneLog, redated
 from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, ObjectMissing, Objects, ServiceTimeout

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from logmq.checksum import crc32c
 from logmq.limits import CLUSTER_PAGE_ENTRIES, CLUSTER_TAIL_EXTENTS
+from logmq.records.checksum import crc32c
 from logmq.storage.cluster.formats import SEGMENTS, Entry, Extent, Page, PagedIndex, Totals, encode_page
 from logmq.storage.cluster.lane import Lane, LaneLog, is_shared, with_spans
 from logmq.storage.cluster.names import ObjectWriter

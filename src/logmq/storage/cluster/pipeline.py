@@ -20,14 +20,14 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Protocol
 
-from logmq.clock import Clock
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.errors import LogMQError, NotLeader, Throttled, Unavailable
 from logmq.limits import CLUSTER_OBJECT_SIZE_MAX, CLUSTER_OBJECTS_IN_FLIGHT
-from logmq.log_relay import logger
-from logmq.metrics import ClusterMetrics
 from logmq.model import Octets, TopicPartition
-from logmq.pacing import Backoff
+from logmq.runtime.clock import Clock
+from logmq.runtime.pacing import Backoff
 from logmq.storage.calls import PendingCall
 from logmq.storage.cluster.formats import WAL, Head, ProducerMark, lane_of
 from logmq.storage.cluster.lane import Lane

@@ -14,11 +14,11 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from logmq.clock import moved_date
 from logmq.errors import LogMQError
 from logmq.limits import CLUSTER_EXTENT_SIZE_MAX, RETAINED_SEGMENT_SIZE_MIN
 from logmq.model import Format, Octets
 from logmq.records.codec import CODECS
+from logmq.runtime.clock import moved_date
 from logmq.storage.calls import PendingCall
 from logmq.storage.cluster.buffers import Buffers
 from logmq.storage.cluster.formats import (

@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import NamedTuple, NoReturn
 
-from logmq.checksum import crc32c
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.metrics import StorageMetrics
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import Damaged, LogMQError, NotLeader, OffsetOutOfRange
 from logmq.limits import CLUSTER_DAMAGE_LOOKS, CLUSTER_READ_AHEAD, COLD_READS_AT_ONCE, PREFETCH_SIZE_MAX
-from logmq.log_relay import logger
-from logmq.metrics import StorageMetrics
 from logmq.model import Format, TopicPartition
-from logmq.pacing import Backoff
-from logmq.problems import ProblemKind
+from logmq.records.checksum import crc32c
+from logmq.runtime.pacing import Backoff
 from logmq.storage.cluster.buffers import Buffers
 from logmq.storage.cluster.cache import CachedExtent
 from logmq.storage.cluster.formats import Extent, lane_of

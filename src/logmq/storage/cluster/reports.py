@@ -14,7 +14,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import Any
 
-from logmq.problems import Problem, Problems
+from logmq.diagnostics.problems import Problem, Problems
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.services.services import TRANSACTION_SIZE_MAX, Keys, ServiceTimeout

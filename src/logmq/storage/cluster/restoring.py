@@ -21,11 +21,11 @@ from itertools import chain
 import msgspec
 from msgspec.structs import replace
 
-from logmq.clock import Clock
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import StartupError
 from logmq.limits import MIB, PRODUCER_ID_BLOCK_SIZE
-from logmq.log_relay import logger
+from logmq.runtime.clock import Clock
 from logmq.storage.cluster import fencing, identity
 from logmq.storage.cluster.acknowledged import Note, is_outdated, read_notes, replace_notes
 from logmq.storage.cluster.catalog import (

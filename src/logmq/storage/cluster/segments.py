@@ -22,7 +22,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
-from logmq.checksum import crc32c
 from logmq.limits import (
     CLUSTER_EXTENT_SIZE_MAX,
     CLUSTER_OBJECT_SIZE_MAX,
@@ -32,6 +31,7 @@ from logmq.limits import (
     RETAINED_SEGMENT_SIZE_MIN,
 )
 from logmq.model import TopicSettings
+from logmq.records.checksum import crc32c
 from logmq.storage.cluster.cache import ExtentCache
 from logmq.storage.cluster.formats import PACKS, SEGMENTS, WAL, Extent
 from logmq.storage.cluster.lane import Lane, LaneLog

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logmq.problems import Problem, ProblemKind
+from logmq.diagnostics.problems import Problem, ProblemKind
 from logmq.storage.cluster.confirmation import read_doubts, waiting_message
 from logmq.storage.cluster.cost import request_rates
 from logmq.storage.cluster.etcd_space import space_problem, space_warning

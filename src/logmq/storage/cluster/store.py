@@ -15,13 +15,13 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NoReturn
 
-from logmq.clock import Clock
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.metrics import ClusterMetrics, StorageMetrics
 from logmq.errors import LogMQError, NotLeader, RequestError, Unavailable, UnknownPartition
 from logmq.limits import CLUSTER_HANDOVER_COMMITS
-from logmq.log_relay import logger
-from logmq.metrics import ClusterMetrics, StorageMetrics
 from logmq.model import Bounds, TopicMetadata, TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.storage.calls import PendingCall
 from logmq.storage.cluster.acknowledged import Notes
 from logmq.storage.cluster.compaction import CheckpointState, ClusterCompaction

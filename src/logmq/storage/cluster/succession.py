@@ -12,7 +12,7 @@ import platform
 from pathlib import Path
 from uuid import getnode
 
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.services.services import Keys
 from logmq.storage.cluster.view import announced

@@ -17,7 +17,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.storage.cluster.formats import BROKERS, SUSPECTS
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.services.services import ServiceTimeout, follow

@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Collection, Mapping
 from functools import partial
 
-from logmq.checksum import crc32c
+from logmq.records.checksum import crc32c
 from logmq.storage.cluster.buffers import Buffers
 from logmq.storage.cluster.cache import ExtentCache
 from logmq.storage.cluster.formats import (

@@ -13,7 +13,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 
-from logmq.checksum import crc32c
+from logmq.records.checksum import crc32c
 
 _TABLE_COUNT = 1 << 16
 _DIGEST = struct.Struct("<qI")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from time import perf_counter, sleep
 
-from logmq.metrics import StorageMetrics
+from logmq.diagnostics.metrics import StorageMetrics
 
 _TURN_S = 0.0005
 """Time for which a compaction holds the GIL."""

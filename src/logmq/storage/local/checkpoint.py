@@ -28,7 +28,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from logmq.checksum import crc32c
+from logmq.records.checksum import crc32c
 from logmq.storage.engine import Appended
 from logmq.storage.local.files import Files
 from logmq.storage.local.names import CHECKPOINT, CHECKPOINT_NEW

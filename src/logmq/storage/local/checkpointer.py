@@ -13,8 +13,8 @@ from traceback import clear_frames
 
 from msgspec import Struct, field
 
-from logmq.clock import Clock
 from logmq.model import Format, TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.storage.local import checkpoint
 from logmq.storage.local.checkpoint import Checkpoint, LogCheckpoint
 from logmq.storage.local.files import File, Files, SyncFailed

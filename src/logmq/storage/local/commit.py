@@ -24,12 +24,12 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from logmq.checksum import crc32c
-from logmq.clock import Clock, monotonic
+from logmq.diagnostics.metrics import StorageMetrics
 from logmq.errors import LogMQError, RetriableError, Unavailable, UnknownPartition
 from logmq.limits import INLINE_SIZE_MAX, SPAN_SIZE_MIN
-from logmq.metrics import StorageMetrics
 from logmq.model import Format, Octets, TopicPartition
+from logmq.records.checksum import crc32c
+from logmq.runtime.clock import Clock, monotonic
 from logmq.storage.calls import AppendCall
 from logmq.storage.conversion import fitted
 from logmq.storage.engine import Append, Appended, AppendResult

@@ -21,10 +21,10 @@ from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct
 
-from logmq.clock import monotonic
 from logmq.config import SyncMode
 from logmq.errors import LogMQError, Unavailable
 from logmq.limits import COMMIT_SIZE_MAX, KIB, LOOP_COMMIT_CALLS_MAX, LOOP_COMMIT_SIZE_MAX
+from logmq.runtime.clock import monotonic
 from logmq.storage.calls import PendingCall
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.files import SyncFailed

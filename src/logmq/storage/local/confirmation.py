@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from logmq.log_relay import logger
-from logmq.problems import ProblemKind, Problems
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.storage.local.files import Files
 from logmq.storage.local.names import UNCONFIRMED
 

@@ -17,9 +17,9 @@ import msgspec
 from msgspec import Struct
 
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import DiskFull
 from logmq.limits import PRODUCER_ID_BLOCK_SIZE
-from logmq.log_relay import logger
 from logmq.model import TopicMetadata
 from logmq.storage.epochs import (
     CURRENT,

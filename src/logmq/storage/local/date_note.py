@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from logmq.checksum import crc32c
+from logmq.records.checksum import crc32c
 from logmq.storage.local.files import Files
 from logmq.storage.local.names import DATE
 

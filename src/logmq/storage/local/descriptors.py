@@ -13,8 +13,8 @@ from typing import Protocol, Self
 from weakref import ref
 
 from logmq.limits import WORK_THREADS
+from logmq.runtime.threads import ThreadPool
 from logmq.storage.local.refusal import NO_DESCRIPTOR
-from logmq.threads import ThreadPool
 
 _BATCH = 64
 """Files that are synced together, which takes hardly longer than one sync, when all of them have unsynced bytes."""

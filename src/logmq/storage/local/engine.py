@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 
-from logmq.clock import SYSTEM_CLOCK, Clock
 from logmq.config import Config, SyncMode
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import DiskFull, StartupError
-from logmq.log_relay import logger
 from logmq.model import TopicMetadata
+from logmq.runtime.clock import SYSTEM_CLOCK, Clock
 from logmq.storage.conversion import specs_with_copies
 from logmq.storage.epochs import ENTRY_KIND
 from logmq.storage.first_release import postpone_compaction

@@ -18,12 +18,12 @@ from contextlib import suppress
 from math import inf
 from typing import Protocol, TypeVar
 
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import LogMQError, Unavailable
 from logmq.limits import MIB
-from logmq.log_relay import logger
 from logmq.model import INTERNAL_TOPICS, TopicPartition
-from logmq.problems import ProblemKind, Problems
+from logmq.runtime.clock import Clock
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.journal import erase
 from logmq.storage.local.log import PartitionLog

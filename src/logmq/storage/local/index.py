@@ -27,8 +27,8 @@ import struct
 from bisect import bisect_right
 from typing import NamedTuple
 
-from logmq.checksum import crc32c
 from logmq.errors import LogMQError
+from logmq.records.checksum import crc32c
 from logmq.storage.local.opened import OpenFiles
 
 _HEADER = struct.Struct("<8sIIQI")

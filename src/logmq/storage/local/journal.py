@@ -38,9 +38,9 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from logmq.checksum import crc32c
 from logmq.model import Octets
-from logmq.sources import random_bytes
+from logmq.records.checksum import crc32c
+from logmq.runtime.sources import random_bytes
 from logmq.storage.local.files import File, Files
 from logmq.storage.local.names import journal_name
 

@@ -16,10 +16,10 @@ from itertools import count
 
 from msgspec import Struct
 
-from logmq.checksum import crc32c
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange
 from logmq.limits import RECENT_COMMIT_SIZE_MAX
 from logmq.model import Bounds, Format, Octets
+from logmq.records.checksum import crc32c
 from logmq.records.codec import CODECS
 from logmq.storage.engine import Append, Chunk, LogSpec
 from logmq.storage.local.files import File, Files

@@ -10,14 +10,14 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
-from logmq.clock import Clock, DateChanges
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import RetriableError, Unavailable, UnknownTopic
 from logmq.limits import JOURNAL_FILE_COUNT_MAX
-from logmq.log_relay import logger
 from logmq.model import INTERNAL_TOPICS, Format, TopicPartition
-from logmq.pacing import Backoff
-from logmq.problems import ProblemKind
+from logmq.runtime.clock import Clock, DateChanges
+from logmq.runtime.pacing import Backoff
 from logmq.storage.engine import HeldFrom
 from logmq.storage.local import date_note
 from logmq.storage.local.checkpointer import CheckpointPlan

@@ -18,20 +18,20 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from logmq.clock import Clock
 from logmq.config import Config, topic_settings
 from logmq.config.topics import altered_overrides
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import DiskFull, RetriableError, TopicExists, Unavailable, UnknownTopic, UnreadableDirectory
 from logmq.limits import LOG_IDS_PER_MS
-from logmq.log_relay import logger
 from logmq.model import INTERNAL_TOPICS, Format, SettingValue, TopicMetadata
-from logmq.sources import uuid4
+from logmq.runtime.clock import Clock
+from logmq.runtime.sources import uuid4
+from logmq.runtime.threads import ThreadPool
 from logmq.storage.conversion import specs_with_copies
 from logmq.storage.local.database import Database
 from logmq.storage.local.files import Files, SyncFailed
 from logmq.storage.local.names import META, parse_segment, stored_partition
 from logmq.storage.local.refusal import NameCollides, meta_refusal_of
-from logmq.threads import ThreadPool
 
 T = TypeVar("T")
 

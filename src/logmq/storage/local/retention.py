@@ -17,11 +17,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Protocol, TypeVar
 
-from logmq.clock import DATE_CHANGE_MIN_MS, Clock, moved_date
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import UnknownTopic
-from logmq.log_relay import logger
 from logmq.model import Format, TopicPartition
-from logmq.problems import ProblemKind, Problems
+from logmq.runtime.clock import DATE_CHANGE_MIN_MS, Clock, moved_date
 from logmq.storage.engine import unheld_end
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.index import IndexDamaged

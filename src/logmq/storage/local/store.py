@@ -18,12 +18,13 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from logmq.clock import Clock
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, RetriableError, Throttled, Unavailable, UnknownPartition, UnknownTopic
 from logmq.limits import CHECKPOINT_COMMITS_MAX, WORK_THREADS
-from logmq.log_relay import logger
 from logmq.model import Bounds, Octets, TopicMetadata, TopicPartition
+from logmq.runtime.clock import Clock
+from logmq.runtime.threads import ThreadPool
 from logmq.storage.calls import PendingCall
 from logmq.storage.conversion import Gate
 from logmq.storage.engine import (
@@ -57,7 +58,6 @@ from logmq.storage.moved_keys import FindMovedKeys
 from logmq.storage.read_checks import wrong_read
 from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
 from logmq.storage.waiters import Waiters, Watcher, set_outcome
-from logmq.threads import ThreadPool
 from logmq.wire.status import BackupStatistics
 
 if TYPE_CHECKING:

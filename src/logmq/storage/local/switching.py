@@ -18,9 +18,9 @@ from contextlib import ExitStack
 from functools import partial
 from typing import NoReturn
 
-from logmq.clock import Clock
 from logmq.errors import RetriableError, Throttled
 from logmq.model import Format, TopicMetadata
+from logmq.runtime.clock import Clock
 from logmq.storage.conversion import CopySpec, Gate, copy_logs, copy_specs
 from logmq.storage.engine import LogSpec, LogStore, Switched
 from logmq.storage.local import checkpoint

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from logmq.checksum import crc32c
 from logmq.limits import INDEX_INTERVAL
 from logmq.model import Octets
+from logmq.records.checksum import crc32c
 from logmq.storage.local.index import Index, IndexEntry
 
 

@@ -9,11 +9,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 
-from logmq.checksum import crc32c
-from logmq.clock import Clock
 from logmq.limits import OPEN_FILES_MAX
 from logmq.model import TRANSACTIONS_TOPIC
+from logmq.records.checksum import crc32c
 from logmq.records.codec import CODECS
+from logmq.runtime.clock import Clock
 from logmq.storage.conversion import original_of
 from logmq.storage.engine import LogSpec
 from logmq.storage.local import checkpoint

@@ -7,9 +7,9 @@ from importlib.util import find_spec
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import StartupError
-from logmq.log_relay import logger
-from logmq.sources import uuid4
+from logmq.runtime.sources import uuid4
 from logmq.storage.objects.contract import PROBES, ObjectMissing, Objects, ScannableObjects, ServiceTimeout
 from logmq.storage.objects.directory import DirectoryObjects, has_objects
 from logmq.storage.objects.retrying import RetryingObjects, is_last_attempt

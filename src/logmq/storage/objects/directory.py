@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from logmq.model import Octets
-from logmq.sources import uuid4
+from logmq.runtime.sources import uuid4
 from logmq.storage import system
 from logmq.storage.objects.contract import CLUSTER_MARK, ObjectMissing, TakeNames
 from logmq.storage.objects.errors import deleting, failure_of

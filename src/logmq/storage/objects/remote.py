@@ -32,10 +32,10 @@ import obstore
 from obstore.exceptions import BaseError
 from obstore.store import ObjectStore, from_url
 
-from logmq.clock import SYSTEM_CLOCK, monotonic
 from logmq.errors import StartupError
 from logmq.limits import KIB
 from logmq.model import Octets
+from logmq.runtime.clock import SYSTEM_CLOCK, monotonic
 from logmq.storage.objects.contract import ObjectMissing, ScannableObjects, ServiceRefused, ServiceTimeout, TakeNames
 from logmq.storage.objects.credentials import check, without_credentials
 from logmq.storage.objects.errors import (

@@ -22,8 +22,8 @@ from urllib.request import ProxyHandler, Request, build_opener
 
 import msgspec
 
-from logmq.clock import Clock
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.clock import Clock
 
 if TYPE_CHECKING:
     from obstore.store import S3Credential

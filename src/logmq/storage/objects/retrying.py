@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from logmq.errors import StartupError
 from logmq.model import Octets
-from logmq.pacing import Backoff
+from logmq.runtime.pacing import Backoff
 from logmq.storage.objects.contract import Objects, ScannableObjects, ServiceRefused, ServiceTimeout, TakeNames
 
 T = TypeVar("T")

@@ -23,7 +23,7 @@ from logmq.broker.producing.contents import Content
 from logmq.config import Config, SyncMode
 from logmq.model import Format, TopicPartition
 from logmq.records.records import BatchRecord
-from logmq.sources import RANDOM
+from logmq.runtime.sources import RANDOM
 from logmq.storage.calls import all_stored
 from logmq.storage.local.meta import SqliteMeta
 from logmq.storage.local.names import META

@@ -10,13 +10,13 @@ from tests.support.brokers import core_in
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_one_broker
 
 from logmq.broker.queues.messages import split
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.limits import JOBS_TAKEN_SIZE, MIB
 from logmq.model import TopicPartition
 from logmq.records.batches import Compression
 from logmq.records.compression import decompress
 from logmq.records.records import BatchRecord, encode
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.engine import Append
 
 VALUE = bytes(MIB)

@@ -10,8 +10,8 @@ from tests.unit.protocols.http.http_session import HttpStage, http_stage
 
 from logmq import __version__
 from logmq.config import SETTINGS
+from logmq.diagnostics.metrics import COMMIT_BUCKETS_S
 from logmq.errors import Unavailable
-from logmq.metrics import COMMIT_BUCKETS_S
 from logmq.model import Format
 
 

@@ -15,10 +15,10 @@ from tests.support.exposition import Exposition
 from tests.unit.protocols.http.http_session import HttpStage
 from tests.unit.storage.cluster.brokers import opened
 
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.protocols.http.app import make_app
 from logmq.protocols.http.context import HttpContext
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.cluster.formats import COUNTERS
 from logmq.storage.cluster.identity import claim
 from logmq.storage.cluster.leadership import Leadership

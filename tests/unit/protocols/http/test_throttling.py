@@ -10,7 +10,7 @@ import pytest
 from tests.unit.protocols.http.http_session import HttpStage, http_stage
 from tests.unit.protocols.http.live_session import subscribed
 
-from logmq.metrics import ThrottleMetrics
+from logmq.diagnostics.metrics import ThrottleMetrics
 from logmq.protocols.http.live.hub import Hub
 from logmq.security.buckets import Bucket
 from logmq.security.quotas import RateLimits

@@ -27,9 +27,9 @@ from tests.unit.storage.cluster.recoveries import (
 )
 
 from logmq.config import Config
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import StartupError
 from logmq.model import Format, TopicPartition
-from logmq.problems import ProblemKind
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.calls import all_stored
 from logmq.storage.cluster import garbage

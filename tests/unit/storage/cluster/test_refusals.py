@@ -10,8 +10,8 @@ from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import LinkObjects, World
 from tests.unit.storage.cluster.recoveries import link_to, with_topic, write
 
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import StartupError
-from logmq.problems import ProblemKind
 from logmq.storage.cluster import maintenance
 from logmq.storage.cluster.formats import HOLDS
 from logmq.storage.cluster.services.refusals import WatchedObjects

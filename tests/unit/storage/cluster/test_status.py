@@ -9,8 +9,8 @@ from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import LinkObjects
 from tests.unit.storage.cluster.brokers import brokers
 
+from logmq.diagnostics.problems import ProblemKind
 from logmq.model import Octets, TopicPartition
-from logmq.problems import ProblemKind
 from logmq.storage.cluster.confirmation import DOUBTS
 from logmq.storage.cluster.formats import STALLED
 from logmq.storage.cluster.overview import overview

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logmq.metrics import StorageMetrics
+from logmq.diagnostics.metrics import StorageMetrics
 from logmq.storage.compaction import pace
 from logmq.storage.compaction.pace import Pace, Stopped
 

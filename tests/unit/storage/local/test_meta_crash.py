@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.model import Format
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.local.meta import SqliteMeta
 from logmq.storage.local.names import META
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.errors import DiskFull, RetriableError
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.local.meta import SqliteMeta
 from logmq.storage.local.names import META
 from logmq.storage.local.refusal import meta_refusal_of

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from logmq.api.arguments.json_losses import fields_of, is_equal
 from logmq.api.task_queue.conversion.annotations import open_fields
-from logmq.arguments import native
+from logmq.values.arguments import native
 
 _SEQUENCES = (list, tuple, deque)
 _COLLECTIONS = (*_SEQUENCES, Set)

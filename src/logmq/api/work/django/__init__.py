@@ -14,7 +14,7 @@ from functools import cache
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from logmq.threads import shared_property
+from logmq.runtime.threads import shared_property
 
 if TYPE_CHECKING:
     from logmq.api.work.django.connections import ThreadConnections

@@ -18,6 +18,7 @@ from logmq.broker.groups.group_type import Coordinator, GroupType
 from logmq.broker.groups.refusal import GroupRefusal
 from logmq.broker.groups.reports import CLASSIC, GroupOverview, MemberReport
 from logmq.broker.groups.subscription import CONSUMER, assigned_partitions
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, NotCoordinator, NotLeader
 from logmq.limits import (
     GROUP_MEMBER_SIZE_MAX,
@@ -25,7 +26,6 @@ from logmq.limits import (
     SESSION_TIMEOUT_MAX_MS,
     SESSION_TIMEOUT_MIN_MS,
 )
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
 
 _log = logger(__name__)

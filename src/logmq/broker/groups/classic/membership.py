@@ -17,7 +17,7 @@ from typing import Any
 from msgspec import Struct
 
 from logmq.broker.groups.classic.member import ClassicMember, JoinProtocol
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 
 _TURN_MEMBER_COUNT = 500
 """Members converted before other clients get their turn, in some 2 ms."""

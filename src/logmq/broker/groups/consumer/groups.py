@@ -14,7 +14,6 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from logmq.background import Tasks
 from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import ClassicGroup, GroupState
 from logmq.broker.groups.classic.groups import ClassicGroups, check_join
@@ -27,10 +26,11 @@ from logmq.broker.groups.refusal import GroupRefusal
 from logmq.broker.groups.reports import GroupOverview, MemberReport
 from logmq.broker.groups.settings import SESSION_TIMEOUT
 from logmq.broker.groups.subscription import CONSUMER
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, NotCoordinator, NotLeader
 from logmq.limits import GROUP_MEMBER_SIZE_MAX
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
+from logmq.runtime.background import Tasks
 
 _log = logger(__name__)
 

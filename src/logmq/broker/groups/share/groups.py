@@ -24,7 +24,7 @@ from logmq.broker.groups.share.group import (
 from logmq.errors import GroupHasMembers, GroupInUse, InvalidTopicName, NotCoordinator, UnknownTopic
 from logmq.limits import GROUP_MEMBER_COUNT_MAX, GROUP_MEMBER_SIZE_MAX
 from logmq.model import TopicPartition
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 
 _RETURN_TIME_MS = 10 * 60_000
 """For so long after a start, a member that the group does not know is taken for one from before the start."""

@@ -51,8 +51,8 @@ from logmq.errors import (
 )
 from logmq.limits import QUEUE_COUNT_MAX
 from logmq.model import TopicMetadata, TopicPartition
+from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.prefetching import look_up_all
-from logmq.turns import in_turns, uninterrupted
 from logmq.wire.jobs import LOCK_AND_OUTCOME, Ack, Cancellations, JobId, JobState, Outcome, Taken, TakeRequest
 
 _LETTERS_INTERVAL_S = 10.0

@@ -24,9 +24,9 @@ from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.intake.unread_children import UnreadChildren
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import Damaged, LogMQError
 from logmq.limits import DEAD_JOB_PARENTS_KEPT_MS
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
 from logmq.records.job_headers import read_conditions
 from logmq.wire.job_records import as_uuid

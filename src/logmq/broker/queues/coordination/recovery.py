@@ -15,8 +15,8 @@ from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import Anchor, SettingsCopy
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.topics import may_have_had_id
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, UnknownTopic
-from logmq.log_relay import logger
 from logmq.model import Bounds, TopicMetadata, TopicPartition
 
 _log = logger(__name__)

@@ -8,7 +8,7 @@ from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.state.changes import Cancelled
 from logmq.broker.queues.state.job_list import Columns
 from logmq.broker.queues.state.state import QueueState
-from logmq.clock import Clock
+from logmq.runtime.clock import Clock
 from logmq.wire.jobs import CancelledJob, JobId
 
 

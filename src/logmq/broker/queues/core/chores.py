@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.limits import QUEUE_RETRY_S
-from logmq.log_relay import logger
-from logmq.problems import ProblemKind, Problems
 
 _log = logger(__name__)
 

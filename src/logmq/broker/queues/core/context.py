@@ -15,9 +15,9 @@ from logmq.broker.queues.core.users import QueueUsers
 from logmq.broker.queues.messages.arrivals import TopicEnds
 from logmq.broker.queues.messages.reading import JobReader
 from logmq.broker.topic_logs import TopicLogs
-from logmq.clock import Clock
 from logmq.config import Config
 from logmq.config.groups import QueueSettings
+from logmq.runtime.clock import Clock
 
 
 class QueueServices(Struct, frozen=True):

@@ -19,8 +19,8 @@ from logmq.config import Config
 from logmq.config.quantities import DAY, show_duration
 from logmq.errors import LogMQError, UnknownTopic
 from logmq.model import TopicMetadata
+from logmq.runtime.turns import Turns, in_turns
 from logmq.storage.engine import LogStore
-from logmq.turns import Turns, in_turns
 
 _QUEUES_PER_TURN = 500
 

@@ -16,7 +16,6 @@ from logmq.broker.queues.state.changes import AttemptsEnded, Failed, Finished, R
 from logmq.broker.queues.state.job_list import Columns
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import Ending, Failure, JobEnd, JobResult, Lock
-from logmq.clock import Clock
 from logmq.config.groups import QueueSettings
 from logmq.limits import (
     JOB_ENDINGS_KEPT_MAX,
@@ -25,7 +24,8 @@ from logmq.limits import (
     JOB_REASONS_SIZE,
     JOB_SNOOZE_REASONS_KEPT_MAX,
 )
-from logmq.sources import RANDOM
+from logmq.runtime.clock import Clock
+from logmq.runtime.sources import RANDOM
 from logmq.wire.jobs import JOB_BUCKETS_S, JobId, Outcome
 from logmq.wire.retries import RetryPolicy, retry_after
 

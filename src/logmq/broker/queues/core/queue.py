@@ -45,6 +45,8 @@ from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import JobEnd, Lock, Range
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.waiting import KeyedWaiters
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError, Throttled, UnknownTopic
 from logmq.limits import (
     JOB_ENDINGS_KEPT_MS,
@@ -53,10 +55,8 @@ from logmq.limits import (
     JOBS_FAILED_MAX,
     KIB,
 )
-from logmq.log_relay import logger
 from logmq.model import TopicMetadata
-from logmq.problems import ProblemKind
-from logmq.sources import RANDOM
+from logmq.runtime.sources import RANDOM
 from logmq.wire.jobs import JobId, JobState, Taken, TakeRequest, WorkerProfile
 
 _log = logger(__name__)

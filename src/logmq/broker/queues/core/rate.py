@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logmq.pacing import TokenBucket
+from logmq.runtime.pacing import TokenBucket
 
 _BURST_S = 0.05
 """The bucket holds the tokens of this time, or one if that is more. That makes up for late timers and workers."""

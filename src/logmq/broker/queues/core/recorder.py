@@ -13,8 +13,8 @@ from logmq.broker.queues.state.job_list import JobList
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import Destination, JobEnd, JobResult, Lock
 from logmq.broker.queues.storing.stored_ends import REPORTED, Enqueued
-from logmq.clock import Clock
 from logmq.limits import JOB_RESULTS_UNMOVED_SIZE
+from logmq.runtime.clock import Clock
 from logmq.wire.job_records import RecordOutcome
 from logmq.wire.jobs import JobId
 

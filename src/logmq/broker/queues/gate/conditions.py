@@ -28,12 +28,12 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Cleared, Requeued
 from logmq.broker.queues.state.job_list import NEVER, Columns, pack_run
 from logmq.broker.queues.state.values import JobEnd
-from logmq.clock import Clock
 from logmq.errors import InvalidJobHeader
 from logmq.limits import QUEUE_RECHECK_S
 from logmq.records.job_headers import Conditions as JobConditions
 from logmq.records.job_headers import read_conditions
 from logmq.records.records import BatchRecord
+from logmq.runtime.clock import Clock
 
 _STEP_COUNT = 250
 """Messages that are examined together."""

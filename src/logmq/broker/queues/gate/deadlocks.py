@@ -17,8 +17,8 @@ from typing import TypeAlias
 
 from logmq.broker.queues.gate.dependencies import Dependencies
 from logmq.broker.queues.gate.jobs import Source
-from logmq.clock import Clock
-from logmq.turns import Turns
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import Turns
 
 _Job: TypeAlias = tuple[Source, int]
 _Followers: TypeAlias = dict[_Job, list[_Job]]

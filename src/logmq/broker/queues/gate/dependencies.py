@@ -17,9 +17,9 @@ from logmq.broker.queues.lookup.parents import find_parents
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList
 from logmq.broker.queues.state.values import JobEnd
-from logmq.clock import Clock
 from logmq.errors import LogMQError
 from logmq.limits import JOB_PARENTS_WATCHED_MAX
+from logmq.runtime.clock import Clock
 
 _PARENTS_PER_TURN = 2_000
 _VERDICTS_PER_TURN = 250

@@ -19,8 +19,8 @@ from logmq.broker.queues.gate.jobs import NO_KEY, Source
 from logmq.broker.queues.gate.shared_lines import SharedLines
 from logmq.broker.queues.state.changes import Requeued
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, Entry, JobList
-from logmq.clock import Clock
-from logmq.turns import in_turns
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_turns
 
 _ROW_WIDTH = 5
 _HOLDING = 0

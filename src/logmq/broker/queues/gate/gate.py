@@ -19,11 +19,11 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Buried, Failed, Finished, MessagesRead, Purged, Requeued, Sought
 from logmq.broker.queues.state.job_list import NEVER, DueList, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
-from logmq.clock import Clock
+from logmq.diagnostics.problems import Problems
 from logmq.errors import LogMQError
 from logmq.limits import QUEUE_CATCH_UP_S, QUEUE_RETRY_S
-from logmq.problems import Problems
-from logmq.turns import in_turns
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_turns
 from logmq.wire.jobs import JobId
 
 _STEP_COUNT = 250

@@ -20,8 +20,8 @@ from logmq.broker.queues.gate.verdicts import Verdict, verdict_on, verdict_on_fo
 from logmq.broker.queues.lookup.parents import Parent, find_parents
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
-from logmq.clock import Clock
 from logmq.limits import JOB_PARENT_WAIT_MS
+from logmq.runtime.clock import Clock
 
 C = TypeVar("C", bound=Hashable)
 

@@ -18,7 +18,7 @@ from logmq.broker.queues.gate.dependencies import Dependencies
 from logmq.broker.queues.gate.jobs import Job, Source, short_hash
 from logmq.broker.queues.state.job_list import NEVER, Columns
 from logmq.broker.queues.state.values import JobEnd
-from logmq.clock import Clock
+from logmq.runtime.clock import Clock
 
 _ROW = struct.Struct("<qqq")
 """The hash of a call, the number of its source, and its offset."""

@@ -21,9 +21,9 @@ from logmq.broker.queues.letters.letter_lookup import HEADER_PREFIX, header
 from logmq.broker.queues.messages.split import body_of
 from logmq.broker.topic_logs import TopicLogs
 from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import Damaged, UnknownTopic, UnreadableBatch
 from logmq.limits import GIB, KIB, READ_SIZE, SHOWN_BATCH_SIZE_MAX, TOPIC_NAME_SIZE_MAX
-from logmq.log_relay import logger
 from logmq.model import TopicMetadata
 from logmq.records import batches
 from logmq.records.compression import CannotDecompress

@@ -21,10 +21,10 @@ from logmq.broker.queues.messages.reading import JobReader, Selection
 from logmq.broker.queues.state.job_list import pack_run
 from logmq.broker.queues.state.values import Anchor
 from logmq.broker.topic_logs import TopicLogs
-from logmq.clock import Clock
 from logmq.errors import LogMQError
 from logmq.limits import RECENT_COMMIT_SIZE_MAX
 from logmq.model import TopicMetadata, TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.storage.waiters import set_outcome
 
 

@@ -21,12 +21,12 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import Anchor, Range
 from logmq.broker.reporting.counts import GapCache
 from logmq.broker.topic_logs import TopicLogs
-from logmq.checksum import crc32c
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, MIB, QUEUE_CACHE_SIZE, QUEUE_POSITIONS_COUNT, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records import batches, frames
 from logmq.records.batches import CONTROL, HEADER_SIZE, LOG_APPEND_TIME, TRANSACTIONAL, BatchHeader
+from logmq.records.checksum import crc32c
 from logmq.records.compression import CannotDecompress, ExpandsTooMuch, is_small
 from logmq.records.job_headers import may_have_job_headers
 from logmq.records.records import BatchRecord, MalformedRecord, batch_of, encode_values, values

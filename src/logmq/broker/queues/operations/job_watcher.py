@@ -20,11 +20,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from logmq.background import Tasks
 from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.operations.queues import Queues
 from logmq.errors import LogMQError, RetriableError, Unavailable, UnknownGroup, UnknownQueue
 from logmq.limits import AWAITED_JOBS_MAX, WATCHER_UNSENT_SIZE_MAX
+from logmq.runtime.background import Tasks
 from logmq.wire.jobs import JobId, JobReport
 from logmq.wire.key_messages import JobNews, NewJobWatch
 

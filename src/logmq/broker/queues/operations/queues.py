@@ -38,8 +38,8 @@ from logmq.config.groups import QueueSettings, for_queue, is_task_queue, queue_s
 from logmq.errors import InvalidJobRequest, LogMQError, UnknownGroup, UnknownJob, UnknownQueue, UnknownTopic
 from logmq.limits import GROUP_PARTITION_COUNT, JOBS_LISTED_MAX
 from logmq.model import QUEUES_TOPIC, TopicMetadata, TopicPartition
+from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.engine import LogStore
-from logmq.turns import in_turns, uninterrupted
 from logmq.wire.jobs import (
     NOT_READY,
     NOT_RUNNING,

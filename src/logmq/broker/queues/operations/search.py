@@ -40,7 +40,7 @@ from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
 from logmq.errors import InvalidJobRequest, RequestError, UnknownQueue, UnknownTopic
 from logmq.limits import JOB_SEARCH_EXAMINED_MAX, JOB_SEARCH_LOGS_MAX, JOB_SEARCH_TIME_S, JOB_SEARCHES_MAX
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.http.tasks import ChangedJobs, FoundJob, FoundJobs
 from logmq.wire.jobs import JobFilter, JobId, JobState
 

@@ -9,7 +9,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from logmq.background import Tasks
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.acknowledgements import acknowledge, note_runs, release_worker, unknown_attempt
 from logmq.broker.queues.core.context import QueueContext
@@ -23,7 +22,8 @@ from logmq.broker.tables.routing import routed
 from logmq.errors import JobFinished, LogMQError, Unavailable, UnknownGroup, UnknownQueue, UnknownTopic
 from logmq.limits import ROUTE_TIME_MAX_S
 from logmq.model import TopicPartition
-from logmq.sources import RANDOM
+from logmq.runtime.background import Tasks
+from logmq.runtime.sources import RANDOM
 from logmq.storage.engine import LogStore
 from logmq.wire.failures import EncodedError, error_of, failure_of
 from logmq.wire.jobs import (

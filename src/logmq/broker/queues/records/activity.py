@@ -18,7 +18,7 @@ from logmq.broker.queues.records.task_counts import TaskCounts
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.storing.stored_ends import StoredEnd
 from logmq.limits import QUEUE_ACTIVITY_CELLS_MAX
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.job_records import is_snooze
 from logmq.wire.jobs import JOB_BUCKETS_S, OTHER_TASKS, TaskCounters
 

@@ -18,7 +18,7 @@ from logmq.broker.queues.state.changes import Failed
 from logmq.broker.queues.state.job_list import NEVER, Entry, JobList
 from logmq.broker.queues.storing.stored_ends import StoredEnd
 from logmq.limits import QUEUE_FAILURE_KINDS_MAX, TASK_FAILURE_KINDS_MAX
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.failure_causes import Cause, cause_of
 from logmq.wire.job_records import identity_of
 from logmq.wire.jobs import OTHER_TASKS, JobId

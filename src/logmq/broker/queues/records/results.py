@@ -44,9 +44,9 @@ from logmq.errors import Damaged, LogMQError, TopicExists, UnknownTopic
 from logmq.limits import JOB_RESULT_SIZE_MAX, JOB_RESULTS_UNMOVED_SIZE, KIB, MIB, QUEUE_RETRY_S, RETAINED_SEGMENTS
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord, batch_of, encode, encode_fields
+from logmq.runtime.turns import in_turns
 from logmq.storage.calls import all_stored, wait_for_capacity
 from logmq.storage.engine import Append
-from logmq.turns import in_turns
 from logmq.wire.job_records import JobRecord, identity_of
 from logmq.wire.jobs import JobId
 

@@ -28,7 +28,7 @@ from logmq.model import TopicPartition
 from logmq.records import batches
 from logmq.records.batches import HEADER_SIZE, BatchHeader
 from logmq.records.records import BatchRecord, MalformedRecord, decode_record, record_positions
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.jobs import JobId
 
 _FAILED = b'"outcome":"failed"'

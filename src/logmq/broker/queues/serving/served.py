@@ -27,7 +27,7 @@ from logmq.broker.queues.state.values import Lock, Range
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import encode
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.jobs import Ack, JobId, Outcome, Taken, TakeRequest
 
 _LOCKS_PER_TURN = 4

@@ -8,10 +8,10 @@ from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.values import JobEnd
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import JOB_DEPLOYMENT_WAIT_S, JOBS_FAILED_MAX, READ_SIZE
-from logmq.log_relay import logger
 from logmq.model import TopicMetadata
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.jobs import WorkerProfile
 
 _log = logger(__name__)

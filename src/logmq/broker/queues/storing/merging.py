@@ -11,7 +11,7 @@ from itertools import chain
 
 from logmq.broker.queues.state.changes import Finished
 from logmq.broker.queues.state.state import QueueState
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 
 _TURN_JOB_COUNT = 1000
 

@@ -31,11 +31,11 @@ from logmq.broker.queues.storing.rows import Scanned, changes_in, row_of
 from logmq.broker.queues.storing.snapshots import snapshot_of
 from logmq.broker.queues.storing.unstored_ends import UnstoredEnds
 from logmq.broker.tables.table import read_rows
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import Damaged, LogMQError, Unavailable
 from logmq.limits import KIB, MIB, QUEUE_LOG_SIZE_MIN, QUEUE_RETRY_S, QUEUE_WRITE_DELAY_S
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
-from logmq.problems import ProblemKind
 from logmq.records import frames
 from logmq.storage.calls import all_stored, wait_for_capacity
 from logmq.storage.engine import Append, Appending, LogStore

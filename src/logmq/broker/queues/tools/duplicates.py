@@ -14,7 +14,7 @@ from logmq.broker.queues.lookup.originals import Original, Reference, known_orig
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.storing.stored_ends import Enqueued
 from logmq.errors import JobFinished
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.jobs import JobId, JobState
 
 _LOOKUPS_PER_TURN = 5

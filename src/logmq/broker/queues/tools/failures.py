@@ -15,7 +15,7 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.tools.arguments import arguments_of, shown
 from logmq.errors import Damaged, UnknownJob
 from logmq.limits import FAILURE_GROUPS_LISTED_MAX, RELEASES_LISTED_MAX
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.http.tasks import (
     FailureGroup,
     FailureList,

@@ -22,7 +22,7 @@ from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.tools.admin import bring_up_to_date, lists_of
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import JOBS_LISTED_SIZE_MAX, READ_SIZE
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.jobs import JobId, JobReport, JobState
 
 _LISTED_PER_STEP = 20

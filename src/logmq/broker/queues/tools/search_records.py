@@ -26,7 +26,7 @@ from logmq.errors import Damaged, Unavailable
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records.batches import BatchHeader
 from logmq.records.records import BatchRecord
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.failure_causes import summary_of
 from logmq.wire.http.tasks import FoundJob, FoundState, found_state
 from logmq.wire.jobs import JobId, JobState

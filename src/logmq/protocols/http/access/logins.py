@@ -18,9 +18,9 @@ from dataclasses import dataclass
 
 from starlette.requests import HTTPConnection
 
-from logmq.clock import Clock
 from logmq.limits import HTTP_LOGINS_A_USER_MAX, HTTP_LOGINS_MAX
 from logmq.protocols.http.access.public_url import prefix_of
+from logmq.runtime.clock import Clock
 from logmq.security.users import User
 
 _NAME_SIZE = 32

@@ -23,8 +23,8 @@ from starlette.requests import HTTPConnection
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from logmq.config import Config
+from logmq.diagnostics.metrics import ProtocolMetrics
 from logmq.errors import AuthenticationFailed, LogMQError, NotAuthenticated
-from logmq.metrics import ProtocolMetrics
 from logmq.protocols.http.access.guard import SAFE_METHODS, is_own_origin
 from logmq.protocols.http.access.logins import Logins, login_name_of
 from logmq.protocols.http.problems import CrossSite, SecretInUrl, answer_error, answer_problem, headers_of, problem_of

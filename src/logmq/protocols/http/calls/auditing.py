@@ -14,8 +14,8 @@ from logmq.errors import LogMQError, NotAuthorized
 from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.calls.api_route import ApiRoute
 from logmq.protocols.http.context import context_of
+from logmq.runtime.turns import in_turns
 from logmq.security.audit import ActorBefore
-from logmq.turns import in_turns
 from logmq.wire.acl import Rule
 
 _PRINCIPAL = "logmq.principal"

@@ -25,6 +25,7 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResp
 from uvicorn.server import ServerState
 
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import (
     HTTP_FEED_SIZE,
     HTTP_HALF_CLOSED_S,
@@ -35,7 +36,6 @@ from logmq.limits import (
     HTTP_LINGER_S,
     HTTP_URL_SIZE_MAX,
 )
-from logmq.log_relay import logger
 from logmq.protocols.client_identity import own_address, principal_of
 from logmq.protocols.connection import ClientConnection, Overdue
 from logmq.protocols.http.access.sessions import PEER

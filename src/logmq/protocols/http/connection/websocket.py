@@ -18,8 +18,8 @@ from websockets.http11 import Request, Response
 from websockets.protocol import State
 from websockets.server import ServerProtocol
 
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import HTTP_SOCKET_CLOSE_TIME_MAX_S, HTTP_SOCKET_MESSAGE_SIZE_MAX, HTTP_SOCKET_PING_INTERVAL_S
-from logmq.log_relay import logger
 from logmq.protocols.http.connection.output import EXTENSION, HttpOutput
 
 LIBRARY_LOG = logger("logmq.protocols.http.uvicorn").logger

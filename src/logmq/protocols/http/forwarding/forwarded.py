@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable
 
 from starlette.types import ASGIApp, Message, Scope
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import NotLeader, RequestError, Throttled
 from logmq.limits import FORWARDED_COUNT_MAX, FORWARDED_PIECE_SIZE, FORWARDED_SILENCE_MAX_S, PEER_WAIT_TIME_S
-from logmq.log_relay import logger
 from logmq.peers.service import PeerService, Reply
 from logmq.protocols.http.access.sessions import SESSION
 from logmq.protocols.http.forwarding import FORWARDED

@@ -12,8 +12,8 @@ from logmq.protocols.http.calls.auditing import audit_rules
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import Fault, InvalidInput
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
+from logmq.runtime.turns import in_turns
 from logmq.security.rule_filter import NameMatch, RuleFilter
-from logmq.turns import in_turns
 from logmq.wire.acl import (
     Pattern,
     Permission,

@@ -10,7 +10,7 @@ from starlette.responses import Response
 
 from logmq.broker.broker import BrokerCore
 from logmq.config import SETTINGS, Config, Setting, show_address
-from logmq.metrics import Histogram
+from logmq.diagnostics.metrics import Histogram
 from logmq.protocols.features import features_of
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.context import HttpContext, context_of

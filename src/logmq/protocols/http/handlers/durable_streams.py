@@ -30,8 +30,8 @@ from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.requests.bodies import body_of, query_of
 from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import etag_matches
+from logmq.runtime.sources import RANDOM
 from logmq.security.access import Operation, ResourceType
-from logmq.sources import RANDOM
 from logmq.storage.calls import wait_for_capacity
 from logmq.wire.http.call import Query
 

@@ -32,9 +32,9 @@ from logmq.protocols.http.records.offsets import offset_unit, resolve_offset
 from logmq.protocols.http.records.open_transactions import transactions_for
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.jobs import opening
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.prefetching import look_up_all
-from logmq.turns import in_turns
 from logmq.wire.http.groups import (
     GroupAnswer,
     GroupJobs,

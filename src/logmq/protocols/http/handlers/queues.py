@@ -24,8 +24,8 @@ from logmq.protocols.http.records.stored_records import RecordView, answers_of, 
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.http.requests.long_poll import cancel_on_disconnect
 from logmq.protocols.jobs import opened, opening
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import in_turns
 from logmq.wire.http.queues import (
     CountersAnswer,
     FindJobQuery,

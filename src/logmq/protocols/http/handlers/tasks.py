@@ -19,8 +19,8 @@ from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import in_turns
 from logmq.wire.http.tasks import (
     ApplicationQuery,
     ChangedJobs,

@@ -22,8 +22,8 @@ from logmq.protocols.http.context import context_of
 from logmq.protocols.http.records.offsets import offset_unit
 from logmq.protocols.http.records.open_transactions import transactions_for
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
+from logmq.runtime.turns import Turns
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import Turns
 from logmq.wire.http.topics import (
     NewTopic,
     PartitionAnswer,

@@ -18,9 +18,9 @@ from logmq.protocols.http.records.producing import RecordWriter, check_record_co
 from logmq.protocols.http.requests.bodies import answer_json, body_of, check_object_count, decoded, utf8_of
 from logmq.protocols.ingest import EncodedRecords
 from logmq.records.json_input import seconds_warning
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.calls import wait_for_capacity
-from logmq.turns import in_turns
 from logmq.wire.http.transactions import GroupOffset, NewTransaction, TopicPlaced, TopicRecord, TransactionAnswer
 
 

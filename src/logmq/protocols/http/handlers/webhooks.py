@@ -11,8 +11,8 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 
 from logmq.broker.producing.contents import Content, Headers
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import HTTP_SMALL_BODY_SIZE, JOB_DEDUP_ID_SIZE_MAX
-from logmq.log_relay import logger
 from logmq.model import Format, TopicMetadata
 from logmq.protocols.http.access.sessions import secret_in, session_of
 from logmq.protocols.http.context import HttpContext, context_of

@@ -11,6 +11,7 @@ from typing import NamedTuple, Protocol, cast
 from starlette.requests import HTTPConnection
 
 from logmq.broker.broker import BrokerCore
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, Unavailable
 from logmq.limits import (
     LIVE_CHECK_INTERVAL_S,
@@ -20,7 +21,6 @@ from logmq.limits import (
     LIVE_SAMPLED_PAUSE_S,
     LIVE_TURN_COUNT,
 )
-from logmq.log_relay import logger
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.live.events import EventFormat

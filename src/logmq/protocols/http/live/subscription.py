@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 from enum import Enum
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.limits import LIVE_PAUSE_S, LIVE_WAITING_SIZE_MAX
-from logmq.log_relay import logger
 from logmq.protocols.http.connection.output import HttpOutput
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.live.hub import Hub, LiveFeed, Selection

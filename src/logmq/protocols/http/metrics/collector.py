@@ -11,8 +11,8 @@ from math import inf
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
-from logmq.metrics import ClusterMetrics, Histogram
-from logmq.problems import ProblemKind
+from logmq.diagnostics.metrics import ClusterMetrics, Histogram
+from logmq.diagnostics.problems import ProblemKind
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.metrics.families import FAMILIES
 from logmq.storage.statistics import ClusterStatistics

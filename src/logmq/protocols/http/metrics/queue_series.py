@@ -8,7 +8,7 @@ from typing import get_args
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.metrics.families import TASK_FAMILIES
 from logmq.protocols.http.metrics.series import Lines, escape
-from logmq.turns import Turns
+from logmq.runtime.turns import Turns
 from logmq.wire.job_records import RecordOutcome
 from logmq.wire.jobs import JOB_BUCKETS_S, JobState, QueueReport, TaskCounters
 

@@ -21,8 +21,8 @@ from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.metrics.families import FAMILIES, TASK_FAMILIES
 from logmq.protocols.http.records.offsets import offset_unit
 from logmq.protocols.http.records.open_transactions import visible_transactions
+from logmq.runtime.turns import Turns
 from logmq.security.access import Access
-from logmq.turns import Turns
 
 _SLICE_COUNT = 200
 """Partitions, or offsets of groups, processed at a time: about 1 ms."""

@@ -21,7 +21,7 @@ from logmq.limits import HTTP_SLICE_SIZE
 from logmq.protocols.http.calls.throttling import wait_to_produce
 from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.requests.bodies import body_too_large, chunks_of, wrong_encoding
-from logmq.utf8 import Utf8Stream, WrongEncoding
+from logmq.values.utf8 import Utf8Stream, WrongEncoding
 
 
 class Splitter(Protocol):

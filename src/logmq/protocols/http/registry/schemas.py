@@ -28,8 +28,8 @@ from logmq.protocols.http.registry.requests import (
     writing,
 )
 from logmq.protocols.http.registry.subjects import prefix_of, subjects_for
+from logmq.runtime.turns import in_turns
 from logmq.schemas import SCHEMA_TYPES
-from logmq.turns import in_turns
 from logmq.version import __version__
 from logmq.wire.acl import Operation
 from logmq.wire.http.registry import ErrorCode, SkippedIds

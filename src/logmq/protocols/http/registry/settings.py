@@ -19,7 +19,7 @@ from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.registry.answers import answer
 from logmq.protocols.http.registry.requests import author_of, flag, new_subject, object_in, reading, subject_of, writing
 from logmq.protocols.http.requests.bodies import body_of, utf8_of
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.acl import Operation, ResourceType
 from logmq.wire.http.registry import ErrorCode
 

@@ -25,7 +25,7 @@ from logmq.protocols.http.registry.requests import (
     version_of,
     writing,
 )
-from logmq.turns import in_turns
+from logmq.runtime.turns import in_turns
 from logmq.wire.acl import Operation, ResourceType
 from logmq.wire.http.registry import ErrorCode
 

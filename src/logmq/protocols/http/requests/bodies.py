@@ -25,7 +25,7 @@ from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import BodyTooLarge, BodyTooSlow, InvalidInput, invalid_input
 from logmq.protocols.http.requests.body_budget import claim_of
 from logmq.records.json_input import syntax_problem
-from logmq.utf8 import WrongEncoding, as_utf8
+from logmq.values.utf8 import WrongEncoding, as_utf8
 from logmq.wire.http.call import Query
 
 T = TypeVar("T")

@@ -20,9 +20,9 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.items import SUCCESS, failure, too_many
 from logmq.protocols.kafka.messages import Fields
+from logmq.runtime.turns import Turns, in_turns
 from logmq.security.rule_filter import NameMatch, RuleFilter
 from logmq.security.rule_store import TURN_FILTER_COUNT
-from logmq.turns import Turns, in_turns
 from logmq.wire.acl import Operation, Pattern, Permission, ResourceType, Rule, check_kind
 from logmq.wire.principals import Principal
 

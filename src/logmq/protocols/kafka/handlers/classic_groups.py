@@ -18,9 +18,9 @@ from logmq.protocols.kafka.dispatch import finish, read
 from logmq.protocols.kafka.errors import group_code, refusal_code
 from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.messages import Fields
+from logmq.runtime.sources import uuid4
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
-from logmq.sources import uuid4
-from logmq.turns import in_turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

@@ -18,9 +18,9 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.items import SUCCESS, by_key, failure, repeated, too_many
 from logmq.protocols.kafka.messages import Fields
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
 from logmq.security.quotas import Quota
-from logmq.turns import in_turns
 from logmq.wire.principals import Principal
 
 if TYPE_CHECKING:

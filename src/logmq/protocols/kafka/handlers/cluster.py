@@ -16,8 +16,8 @@ from logmq.protocols.kafka.handlers.metadata import OPERATIONS_UNKNOWN, cluster_
 from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.topic_ids import NO_ID, topic_id
+from logmq.runtime.turns import Turns, in_turns
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import Turns, in_turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

@@ -6,11 +6,11 @@ import asyncio
 
 import msgspec
 
-from logmq.background import Tasks
 from logmq.errors import LogMQError
 from logmq.protocols.ingest import append_if
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
+from logmq.runtime.background import Tasks
 from logmq.wire.conditions import AppendIfRequest, AppendIfResponse, AppendOutcome, ConditionalAppend
 from logmq.wire.failures import failure_of
 

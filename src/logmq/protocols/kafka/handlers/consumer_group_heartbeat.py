@@ -26,9 +26,9 @@ from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.named_topics import look_up, topics_in
 from logmq.protocols.kafka.topic_ids import find_name, topic_id
+from logmq.runtime.sources import uuid4
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
-from logmq.sources import uuid4
-from logmq.turns import in_turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

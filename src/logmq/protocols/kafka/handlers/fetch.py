@@ -44,8 +44,8 @@ from logmq.protocols.kafka.framing import Frame, response_to
 from logmq.protocols.kafka.gaps import LATE_S
 from logmq.protocols.kafka.leader_hints import LeaderHints
 from logmq.protocols.kafka.named_topics import Named, look_up
+from logmq.runtime.turns import run_now
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import run_now
 
 _HINTS_SINCE = 16
 _LEADER_TAG = 1

@@ -16,9 +16,9 @@ from logmq.model import TopicPartition
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import group_code
 from logmq.protocols.kafka.messages import Fields
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.engine import Node
-from logmq.turns import in_turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

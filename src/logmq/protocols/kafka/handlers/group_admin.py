@@ -20,8 +20,8 @@ from logmq.protocols.kafka.errors import group_code, refusal_code
 from logmq.protocols.kafka.handlers.consumer_group_heartbeat import topic_partitions
 from logmq.protocols.kafka.handlers.metadata import OPERATIONS_UNKNOWN
 from logmq.protocols.kafka.messages import Fields
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import in_turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

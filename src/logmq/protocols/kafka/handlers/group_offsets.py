@@ -27,8 +27,8 @@ from logmq.protocols.kafka.errors import group_code, refusal_code
 from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.plain import continuation, continuation_after_conversion
 from logmq.protocols.kafka.topic_ids import name_of, topic_id
+from logmq.runtime.turns import Turns
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import Turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

@@ -14,10 +14,10 @@ from logmq.model import TopicPartition
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import UnknownTime, check_epoch, code_of
 from logmq.protocols.kafka.messages import Fields
+from logmq.runtime.turns import Turns
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.epochs import EpochEnd
 from logmq.storage.prefetching import look_up_all
-from logmq.turns import Turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

@@ -29,9 +29,9 @@ from logmq.protocols.kafka.produce_response import PartitionResult, Topics, arou
 from logmq.protocols.kafka.topic_ids import find_topic
 from logmq.protocols.kafka.transactional import Admission, admit, admit_nowait
 from logmq.records.batches import HEADER_SIZE, header_at
+from logmq.runtime.turns import Turns, in_turns, release
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.engine import Append, Appended, Appending, AppendResult
-from logmq.turns import Turns, in_turns, release
 
 _IDS_SINCE = 13
 _NO_ACKS = 0

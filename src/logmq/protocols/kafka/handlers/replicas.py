@@ -18,8 +18,8 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError, code_of
 from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields
+from logmq.runtime.turns import Turns, in_turns
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import Turns, in_turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

@@ -23,8 +23,8 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError, code_of
 from logmq.protocols.kafka.items import SUCCESS, by_key, failure, repeated, too_many
 from logmq.protocols.kafka.messages import Fields
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import in_turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

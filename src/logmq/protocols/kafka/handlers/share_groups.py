@@ -23,8 +23,8 @@ from logmq.protocols.kafka.items import SUCCESS
 from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.named_topics import look_up, topics_in
 from logmq.protocols.kafka.topic_ids import topic_id
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import in_turns
 from logmq.wire.jobs import check_worker
 
 if TYPE_CHECKING:

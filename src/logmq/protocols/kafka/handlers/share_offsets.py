@@ -23,8 +23,8 @@ from logmq.protocols.kafka.items import SUCCESS
 from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.plain import find_frame
 from logmq.protocols.kafka.topic_ids import topic_id
+from logmq.runtime.turns import Turns, in_turns
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import Turns, in_turns
 from logmq.wire.jobs import PartitionProgress
 
 if TYPE_CHECKING:

@@ -20,8 +20,8 @@ from logmq.protocols.kafka.items import SUCCESS, by_key, failure, too_many
 from logmq.protocols.kafka.messages import Fields
 from logmq.protocols.kafka.plain import continuation_after_conversion, find_frame
 from logmq.protocols.kafka.topic_ids import NO_ID, find_name, topic_id
+from logmq.runtime.turns import Turns, in_turns
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import Turns, in_turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

@@ -20,10 +20,10 @@ from logmq.protocols.kafka.errors import ApiError, code_of, group_code
 from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields
 from logmq.records.markers import NO_SEQUENCE
+from logmq.runtime.turns import Turns, in_turns
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import ProducerBatch, Role
-from logmq.turns import Turns, in_turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

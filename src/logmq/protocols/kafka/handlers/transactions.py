@@ -15,8 +15,8 @@ from logmq.model import TopicPartition
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import code_of, transaction_code
 from logmq.protocols.kafka.messages import Fields
+from logmq.runtime.turns import Turns
 from logmq.security.access import Operation, ResourceType
-from logmq.turns import Turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

@@ -13,9 +13,9 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.items import SUCCESS, by_key, failure, too_many
 from logmq.protocols.kafka.messages import Fields
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
 from logmq.security.credentials import Credential, Mechanism
-from logmq.turns import in_turns
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests

@@ -28,10 +28,10 @@ from etcd3aio.kv import KVService, prefix_range_end
 from etcd3aio.lease import LeaseService
 from etcd3aio.maintenance import MaintenanceService
 
-from logmq.background import Tasks
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import StartupError
 from logmq.limits import MIB
-from logmq.log_relay import logger
+from logmq.runtime.background import Tasks
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, answered_within
 
 _log = logger(__name__)

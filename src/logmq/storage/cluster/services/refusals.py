@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from typing import NamedTuple
 
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import StartupError
-from logmq.log_relay import logger
 from logmq.model import Octets
-from logmq.problems import ProblemKind, Problems
 from logmq.storage.cluster.services.services import Objects, ServiceRefused
 from logmq.storage.objects.contract import StoreFull
 

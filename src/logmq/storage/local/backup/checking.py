@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from logmq.checksum import crc32c
+from logmq.records.checksum import crc32c
 from logmq.storage.local.index import IndexEntry
 
 

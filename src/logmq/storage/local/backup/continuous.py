@@ -11,12 +11,12 @@ from collections.abc import Iterable
 from contextlib import suppress
 from math import inf
 
-from logmq.clock import DATE_CHANGE_MIN_MS, Clock
 from logmq.config import Config
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError, StartupError
 from logmq.limits import BACKUP_UPLOADS_MAX
-from logmq.log_relay import logger
-from logmq.problems import ProblemKind
+from logmq.runtime.clock import DATE_CHANGE_MIN_MS, Clock
 from logmq.storage.local.backup.catalog import Found, find_point, find_point_to_continue, show_time
 from logmq.storage.local.backup.format import BackupError, BytesLost, StoreUnusable
 from logmq.storage.local.backup.ownership import Note, Refused

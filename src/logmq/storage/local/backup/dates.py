@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logmq.clock import Clock
+from logmq.runtime.clock import Clock
 
 
 class CautiousDate:

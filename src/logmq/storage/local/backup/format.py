@@ -33,9 +33,9 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from logmq.checksum import crc32c
 from logmq.errors import StartupError
 from logmq.model import Format, Octets, TopicPartition
+from logmq.records.checksum import crc32c
 from logmq.storage.local import checkpoint
 from logmq.storage.local.checkpoint import LogCheckpoint
 from logmq.storage.local.index import IndexEntry

@@ -20,7 +20,7 @@ from contextlib import suppress
 
 import msgspec
 
-from logmq.checksum import crc32c
+from logmq.records.checksum import crc32c
 from logmq.storage.local.backup.catalog import show_time
 from logmq.storage.local.backup.format import BackupError, BytesLost, Point
 from logmq.storage.local.compaction import checked

@@ -20,11 +20,12 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from logmq.clock import SYSTEM_CLOCK
 from logmq.config import Config
 from logmq.limits import JOURNAL_FIRST_FILE_SIZE, MIB, OPEN_FILES_MAX, WORK_THREADS
 from logmq.model import INTERNAL_TOPICS, TopicMetadata, TopicPartition
 from logmq.records.codec import CODECS
+from logmq.runtime.clock import SYSTEM_CLOCK
+from logmq.runtime.threads import ThreadPool
 from logmq.storage.compaction.due import Compacted
 from logmq.storage.local import checkpoint
 from logmq.storage.local.backup.catalog import Found, StoredObject, find_point, has_expired, list_objects, show_time
@@ -66,7 +67,6 @@ from logmq.storage.local.recovery.repair import read_records, scan
 from logmq.storage.local.segment import Segment
 from logmq.storage.local.tail import Tail
 from logmq.storage.objects.contract import ObjectMissing, Objects
-from logmq.threads import ThreadPool
 
 _FILLER = b"\x7f"
 """Takes the place of lost bytes. Zeros would pass for empty messages if the index were lost, too."""

@@ -14,10 +14,10 @@ from itertools import count
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from logmq.checksum import crc32c
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import BACKUP_PACK_SIZE
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
+from logmq.records.checksum import crc32c
 from logmq.storage.local.backup.checking import RecordCheck
 from logmq.storage.local.backup.format import (
     Point,

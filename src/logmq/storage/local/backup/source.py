@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
 
 from msgspec import Struct
 
-from logmq.clock import Clock
 from logmq.model import TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.storage.conversion import CopySpec, Gate
 from logmq.storage.local.checkpoint import LogCheckpoint
 from logmq.storage.local.checkpointer import state_of

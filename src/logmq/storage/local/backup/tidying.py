@@ -22,9 +22,10 @@ from itertools import groupby, starmap, takewhile
 from math import inf
 from operator import attrgetter
 
-from logmq.clock import Clock
 from logmq.limits import BACKUP_DOWNLOADS_MAX, BACKUP_PACK_SIZE
 from logmq.model import TopicPartition
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_turns
 from logmq.storage.local.backup.catalog import StoredObject, list_objects
 from logmq.storage.local.backup.dates import CautiousDate
 from logmq.storage.local.backup.format import (
@@ -49,7 +50,6 @@ from logmq.storage.local.backup.format import (
 from logmq.storage.local.backup.ownership import check_generation
 from logmq.storage.local.backup.packing import Packer, Part, Uploads
 from logmq.storage.objects.contract import ObjectMissing, Objects
-from logmq.turns import in_turns
 
 MERGE_INTERVAL_S = 300.0
 EXPIRY_INTERVAL_S = 3600.0

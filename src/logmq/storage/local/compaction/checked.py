@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logmq.checksum import crc32c
+from logmq.records.checksum import crc32c
 
 
 def encode(note: bytes) -> bytes:

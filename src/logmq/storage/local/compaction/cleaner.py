@@ -20,8 +20,8 @@ from itertools import chain, pairwise
 from msgspec import Struct
 from msgspec.structs import replace
 
-from logmq.clock import Clock
 from logmq.model import TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.storage.compaction.due import Compacted, SealedPart, due, groups
 from logmq.storage.compaction.outdated import IsAborted, Outdated, Pause
 from logmq.storage.compaction.remains import Remains, StoredBatch

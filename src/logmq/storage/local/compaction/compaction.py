@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from msgspec.structs import replace
 
-from logmq.clock import Clock
+from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import LogMQError, Unavailable
-from logmq.log_relay import logger
 from logmq.model import TopicPartition
-from logmq.problems import ProblemKind, Problems
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_turns
 from logmq.storage.compaction.due import Compacted
 from logmq.storage.compaction.outdated import aborted_in
 from logmq.storage.compaction.pace import Pace, Stopped
@@ -27,7 +28,6 @@ from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.names import COMPACTION_RECORDS
 from logmq.storage.local.opened import OpenFiles
 from logmq.storage.moved_keys import FindMovedKeys, MovedKeys
-from logmq.turns import in_turns
 
 if TYPE_CHECKING:
     from logmq.storage.local.backup.staging import Staging

@@ -21,8 +21,8 @@ from __future__ import annotations
 
 import msgspec
 
-from logmq.checksum import crc32c
 from logmq.model import TopicPartition
+from logmq.records.checksum import crc32c
 from logmq.storage.local.compaction import checked
 from logmq.storage.local.files import Files
 from logmq.storage.local.index import ENTRY_SIZE, IndexDamaged, decode_entries

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from logmq.checksum import crc32c
 from logmq.errors import Damaged
 from logmq.limits import MIB
 from logmq.model import TopicPartition
 from logmq.records.batches import CorruptBatch
+from logmq.records.checksum import crc32c
 from logmq.storage.compaction.due import SealedPart
 from logmq.storage.compaction.remains import StoredBatch, batches_of
 from logmq.storage.local.index import IndexEntry

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records import batches
 from logmq.records.codec import CODECS

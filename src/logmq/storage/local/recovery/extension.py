@@ -12,11 +12,11 @@ from __future__ import annotations
 
 from bisect import bisect_left
 
-from logmq.clock import Clock
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.model import Format
 from logmq.records import batches
 from logmq.records.codec import Boundaries, Codec
+from logmq.runtime.clock import Clock
 from logmq.storage.local.files import File
 from logmq.storage.local.index import IndexEntry
 from logmq.storage.local.log import PartitionLog

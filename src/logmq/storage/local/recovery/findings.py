@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from logmq.log_relay import logger
+from logmq.diagnostics.log_relay import logger
 from logmq.model import OFFSETS_TOPIC, TopicMetadata
 from logmq.storage.local.names import META
 from logmq.storage.local.recovery.inventory import RecoveryReport

@@ -7,9 +7,9 @@ from itertools import pairwise
 
 from msgspec import Struct, field
 
-from logmq.checksum import crc32c
 from logmq.limits import OPEN_FILES_MAX
 from logmq.model import TopicPartition
+from logmq.records.checksum import crc32c
 from logmq.storage.engine import LogSpec
 from logmq.storage.local.files import Files
 from logmq.storage.local.index import HEADER_SIZE, Index, IndexEntry, log_id_of

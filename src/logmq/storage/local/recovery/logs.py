@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from logmq.clock import Clock
 from logmq.model import TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.storage.engine import LogSpec
 from logmq.storage.local.checkpoint import Checkpoint
 from logmq.storage.local.journal import PartKind

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from logmq.diagnostics.log_relay import logger
 from logmq.limits import MIB
-from logmq.log_relay import logger
 from logmq.model import Format, Octets
 from logmq.records import batches
 from logmq.storage.engine import Appended, ProducerBatch

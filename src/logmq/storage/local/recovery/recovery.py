@@ -21,9 +21,9 @@ from concurrent.futures import Executor
 
 from msgspec import Struct
 
-from logmq.clock import Clock
 from logmq.limits import JOURNAL_FIRST_FILE_SIZE
 from logmq.model import TopicPartition
+from logmq.runtime.clock import Clock
 from logmq.storage.engine import LogSpec
 from logmq.storage.local import checkpoint
 from logmq.storage.local.checkpoint import Checkpoint

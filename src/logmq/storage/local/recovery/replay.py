@@ -5,9 +5,9 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Mapping, Sequence
 
-from logmq.checksum import crc32c
 from logmq.model import Format
 from logmq.records import batches
+from logmq.records.checksum import crc32c
 from logmq.storage.local.index import IndexEntry
 from logmq.storage.local.journal import WITHOUT_BYTES, JournalPart, PartKind
 from logmq.storage.local.log import PartitionLog

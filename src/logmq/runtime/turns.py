@@ -8,8 +8,8 @@ import time
 from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator
 from typing import Any, TypeVar
 
-from logmq.background import Tasks
 from logmq.errors import LogMQError
+from logmq.runtime.background import Tasks
 
 T = TypeVar("T")
 

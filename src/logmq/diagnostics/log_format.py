@@ -15,7 +15,7 @@ import traceback
 from contextlib import suppress
 from typing import Any
 
-from logmq.escaping import visible_entry, visible_traceback
+from logmq.values.escaping import visible_entry, visible_traceback
 
 _UNESCAPED = "_unescaped"
 """The attribute in which `escape_record` keeps a message that it has changed."""

@@ -17,7 +17,7 @@ from bisect import bisect_left
 from collections.abc import Iterator, Sequence, Sized
 from itertools import accumulate
 
-from logmq.problems import Problems
+from logmq.diagnostics.problems import Problems
 
 COMMIT_BUCKETS_S = (
     *(0.000_05, 0.000_1, 0.000_2, 0.000_5, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05),

@@ -17,8 +17,8 @@ from contextlib import contextmanager, suppress
 from contextvars import Context, copy_context
 from typing import Any
 
-from logmq.log_format import escape_record
-from logmq.threads import unpatched
+from logmq.diagnostics.log_format import escape_record
+from logmq.runtime.threads import unpatched
 
 _WAIT_S = 0.25
 """A thread waits this long for the handlers, so that a record usually appears before the call returns."""

@@ -14,7 +14,7 @@ from threading import get_ident
 from typing import ParamSpec, TypeVar
 from uuid import UUID
 
-from logmq.clock import SYSTEM_CLOCK, Clock
+from logmq.runtime.clock import SYSTEM_CLOCK, Clock
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -1,0 +1,11 @@
+"""What brokers and clients run on: time, randomness, event loops and threads.
+
+clock.py       the time, which tests can move
+sources.py     lets a simulation replace the clock and seed all random values
+pacing.py      a token bucket, and pauses that double
+loops.py       creates event loops
+background.py  asyncio tasks that end with their owner
+turns.py       long work that yields to the event loop
+threads.py     pools of threads that work inside any program
+loading.py     faster imports
+"""

@@ -25,23 +25,29 @@ DOCUMENTED = {
 ALLOWED = {
     "api/waiting.py": ({"_log_destroy_pending"}, "asyncio would log a task that outlives its loop"),
     "api/session/process.py": ({"_inheriting"}, "nothing else tells that a child still imports the main module"),
-    "api/work/django/__init__.py": ({"_TestState"}, "nothing else tells for certain that Django is running tests"),
-    "api/work/django/connections.py": ({"_connection_pools"}, "`close_pool` would end the parent's sessions"),
-    "api/work/forks.py": (
+    "api/worker/databases/django/__init__.py": (
+        {"_TestState"},
+        "nothing else tells for certain that Django is running tests",
+    ),
+    "api/worker/databases/django/connections.py": (
+        {"_connection_pools"},
+        "`close_pool` would end the parent's sessions",
+    ),
+    "api/worker/slots/process/forks.py": (
         {
             *("_bootstrap", "_exit_function", "_parent_pid"),
             *("_clear", "_run_exitfuncs", "_registry", "_registered_with_atexit"),
         },
         "makes a fork a child of multiprocessing that runs only its own exit handlers",
     ),
-    "api/work/pools.py": (
+    "api/worker/slots/pools.py": (
         {
             *("_daemonic", "_register_atexit", "_shutdown_locks", "_thread_shutdown"),
             *("_threads_queues", "_threads_wakeups", "_tstate_lock"),
         },
         "only with abandon_pools: the exit cannot otherwise skip a running thread of a pool",
     ),
-    "api/work/to_thread.py": (
+    "api/worker/slots/to_thread.py": (
         {"_default_executor", "_create_worker_context", "_initializer", "_max_workers", "_thread_name_prefix"},
         "nothing else tells whether the program has given its event loop a pool of its own",
     ),

@@ -20,8 +20,8 @@ ENVIRONMENT = {**os.environ, "PYTHONPATH": f"{Path(__file__).parent / 'macos'}:{
 MODULES = ("fcntl", "os", "select", "signal", "socket", "time")
 CHILDREN = "tests/integration/python/test_work_children.py"
 CALLERS = {
-    "api/work/orphans.py": f"{CHILDREN}::test_a_daemon_that_a_successful_job_has_started_goes_on",
-    "api/work/template.py": f"{CHILDREN}::test_a_child_that_fails_to_start_is_tried_again",
+    "api/worker/slots/process/orphans.py": f"{CHILDREN}::test_a_daemon_that_a_successful_job_has_started_goes_on",
+    "api/worker/slots/process/template.py": f"{CHILDREN}::test_a_child_that_fails_to_start_is_tried_again",
     "load/poller.py": "tests/unit/load/test_load_run.py",
     "protocols/kafka/kept_locks.py": (
         "tests/integration/python/test_kept_locks.py::test_a_job_may_hold_the_gil_but_dies_with_its_process"

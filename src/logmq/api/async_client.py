@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.middleware import Middleware
     from logmq.api.task_queue.options import TaskArguments
     from logmq.api.task_queue.task import AsyncTask
-    from logmq.api.work.options import WorkArguments
+    from logmq.api.worker.options import WorkArguments
     from logmq.wire.http.tasks import CancelledState, RetriedState
 
 # Earlier releases defined all of these here.

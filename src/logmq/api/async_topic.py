@@ -306,8 +306,8 @@ class AsyncTopic(TopicHandle[T]):
         Once the running jobs have finished, it raises the errors of `jobs`, and `RuntimeError` if too many tasks stay
         stuck or children cannot start. Without `processes`, a handler's `SystemExit` retries its job and is raised too.
         """
-        from logmq.api.work.options import work_options  # noqa: PLC0415 - most programs only send and read
-        from logmq.api.work.tasks import TaskExecutor  # noqa: PLC0415
+        from logmq.api.worker.options import work_options  # noqa: PLC0415 - most programs only send and read
+        from logmq.api.worker.tasks import TaskExecutor  # noqa: PLC0415
 
         options = work_options(
             [self],
@@ -333,7 +333,7 @@ class AsyncTopic(TopicHandle[T]):
         if processes is None:
             await TaskExecutor(handler, options, self._session).run()
         else:
-            from logmq.api.work.processes import work_in_processes  # noqa: PLC0415
+            from logmq.api.worker.slots.process.parent import work_in_processes  # noqa: PLC0415
 
             await work_in_processes(handler, options, self._session)
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.options import TaskArguments
     from logmq.api.task_queue.task import Task
     from logmq.api.topic import Topic, Transaction
-    from logmq.api.work.options import WorkArguments
+    from logmq.api.worker.options import WorkArguments
     from logmq.wire.http.tasks import CancelledState, RetriedState
 
 P = ParamSpec("P")

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from logmq.api.jobs.asynchronous import AsyncJob
-from logmq.api.work.options import WorkOptions
+from logmq.api.worker.options import WorkOptions
 from logmq.cli.job_attempts import JobAttempts, say
 from logmq.cli.reconnecting import retried
 from logmq.cli.source import from_http

@@ -12,7 +12,7 @@ import click
 import msgspec
 
 from logmq.api.jobs.asynchronous import AsyncJob
-from logmq.api.work.signals import STOPPED_CODES
+from logmq.api.worker.signals import STOPPED_CODES
 from logmq.cli.job_command import JobCommand, Result, environment_of
 from logmq.cli.standard_output import is_output_closed
 from logmq.errors import InvalidJobRequest, MessageTooLarge, StartupError

@@ -18,7 +18,7 @@ from functools import partial
 from subprocess import PIPE
 from typing import TYPE_CHECKING, NamedTuple
 
-from logmq.api.work.orphans import Guard, new_mark_name, stopping
+from logmq.api.worker.slots.process.orphans import Guard, new_mark_name, stopping
 from logmq.cli.terminal import visible_text
 from logmq.limits import JOB_RESULT_SIZE_MAX, KIB
 

@@ -34,12 +34,12 @@ from logmq.api.jobs import observing
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.task_queue.deployments import can_snooze, next_delay_s
 from logmq.api.task_queue.returned_jobs import encode_returned
-from logmq.api.work.calls import reporting
-from logmq.api.work.child import JobRunner
-from logmq.api.work.django.connections import ending_its_transactions
-from logmq.api.work.interrupts import JobInterrupted, Reaction
-from logmq.api.work.stacks import Stack, task_stack, thread_stack, with_stack
-from logmq.api.work.threads import ThreadExecutor, TimeoutHooks
+from logmq.api.worker.databases.django.connections import ending_its_transactions
+from logmq.api.worker.runner import reporting
+from logmq.api.worker.slots.process.child import JobRunner
+from logmq.api.worker.slots.process.interrupts import JobInterrupted, Reaction
+from logmq.api.worker.slots.threads import ThreadExecutor, TimeoutHooks
+from logmq.api.worker.stacks import Stack, task_stack, thread_stack, with_stack
 from logmq.diagnostics.log_relay import logger
 from logmq.django.backend import TaskBackend, django_time
 from logmq.django.event_loop import Caller, LoopOptions, Router

@@ -16,8 +16,8 @@ from logmq.api.client import Client
 from logmq.api.session.runner import SessionThread
 from logmq.api.task_queue.middleware import Middleware, checked_middleware
 from logmq.api.task_queue.registry import Registry
-from logmq.api.work import django
-from logmq.api.work.contexts import Lifespan
+from logmq.api.worker.contexts import Lifespan
+from logmq.api.worker.databases import django
 from logmq.django.options import Options, check_names
 from logmq.django.outbox.client import ClientOutbox
 from logmq.errors import RequestError

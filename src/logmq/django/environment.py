@@ -13,7 +13,7 @@ from django.apps import apps
 from django.utils.log import AdminEmailHandler
 from django.utils.module_loading import import_string
 
-from logmq.api.work.contexts import LifespanTask, living
+from logmq.api.worker.contexts import LifespanTask, living
 from logmq.diagnostics.log_format import escape_record
 from logmq.diagnostics.log_relay import logger as relayed_logger
 from logmq.django.event_loop import Router

@@ -28,8 +28,8 @@ from weakref import WeakKeyDictionary
 
 from asgiref.sync import sync_to_async
 
-from logmq.api.work.calls import reporting
-from logmq.api.work.contexts import adopt_variables
+from logmq.api.worker.contexts import adopt_variables
+from logmq.api.worker.runner import reporting
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
 

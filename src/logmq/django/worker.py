@@ -12,7 +12,7 @@ from django.utils.module_loading import import_string
 
 from logmq.api.task_queue.command import flag_name, work_arguments
 from logmq.api.task_queue.worker import Work, task_work_options
-from logmq.api.work.contexts import Lifespan
+from logmq.api.worker.contexts import Lifespan
 from logmq.django.attempt import CLEAN_UP_S, TaskRunner
 from logmq.django.backend import TaskBackend
 from logmq.django.declared import Declarations

@@ -18,10 +18,10 @@ from tests.support.steps import Steps
 import logmq
 from logmq.api.kafka.link import KafkaLink
 from logmq.api.session.runner import SessionThread, _ThreadSignal
-from logmq.api.work.child import JobRunner
-from logmq.api.work.dispatcher import Dispatcher
-from logmq.api.work.orphans import Guard
-from logmq.api.work.processes import _Child
+from logmq.api.worker.dispatcher import Dispatcher
+from logmq.api.worker.slots.process.child import JobRunner
+from logmq.api.worker.slots.process.orphans import Guard
+from logmq.api.worker.slots.process.parent import _Child
 
 ADDRESS, KIND = sys.argv[1:3]
 JOB_COUNT = 40

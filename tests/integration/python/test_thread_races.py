@@ -20,7 +20,7 @@ from logmq.api.task_queue.abandoned import find_abandoned
 from logmq.api.task_queue.registry import Registry
 from logmq.api.task_queue.schedules import QueueSchedules
 from logmq.api.task_queue.worker import _ClientTasks
-from logmq.api.work.template import ForkedProcess
+from logmq.api.worker.slots.process.template import ForkedProcess
 from logmq.celery.revocations import Revocations
 from logmq.embedded.handles import OwnClients
 from logmq.results.namespace import Namespace, Url

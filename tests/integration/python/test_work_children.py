@@ -137,7 +137,8 @@ def test_parent_and_child_may_be_of_different_releases(broker: Broker, name: str
     """The package may be replaced under a running worker. An earlier release knows no tuples."""
     filled(broker, name, b"a", b"b")
     text = f"""
-        from logmq.api.work import child, processes
+        from logmq.api.worker.slots.process import child
+        from logmq.api.worker.slots.process import parent as processes
         {EARLIER_RELEASES[earlier]}
         def handle(job):
             job.set_result(job.value.decode())
@@ -655,7 +656,7 @@ def test_a_child_that_fails_to_start_is_tried_again(broker: Broker, name: str, a
 
 
 SHORT_LIMITS = """
-    from logmq.api.work import starting
+    from logmq.api.worker.slots.process import starting
     starting._FIRST_REPORT_S, starting._START_MIN_S = 0, 1
 """
 

@@ -34,7 +34,7 @@ from tests.simulation.product.repeatability import repeatable
 import logmq
 from logmq.api.session.runner import SessionThread
 from logmq.api.task_queue.worker import plan_work
-from logmq.api.work.tasks import TaskExecutor
+from logmq.api.worker.tasks import TaskExecutor
 from logmq.config import Config
 from logmq.runtime.sources import RANDOM, on_this_thread
 
@@ -165,7 +165,7 @@ def simulate(
             await simulation.party("test").start(main(simulation))
 
     RANDOM.seed(random.random())
-    deaf_workers = patch("logmq.api.work.tasks.listening_for_signals", nullcontext)  # Ctrl-C is for the test
+    deaf_workers = patch("logmq.api.worker.tasks.listening_for_signals", nullcontext)  # Ctrl-C is for the test
     no_threads = patch.object(
         SessionThread, "__init__", on_this_thread(_refuse_thread, otherwise=SessionThread.__init__)
     )

@@ -12,7 +12,7 @@ from tests.simulation.queues.workers import Worker
 from tests.unit.broker.queues.rig import SingleRig, on_one_broker
 
 from logmq.api.jobs import absence, stream
-from logmq.api.work import prefetched
+from logmq.api.worker import prefetched
 
 Patch = pytest.MonkeyPatch
 

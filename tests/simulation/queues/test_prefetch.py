@@ -10,7 +10,7 @@ from tests.simulation.queues.workers import Worker
 from tests.unit.broker.queues.rig import GROUP, TOPIC, SingleRig, on_one_broker
 
 from logmq.api.jobs.state import Hold
-from logmq.api.work import prefetched
+from logmq.api.worker import prefetched
 from logmq.wire.jobs import JobId, JobState
 
 LOCK_S = 3

@@ -11,9 +11,9 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC
 
 from logmq.api.jobs.handles import WorkerHandle
 from logmq.api.jobs.state import Hold
-from logmq.api.work.dispatcher import Dispatcher, Executor
-from logmq.api.work.options import work_options
-from logmq.api.work.rules import JobRules
+from logmq.api.worker.dispatcher import Dispatcher, Executor
+from logmq.api.worker.options import work_options
+from logmq.api.worker.rules import JobRules
 from logmq.wire.jobs import Outcome
 
 

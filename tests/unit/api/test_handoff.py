@@ -10,7 +10,7 @@ import pytest
 from tests.support.interruptions import interrupted
 from tests.support.waiting import until
 
-from logmq.api.work.handoff import Handoff
+from logmq.api.worker.slots.handoff import Handoff
 
 
 @pytest.mark.parametrize("event", ["put", "close"])

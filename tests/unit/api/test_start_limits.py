@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logmq.api.work.starting import Start, StartRetries
+from logmq.api.worker.slots.process.starting import Start, StartRetries
 
 
 def begun(retries: StartRetries, seconds_ago: float) -> Start:

@@ -3,7 +3,7 @@
 import pytest
 
 from logmq.api.task_queue.command import flag_name
-from logmq.api.work.options import work_options
+from logmq.api.worker.options import work_options
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ from tests.integration.python.queues import counts, filled
 from tests.support.waiting import until
 from tests.unit.cli.logmq_command import logmq
 
-from logmq.api.work.orphans import Guard, stopping
+from logmq.api.worker.slots.process.orphans import Guard, stopping
 from logmq.testing import Broker
 
 

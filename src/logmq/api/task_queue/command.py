@@ -10,7 +10,7 @@ from logmq.api.session.handles import GRACE_PERIOD_S
 from logmq.api.task_queue import worker
 from logmq.api.task_queue.log_setup import LogSetup
 from logmq.api.task_queue.reloading import Reloader
-from logmq.api.work.options import WorkArguments
+from logmq.api.worker.options import WorkArguments
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.limits import STUCK_TIMEOUT_S

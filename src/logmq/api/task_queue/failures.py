@@ -17,9 +17,10 @@ from logmq.api.jobs.handles import HeldJob
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.task_queue.jobs import TaskFailed, TaskStatus
 from logmq.api.task_queue.middleware import Middleware, TaskCall
-from logmq.api.work import calls, django
-from logmq.api.work.child import JobRunner
-from logmq.api.work.signals import is_due_to_signal
+from logmq.api.worker import runner as calls
+from logmq.api.worker.databases import django
+from logmq.api.worker.signals import is_due_to_signal
+from logmq.api.worker.slots.process.child import JobRunner
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
 from logmq.runtime.loops import running_loop

@@ -20,7 +20,7 @@ from logmq.api.jobs.blocking_waits import blocking_wait
 from logmq.api.task_queue.applications import group_of, queue_of
 from logmq.api.task_queue.current import must_be_awaited, running_attempt
 from logmq.api.task_queue.merging import Original, merged_into
-from logmq.api.work import django
+from logmq.api.worker.databases import django
 from logmq.client.errors import ServerError, TimedOut
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import JobFinished, LogMQError, UnknownJob, UnknownQueue, UnknownTopic

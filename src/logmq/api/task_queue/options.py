@@ -13,7 +13,7 @@ from logmq.api.arguments.values import Duration, duration_ms, with_job_headers
 from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.conditions import NO_CONDITIONS, JobConditions, KeyRule
 from logmq.api.task_queue.conversion.annotations import signature_of
-from logmq.api.work.rules import JobRules
+from logmq.api.worker.rules import JobRules
 from logmq.config.groups import QUEUE_SETTINGS
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_DELAY_MAX_MS
 from logmq.values.arguments import check_count, check_seconds, check_several, checked

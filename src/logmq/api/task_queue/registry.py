@@ -14,7 +14,7 @@ from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS, MissingSettings, as_it_
 from logmq.api.task_queue.applications import group_of, group_of_application, queue_of
 from logmq.api.task_queue.options import checked_defaults
 from logmq.api.task_queue.schedules import DeclaredTask, QueueSchedules
-from logmq.api.work import django
+from logmq.api.worker.databases import django
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, NotAuthorized
 

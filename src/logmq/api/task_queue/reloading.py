@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
-from logmq.api.work.buffers import flush_all
+from logmq.api.worker.slots.process.buffers import flush_all
 
 _RECHECK_S = 2.0
 _POLL_S = 0.5

@@ -19,8 +19,8 @@ from logmq.api.task_queue.messages import decode, task_name_in
 from logmq.api.task_queue.middleware import TaskCall, call_in
 from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.task_queue.signature import TaskSignature
-from logmq.api.work.options import WrongHandler
-from logmq.api.work.rules import JobRules
+from logmq.api.worker.options import WrongHandler
+from logmq.api.worker.rules import JobRules
 from logmq.client.errors import DecodeError, too_old
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import MessageTooLarge

@@ -23,13 +23,20 @@ from logmq.api.task_queue.failures import LostAttempts
 from logmq.api.task_queue.handlers import EventHandler
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
 from logmq.api.task_queue.running import TaskRunner
-from logmq.api.work import django
-from logmq.api.work.awaiting import await_executor
-from logmq.api.work.mixed import work_mixed
-from logmq.api.work.options import Label, WorkArguments, WorkOptions, check_handler, is_coroutine_handler, work_options
-from logmq.api.work.processes import ProcessExecutor
-from logmq.api.work.rules import JobRules
-from logmq.api.work.threads import ThreadExecutor
+from logmq.api.worker.awaiting import await_executor
+from logmq.api.worker.databases import django
+from logmq.api.worker.options import (
+    Label,
+    WorkArguments,
+    WorkOptions,
+    check_handler,
+    is_coroutine_handler,
+    work_options,
+)
+from logmq.api.worker.rules import JobRules
+from logmq.api.worker.slots.mixed import work_mixed
+from logmq.api.worker.slots.process.parent import ProcessExecutor
+from logmq.api.worker.slots.threads import ThreadExecutor
 from logmq.diagnostics.log_relay import logger
 from logmq.limits import WORKER_TASKS_MAX, WORKER_TASKS_SIZE_MAX
 from logmq.values.arguments import check_several, checked

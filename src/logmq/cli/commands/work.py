@@ -19,10 +19,10 @@ from logmq.api.async_client import AsyncClient
 from logmq.api.async_topic import AsyncTopic
 from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.jobs.state import Hold
-from logmq.api.work.dispatcher import Dispatcher, Executor
-from logmq.api.work.first_process import run_under_init
-from logmq.api.work.options import WorkOptions, work_options
-from logmq.api.work.tasks import task_handles
+from logmq.api.worker.dispatcher import Dispatcher, Executor
+from logmq.api.worker.first_process import run_under_init
+from logmq.api.worker.options import WorkOptions, work_options
+from logmq.api.worker.tasks import task_handles
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.exits import ExitCode
 from logmq.cli.http_only import is_http_only

@@ -21,7 +21,7 @@ from logmq.api.task_queue.command import FLAGS, LOG_FLAGS, flag_name, run_comman
 from logmq.api.task_queue.log_setup import FORMATS, LEVELS, LogSetup
 from logmq.api.task_queue.reloading import Reloader
 from logmq.api.task_queue.worker import NoSuchQueue, plan_work
-from logmq.api.work.first_process import run_under_init_if_safe
+from logmq.api.worker.first_process import run_under_init_if_safe
 from logmq.cli.exits import ExitCode
 from logmq.cli.options import CountParameter, Quantity, argument, parse_seconds
 from logmq.client.errors import CannotConnect, ProtocolViolation

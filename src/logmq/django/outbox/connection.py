@@ -15,7 +15,7 @@ from django.conf import settings
 from django.db import OperationalError, connections
 
 from logmq.api.outbox_databases import MYSQL_ISOLATION, SQLITE_RETRY_S, is_sqlite_locked, mysql_write, sqlite_write
-from logmq.api.work.django import lending
+from logmq.api.worker.databases.django import lending
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
 

@@ -16,8 +16,8 @@ from django.db.models.functions import Coalesce
 from logmq.api.outbox import Row, Table, Unrelayed, unrelayed_job
 from logmq.api.outbox_databases import mysql_delete_hint
 from logmq.api.task_queue.outboxes import NewRow
-from logmq.api.work import django
-from logmq.api.work.django import lending
+from logmq.api.worker.databases import django
+from logmq.api.worker.databases.django import lending
 from logmq.django.outbox.connection import RelayConnection, borrowed
 
 _APP = "logmq.django.outbox"

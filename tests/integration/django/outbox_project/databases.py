@@ -14,7 +14,7 @@ from django.test import TestCase, TransactionTestCase
 from orders import count_down, ship, shipped
 
 import logmq.testing
-from logmq.api.work.django import JobThreads
+from logmq.api.worker.databases.django import JobThreads
 from logmq.django.outbox.models import OutboxJob
 
 IS_SQLITE = connection.vendor == "sqlite"

@@ -25,7 +25,7 @@ from django.test import SimpleTestCase, TransactionTestCase, tag
 from django.utils import timezone
 
 import logmq.testing
-from logmq.api.work.dispatcher import Dispatcher
+from logmq.api.worker.dispatcher import Dispatcher
 from logmq.django.declared import Declarations
 from logmq.django.job_keys import JobKeys
 from logmq.storage.sole_member import SoleMember

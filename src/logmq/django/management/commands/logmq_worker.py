@@ -23,7 +23,7 @@ from logmq.api.task_queue.command import FLAGS, LOG_FLAGS, flag_name, run_comman
 from logmq.api.task_queue.log_setup import FORMATS, LEVELS, LogSetup
 from logmq.api.task_queue.reloading import Reloader
 from logmq.api.task_queue.worker import NoSuchQueue, Work, plan_work
-from logmq.api.work.first_process import run_under_init_if_safe
+from logmq.api.worker.first_process import run_under_init_if_safe
 from logmq.config.quantities import parse_duration, parse_size
 from logmq.django.environment import worker_process
 from logmq.errors import LogMQError

@@ -26,12 +26,15 @@ from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.handles import log_failure
 from logmq.api.jobs.state import Hold
 from logmq.api.session.runner import SessionThread
-from logmq.api.work import buffers, calls
-from logmq.api.work.awaiting import await_executor
-from logmq.api.work.blocking import BlockingExecutor
-from logmq.api.work.child import ChildPlan
-from logmq.api.work.interrupts import Interruption
-from logmq.api.work.messages import (
+from logmq.api.worker import runner as calls
+from logmq.api.worker.awaiting import await_executor
+from logmq.api.worker.blocking import BlockingExecutor
+from logmq.api.worker.options import WorkOptions, WrongHandler, check_handler
+from logmq.api.worker.signals import STOPPED_CODES
+from logmq.api.worker.slots.process import buffers
+from logmq.api.worker.slots.process.child import ChildPlan
+from logmq.api.worker.slots.process.interrupts import Interruption
+from logmq.api.worker.slots.process.messages import (
     READS_TUPLES,
     SIZE,
     Acknowledge,
@@ -48,10 +51,8 @@ from logmq.api.work.messages import (
     fields_of,
     framed,
 )
-from logmq.api.work.options import WorkOptions, WrongHandler, check_handler
-from logmq.api.work.signals import STOPPED_CODES
-from logmq.api.work.starting import ChildProcess, Start, Starter, StartRetries
-from logmq.api.work.template import TemplateLost
+from logmq.api.worker.slots.process.starting import ChildProcess, Start, Starter, StartRetries
+from logmq.api.worker.slots.process.template import TemplateLost
 from logmq.client.errors import ClientClosed
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError

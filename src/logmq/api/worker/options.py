@@ -16,8 +16,8 @@ from logmq.api.arguments.values import Duration, ValueCodec
 from logmq.api.jobs.handles import codecs_of, job_count, work_plan
 from logmq.api.jobs.state import Hold, WorkPlan
 from logmq.api.session.handles import GRACE_PERIOD_S, StopEvent, TopicHandle
-from logmq.api.work.contexts import Kept, Lifespan
-from logmq.api.work.rules import JobRules
+from logmq.api.worker.contexts import Kept, Lifespan
+from logmq.api.worker.rules import JobRules
 from logmq.limits import JOBS_TAKEN_MAX, STUCK_TIMEOUT_S
 from logmq.values.arguments import check_count, check_seconds, checked
 

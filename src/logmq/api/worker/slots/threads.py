@@ -18,12 +18,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.observing import job_scope
 from logmq.api.jobs.state import Hold
-from logmq.api.work import calls, django, pools
-from logmq.api.work.blocking import BlockingExecutor
-from logmq.api.work.contexts import JobContexts, Variables, living
-from logmq.api.work.handoff import Handoff
-from logmq.api.work.options import WorkOptions, check_handler
-from logmq.api.work.stacks import Stack, thread_stack
+from logmq.api.worker import runner as calls
+from logmq.api.worker.blocking import BlockingExecutor
+from logmq.api.worker.contexts import JobContexts, Variables, living
+from logmq.api.worker.databases import django
+from logmq.api.worker.options import WorkOptions, check_handler
+from logmq.api.worker.slots import pools
+from logmq.api.worker.slots.handoff import Handoff
+from logmq.api.worker.stacks import Stack, thread_stack
 from logmq.client.errors import ClientClosed
 
 if TYPE_CHECKING:

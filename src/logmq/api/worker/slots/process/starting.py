@@ -15,9 +15,10 @@ from functools import partial
 from multiprocessing.process import BaseProcess
 from typing import Any, Protocol, cast
 
-from logmq.api.work import django, forks, interrupts, orphans
-from logmq.api.work.child import PROCESS_NAME, ChildEnds, ChildPlan, main, mark_value
-from logmq.api.work.template import Template
+from logmq.api.worker.databases import django
+from logmq.api.worker.slots.process import forks, interrupts, orphans
+from logmq.api.worker.slots.process.child import PROCESS_NAME, ChildEnds, ChildPlan, main, mark_value
+from logmq.api.worker.slots.process.template import Template
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
 from logmq.runtime.pacing import Backoff

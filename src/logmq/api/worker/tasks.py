@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from logmq.api.jobs.asynchronous import AsyncJob, TaskHandle
 from logmq.api.jobs.state import Hold
-from logmq.api.work import to_thread
-from logmq.api.work.contexts import Kept, living_async
-from logmq.api.work.dispatcher import Dispatcher, Executor
-from logmq.api.work.job_tasks import JobTasks
-from logmq.api.work.options import WorkOptions, WrongHandler, check_handler
-from logmq.api.work.signals import listening_for_signals
-from logmq.api.work.stacks import Stack
+from logmq.api.worker.contexts import Kept, living_async
+from logmq.api.worker.dispatcher import Dispatcher, Executor
+from logmq.api.worker.options import WorkOptions, WrongHandler, check_handler
+from logmq.api.worker.signals import listening_for_signals
+from logmq.api.worker.slots import to_thread
+from logmq.api.worker.slots.coroutines import JobTasks
+from logmq.api.worker.stacks import Stack
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.wire.jobs import Outcome

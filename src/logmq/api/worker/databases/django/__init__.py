@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from logmq.runtime.threads import shared_property
 
 if TYPE_CHECKING:
-    from logmq.api.work.django.connections import ThreadConnections
+    from logmq.api.worker.databases.django.connections import ThreadConnections
 
 _NO_BLOCK = nullcontext()
 
@@ -36,7 +36,7 @@ def is_testing() -> bool:
 
 @cache
 def _connections() -> Any:
-    from logmq.api.work.django import connections  # noqa: PLC0415 - it imports Django
+    from logmq.api.worker.databases.django import connections  # noqa: PLC0415 - it imports Django
 
     return connections
 

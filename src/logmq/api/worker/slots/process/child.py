@@ -24,11 +24,16 @@ from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.handles import JobHandle, log_failure
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.jobs.state import Hold
-from logmq.api.work import buffers, calls, django, files, forks
-from logmq.api.work.contexts import JobContexts, Kept, Lifespan, LifespanTask, Variables, adopt_variables, living
-from logmq.api.work.interrupts import Interrupts, JobInterrupted, Pipes, Reaction
-from logmq.api.work.memory import OwnMemory
-from logmq.api.work.messages import (
+from logmq.api.worker import runner as calls
+from logmq.api.worker.contexts import JobContexts, Kept, Lifespan, LifespanTask, Variables, adopt_variables, living
+from logmq.api.worker.databases import django
+from logmq.api.worker.options import ProcessLimits, WrongHandler
+from logmq.api.worker.rules import JobRules
+from logmq.api.worker.signals import is_due_to_signal, listening_for_signals
+from logmq.api.worker.slots.process import buffers, files, forks
+from logmq.api.worker.slots.process.interrupts import Interrupts, JobInterrupted, Pipes, Reaction
+from logmq.api.worker.slots.process.memory import OwnMemory
+from logmq.api.worker.slots.process.messages import (
     READS_TUPLES,
     Acknowledge,
     AskStatus,
@@ -44,10 +49,7 @@ from logmq.api.work.messages import (
     hold_of,
     read_message,
 )
-from logmq.api.work.options import ProcessLimits, WrongHandler
-from logmq.api.work.rules import JobRules
-from logmq.api.work.signals import is_due_to_signal, listening_for_signals
-from logmq.api.work.stacks import Stack, task_stack
+from logmq.api.worker.stacks import Stack, task_stack
 from logmq.diagnostics.log_relay import logger
 from logmq.wire.jobs import Outcome
 

@@ -19,8 +19,8 @@ from multiprocessing import Pipe
 from types import FrameType
 from typing import Any, NamedTuple
 
-from logmq.api.work import buffers
-from logmq.api.work.stacks import Stack, stack_between, with_stack
+from logmq.api.worker.slots.process import buffers
+from logmq.api.worker.stacks import Stack, stack_between, with_stack
 from logmq.runtime.threads import unpatched
 
 _READ_SIZE_MAX = 65536

@@ -12,7 +12,7 @@ from logging.handlers import BufferingHandler, QueueHandler
 from typing import Any
 
 from logmq.api.jobs import observing
-from logmq.api.work.messages import Logged
+from logmq.api.worker.slots.process.messages import Logged
 from logmq.diagnostics.log_relay import logger
 
 HandlerKey = tuple[str, int]

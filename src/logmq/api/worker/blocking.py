@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 from logmq.api.jobs.blocking import ThreadHandle
 from logmq.api.jobs.state import WorkPlan
 from logmq.api.waiting import Changes
-from logmq.api.work.dispatcher import Dispatcher, Executor
-from logmq.api.work.options import WorkOptions
-from logmq.api.work.quick_jobs import QuickJobs
-from logmq.api.work.signals import listening_for_signals
+from logmq.api.worker.dispatcher import Dispatcher, Executor
+from logmq.api.worker.options import WorkOptions
+from logmq.api.worker.quick_jobs import QuickJobs
+from logmq.api.worker.signals import listening_for_signals
 from logmq.client.errors import ClientClosed
 
 if TYPE_CHECKING:

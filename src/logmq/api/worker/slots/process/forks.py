@@ -17,7 +17,7 @@ from multiprocessing.process import BaseProcess
 from typing import TypeVar
 from weakref import WeakSet, finalize
 
-from logmq.api.work.buffers import flush_output
+from logmq.api.worker.slots.process.buffers import flush_output
 from logmq.runtime.threads import Closing
 
 C = TypeVar("C", bound=Closing)

@@ -8,9 +8,9 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 
-from logmq.api.work.blocking import BlockingExecutor
-from logmq.api.work.signals import listening_for_signals
-from logmq.api.work.tasks import raise_logged
+from logmq.api.worker.blocking import BlockingExecutor
+from logmq.api.worker.signals import listening_for_signals
+from logmq.api.worker.tasks import raise_logged
 from logmq.client.errors import ClientClosed
 
 _CHECK_S = 0.5

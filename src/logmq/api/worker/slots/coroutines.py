@@ -12,10 +12,11 @@ from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.jobs.handles import WorkerHandle
 from logmq.api.jobs.observing import job_scope
 from logmq.api.jobs.state import Hold
-from logmq.api.work import calls, pools, to_thread
-from logmq.api.work.dispatcher import Dispatcher
-from logmq.api.work.options import WorkOptions
-from logmq.api.work.stacks import Stack, task_stack
+from logmq.api.worker import runner as calls
+from logmq.api.worker.dispatcher import Dispatcher
+from logmq.api.worker.options import WorkOptions
+from logmq.api.worker.slots import pools, to_thread
+from logmq.api.worker.stacks import Stack, task_stack
 from logmq.wire.jobs import Outcome
 
 _CLEAN_UP_S = 1.0

@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Any, cast
 from logmq.api.jobs.blocking_waits import job_loop
 from logmq.api.jobs.handles import WorkerHandle
 from logmq.api.jobs.state import Hold
-from logmq.api.work import to_thread
-from logmq.api.work.awaiting import await_executor
-from logmq.api.work.contexts import adopt_variables, living_async
-from logmq.api.work.job_tasks import JobTasks
-from logmq.api.work.options import WorkOptions
-from logmq.api.work.stacks import Stack
-from logmq.api.work.threads import ThreadExecutor
+from logmq.api.worker.awaiting import await_executor
+from logmq.api.worker.contexts import adopt_variables, living_async
+from logmq.api.worker.options import WorkOptions
+from logmq.api.worker.slots import to_thread
+from logmq.api.worker.slots.coroutines import JobTasks
+from logmq.api.worker.slots.threads import ThreadExecutor
+from logmq.api.worker.stacks import Stack
 from logmq.client.errors import ClientClosed
 
 if TYPE_CHECKING:

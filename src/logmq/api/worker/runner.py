@@ -15,8 +15,8 @@ from typing import Any, TypeVar
 from logmq.api.jobs import observing
 from logmq.api.jobs.handles import HeldJob
 from logmq.api.jobs.state import Hold
-from logmq.api.work import django
-from logmq.api.work.options import wrong_handler
+from logmq.api.worker.databases import django
+from logmq.api.worker.options import wrong_handler
 from logmq.diagnostics.log_relay import logger
 from logmq.wire.jobs import Outcome
 
@@ -77,7 +77,7 @@ def reporting() -> Iterator[None]:
 
 def is_worker_frame(frame: FrameType) -> bool:
     """Whether a frame runs the worker's own code, which is of no interest in a job's traceback."""
-    return str(frame.f_globals.get("__name__")).startswith(("logmq.api.work.", "logmq.api.task_queue."))
+    return str(frame.f_globals.get("__name__")).startswith(("logmq.api.worker.", "logmq.api.task_queue."))
 
 
 def drop_worker_frames(error: BaseException) -> None:

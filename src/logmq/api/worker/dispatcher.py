@@ -24,13 +24,13 @@ from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.jobs.state import Hold
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.waiting import Changes
-from logmq.api.work.calls import drop_worker_frames, releases_last_attempt, reporting
-from logmq.api.work.options import WorkOptions, WrongHandler
-from logmq.api.work.prefetched import PrefetchedJobs, UnconfirmedResults
-from logmq.api.work.rules import JobRules
-from logmq.api.work.signals import is_due_to_signal
-from logmq.api.work.stacks import Stack, with_stack
-from logmq.api.work.turns import SURPLUS_WAIT_S, Turns
+from logmq.api.worker.options import WorkOptions, WrongHandler
+from logmq.api.worker.prefetched import PrefetchedJobs, UnconfirmedResults
+from logmq.api.worker.rules import JobRules
+from logmq.api.worker.runner import drop_worker_frames, releases_last_attempt, reporting
+from logmq.api.worker.signals import is_due_to_signal
+from logmq.api.worker.stacks import Stack, with_stack
+from logmq.api.worker.turns import SURPLUS_WAIT_S, Turns
 from logmq.client.errors import ClientClosed, TimedOut
 from logmq.diagnostics.log_relay import logger
 from logmq.limits import JOBS_TAKEN_MAX

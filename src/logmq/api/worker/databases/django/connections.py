@@ -21,7 +21,7 @@ from django import db
 from django.core.cache import caches, close_caches
 from django.db.transaction import TransactionManagementError
 
-from logmq.api.work.django import lending
+from logmq.api.worker.databases.django import lending
 
 # -- blocking jobs -----------------------------------------------------------------------------------------------------
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from types import FrameType, TracebackType
 from typing import Any, NamedTuple
 
-from logmq.api.work.calls import is_worker_frame
+from logmq.api.worker.runner import is_worker_frame
 
 
 class Place(NamedTuple):

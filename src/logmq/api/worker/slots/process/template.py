@@ -30,10 +30,11 @@ from functools import partial
 from multiprocessing.connection import Connection, wait
 from typing import Any, TypeAlias
 
-from logmq.api.work import files, forks, signals
-from logmq.api.work.child import PROCESS_NAME, ChildEnds, ChildPlan, main
-from logmq.api.work.interrupts import Pipes
-from logmq.api.work.messages import framed, read_message
+from logmq.api.worker import signals
+from logmq.api.worker.slots.process import files, forks
+from logmq.api.worker.slots.process.child import PROCESS_NAME, ChildEnds, ChildPlan, main
+from logmq.api.worker.slots.process.interrupts import Pipes
+from logmq.api.worker.slots.process.messages import framed, read_message
 
 _START = b"S"
 _ENDED = b"E"

@@ -1,0 +1,1 @@
+"""Looks after the program's database connections, around jobs and forks."""

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 from logmq.api.record import Receipt, Record
 
 if TYPE_CHECKING:
+    from logmq.api.jobs.attempt import Attempt
     from logmq.api.jobs.handles import HeldJob
-    from logmq.api.jobs.state import Hold
     from logmq.api.session.handles import TopicHandle
 
 R = TypeVar("R", Receipt, int)
@@ -68,7 +68,7 @@ class MessageHooks(Protocol):
 class JobHooks:
     """Observes the jobs that `work` runs, and the failures of all jobs. By default each hook does nothing."""
 
-    def scope(self, hold: Hold) -> AbstractContextManager[object] | None:
+    def scope(self, attempt: Attempt) -> AbstractContextManager[object] | None:
         """A block around an attempt, including the report of its failure."""
         return None
 
@@ -79,7 +79,7 @@ class JobHooks:
     def failed(self, error: BaseException, tags: dict[str, str]) -> None:
         """An attempt has failed with this error."""
 
-    def killed(self, hold: Hold, group: str, error: Exception, duration_s: float) -> None:
+    def killed(self, attempt: Attempt, group: str, error: Exception, duration_s: float) -> None:
         """In the parent: a job's process has crashed or was killed, so its `running` block has never ended."""
 
     def reports_failures(self) -> bool:

@@ -281,7 +281,7 @@ class Channel(base.StdChannel):
         """What to call when the task in an unacknowledged message has run; None if the message is not a job."""
         if (job := self._jobs.get(delivery_tag)) is None:
             return None
-        return partial(self._job_taker().reporter.add, job._hold)
+        return partial(self._job_taker().reporter.add, job._attempt)
 
     def note_failure(self, delivery_tag: int, reason: str) -> None:
         """Remember why a task has failed, in case it is rejected. Kombu's `reject` has no argument for that."""

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import kombu
 
 import logmq
-from logmq.api.jobs.state import Hold
+from logmq.api.jobs.attempt import Attempt
 from logmq.celery.bindings import Bindings
 from logmq.celery.celery_state import waiting_task_count
 from logmq.celery.durable import DurableQueues
@@ -64,7 +64,7 @@ class JobTaker:
         self._limit = 0
         self._held_count = 0
         self._ready: deque[Taken] = deque()
-        self._suspect: Hold | None = None
+        self._suspect: Attempt | None = None
         self._failure: Exception | None = None
         self._is_running = self._was_interrupted = self._is_closed = False
 
@@ -220,13 +220,13 @@ class JobTaker:
             self._add(taken)
         if taken:
             self._wake()
-        if jobs and jobs[0]._hold.is_suspect:
-            self._wait_for_outcome(jobs[0]._hold)
+        if jobs and jobs[0]._attempt.is_suspect:
+            self._wait_for_outcome(jobs[0]._attempt)
 
     def _limit_silence(self) -> None:
         self._worker._handle.worker.state.limit_silence(TIME_LIMITS.silence_max_s)
 
-    def _wait_for_outcome(self, suspect: Hold) -> None:
+    def _wait_for_outcome(self, suspect: Attempt) -> None:
         """Otherwise the tasks that were lost together would run together again, and none would ever finish."""
         with self._changed:
             self._suspect = suspect

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 import logmq
-from logmq.api.jobs.state import Hold
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.kafka.retry import is_in_doubt, is_transient
 from logmq.celery.following import start_thread
 from logmq.diagnostics.log_relay import logger
@@ -33,7 +33,7 @@ class RunReporter:
 
     def __init__(self, worker: logmq.Worker) -> None:
         self._handle = worker._handle
-        self._ended: deque[tuple[Hold, Run]] = deque(maxlen=RUNS_UNREPORTED_MAX)
+        self._ended: deque[tuple[Attempt, Run]] = deque(maxlen=RUNS_UNREPORTED_MAX)
         """With `acks_late`, the acknowledgements of these may still be under way."""
         self._acknowledged: deque[Run] = deque(maxlen=RUNS_UNREPORTED_MAX)
         self._has_thread = False
@@ -41,13 +41,15 @@ class RunReporter:
         """Guards `_ended` and `_has_thread`."""
         self._flushing = threading.Lock()
 
-    def add(self, hold: Hold, outcome: RunOutcome, error: str, running_s: float) -> None:
+    def add(self, attempt: Attempt, outcome: RunOutcome, error: str, running_s: float) -> None:
         """See `Report`. This does not wait for the broker."""
         now_ms = _now_ms()
-        receipt = JobReceipt(hold.partition, hold.record.offset, hold.token)
-        run = Run(hold.topic, receipt, hold.attempt, outcome, max(0, now_ms - round(running_s * 1000)), now_ms, error)
+        receipt = JobReceipt(attempt.partition, attempt.record.offset, attempt.token)
+        run = Run(
+            attempt.topic, receipt, attempt.number, outcome, max(0, now_ms - round(running_s * 1000)), now_ms, error
+        )
         with self._lock:
-            self._ended.append((hold, run))
+            self._ended.append((attempt, run))
             if not self._has_thread:
                 start_thread(self._run, "reports")
                 self._has_thread = True
@@ -74,10 +76,10 @@ class RunReporter:
         """A job that was rejected has its record already, and one whose lock was lost belongs to another worker."""
         with self._lock:
             for _ in range(len(self._ended)):
-                hold, run = self._ended.popleft()
-                if hold.ack is None or not hold.is_answered:
-                    self._ended.append((hold, run))
-                elif hold.ack.outcome is Outcome.DONE and hold.error is None:
+                attempt, run = self._ended.popleft()
+                if attempt.ack is None or not attempt.is_answered:
+                    self._ended.append((attempt, run))
+                elif attempt.ack.outcome is Outcome.DONE and attempt.error is None:
                     self._acknowledged.append(run)
 
     def _send(self, runs: list[Run]) -> bool:

@@ -98,7 +98,7 @@ class TaskRunner:
         """A block that waits for the broker, so that an outage does not make a task exceed its time limit."""
         if self.time_limit_s == inf:
             return nullcontext()
-        return _host_of(job).untimed(job._hold)
+        return _host_of(job).untimed(job._attempt)
 
     def on_killed(self, job: logmq.Job[bytes], error: BaseException) -> None:
         """In the parent, store that a task's process has crashed or had to be killed."""
@@ -353,7 +353,7 @@ class _Attempt:
         call = result.call
         if is_last or is_reported:
             observing.failed(error, task=call.task, task_id=call.id)
-        job._hold.follow(self._policy)
+        job._attempt.follow(self._policy)
         job.retry(reason=reason_text(error), wait=False)
         if is_last:
             self._announce(result)
@@ -383,7 +383,7 @@ class _Attempt:
     def _time_out(self, error: Exception, own_stack: Stack) -> None:
         stack = self._stack(own_stack)
         loop = self._caller.loop
-        with self._ending, observing.job_scope(self._job._hold):
+        with self._ending, observing.job_scope(self._job._attempt):
             if self._is_over:
                 return
             self._is_over = True

@@ -10,8 +10,8 @@ from opentelemetry import trace
 from opentelemetry.instrumentation.utils import is_instrumentation_enabled
 
 from logmq.api.hooks import JobHooks, Received, SendCall
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import HeldJob
-from logmq.api.jobs.state import Hold
 from logmq.opentelemetry.processing import Processing, record_killed_job
 from logmq.opentelemetry.sending import producing
 
@@ -21,7 +21,7 @@ class MessageTracing:
 
     def __init__(self, tracer: trace.Tracer) -> None:
         self._tracer = tracer
-        self._blocks: dict[Hold, Processing] = {}
+        self._blocks: dict[Attempt, Processing] = {}
 
     def sending(self, call: SendCall) -> AbstractContextManager[SendCall]:
         """Give the call a span, and put its context into the headers."""
@@ -41,11 +41,11 @@ class MessageTracing:
     def block_begins(self, job: HeldJob[Any]) -> None:
         """Begin the job's span, unless a loop or a handler has done that."""
         if Processing.current(job) is None and is_instrumentation_enabled():
-            self._blocks[job._hold] = Processing(self._tracer, job, job._hold.group)
+            self._blocks[job._attempt] = Processing(self._tracer, job, job._attempt.group)
 
     def block_ending(self, job: HeldJob[Any], error: BaseException | None) -> AbstractContextManager[object]:
         """Record the block's error, and end its span once the job has an outcome."""
-        own = self._blocks.pop(job._hold, None)
+        own = self._blocks.pop(job._attempt, None)
         processing = own or Processing.current(job)
         if processing is not None and isinstance(error, Exception):
             processing.fail(error)
@@ -61,12 +61,12 @@ class JobTracing(JobHooks):
 
     def running(self, job: HeldJob[Any]) -> Processing | None:
         """Begin the job's span."""
-        return Processing(self._tracer, job, job._hold.group) if is_instrumentation_enabled() else None
+        return Processing(self._tracer, job, job._attempt.group) if is_instrumentation_enabled() else None
 
-    def killed(self, hold: Hold, group: str, error: Exception, duration_s: float) -> None:
+    def killed(self, attempt: Attempt, group: str, error: Exception, duration_s: float) -> None:
         """Record the span that the job's own process could not end."""
         if is_instrumentation_enabled():
-            record_killed_job(self._tracer, hold, group, error, duration_s)
+            record_killed_job(self._tracer, attempt, group, error, duration_s)
 
     def flush(self) -> None:
         """Export the spans that have ended. A worker process flushes the global provider by itself."""

@@ -8,9 +8,9 @@ from typing import Any, cast
 from opentelemetry import context, trace
 
 from logmq.api.hooks import Received
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import HeldJob
 from logmq.api.jobs.reasons import reason_text
-from logmq.api.jobs.state import Hold
 from logmq.opentelemetry import conventions
 from logmq.wire.jobs import Outcome
 
@@ -34,7 +34,7 @@ class Processing:
         if group is not None:
             attributes[_GROUP] = group
 
-        self._hold: Hold | None = item._hold if isinstance(item, HeldJob) else None
+        self._attempt: Attempt | None = item._attempt if isinstance(item, HeldJob) else None
         self._has_failed = False
         self._is_abandoned = False
         """Whether it has ended while it was not current, so that its context may still be in use."""
@@ -53,7 +53,7 @@ class Processing:
     def current(job: HeldJob[Any]) -> Processing | None:
         """The job's span, if the caller is within it and it has not ended."""
         current = _processing_in(context.get_current())
-        if current is not None and current._hold is job._hold:
+        if current is not None and current._attempt is job._attempt:
             return current
         return None
 
@@ -65,7 +65,7 @@ class Processing:
 
     def end(self) -> None:
         """End the span, on any thread."""
-        ack = None if self._hold is None else self._hold.ack
+        ack = None if self._attempt is None else self._attempt.ack
         if ack is not None and ack.outcome in _FAILURES and not self._has_failed:
             self._set_error(_FAILURES[ack.outcome], ack.reason)
         self._span.end()
@@ -80,7 +80,7 @@ class Processing:
             self._previous = context.Context()
         else:
             self._is_abandoned = True
-        self._hold = None
+        self._attempt = None
 
     def _is_innermost(self, within: context.Context) -> bool:
         return trace.get_current_span(within) is self._span
@@ -98,19 +98,19 @@ class Processing:
         _mark_failed(self._span, kind, reason)
 
 
-def record_killed_job(tracer: trace.Tracer, hold: Hold, group: str, error: Exception, duration_s: float) -> None:
+def record_killed_job(tracer: trace.Tracer, attempt: Attempt, group: str, error: Exception, duration_s: float) -> None:
     """Record the failed span of a job that has run for `duration_s` in another process, which has just ended."""
-    record = hold.record
+    record = attempt.record
     sender = conventions.context_of(record.raw_headers)
     attributes = {
-        **conventions.operation_attributes("process", hold.topic),
-        **conventions.position_attributes(hold.partition, record.offset),
-        **conventions.task_attributes(hold.topic, record.value),
-        _ATTEMPT: hold.attempt,
+        **conventions.operation_attributes("process", attempt.topic),
+        **conventions.position_attributes(attempt.partition, record.offset),
+        **conventions.task_attributes(attempt.topic, record.value),
+        _ATTEMPT: attempt.number,
         _GROUP: group,
     }
     span = tracer.start_span(
-        f"process {hold.topic}",
+        f"process {attempt.topic}",
         sender,
         trace.SpanKind.CONSUMER,
         attributes,

@@ -12,12 +12,12 @@ from logmq.api.admin.queues import FoundParent
 from logmq.api.arguments.values import header_bytes
 from logmq.api.job_reports import JobInfo
 from logmq.api.jobs.asynchronous import AsyncJob
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import JobHandle
 from logmq.api.jobs.reasons import reason_text
-from logmq.api.jobs.state import Hold
 from logmq.api.record import Record
 from logmq.api.task_queue.applications import queue_topic
-from logmq.api.task_queue.current import Attempt, running_attempt
+from logmq.api.task_queue.current import TaskContext, task_context
 from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.messages import checked_headers
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
@@ -63,31 +63,31 @@ class FakeJob:
         max_attempts = check_count(max_attempts, "max_attempts", attempt)
         pairs = () if headers is None else tuple(header_bytes(checked_headers(headers)))
         record: Record[bytes] = Record(queue_topic("default"), 0, 0, b"", None, pairs, SYSTEM_CLOCK.now_ms(), 1)
-        self._hold = Hold(record.topic, 0, 0, JOB_LOCK_MAX_MS, attempt, max_attempts, False, record)
-        self._hold.result_size_max = JOB_RESULT_SIZE_MAX
+        self._attempt = Attempt(record.topic, 0, 0, JOB_LOCK_MAX_MS, attempt, max_attempts, False, record)
+        self._attempt.result_size_max = JOB_RESULT_SIZE_MAX
         self._parents = [_parent(task, result) for task, results in (parents or {}).items() for result in results]
 
     @property
     def decision(self) -> _Decision | None:
         """The name of the method with which the task has ended its job, such as `"reject"`; None if it has not."""
-        if (ack := self._hold.ack) is None:
+        if (ack := self._attempt.ack) is None:
             return None
         if ack.outcome is Outcome.RETURN:
             return "release" if ack.duration_ms is None else "snooze"
         return _DECISIONS[ack.outcome]
 
     def __enter__(self) -> Self:
-        hold = self._hold
-        fields: tuple[Any, ...] = (*msgspec.structs.astuple(hold.record), hold.attempt, hold.attempts_max)
-        fields += (hold, _Handle(self))
-        self._attempt = Attempt(_Job(*fields))
-        self._attempt.parents = self._parents
-        self._token = running_attempt.set(self._attempt)
+        attempt = self._attempt
+        fields: tuple[Any, ...] = (*msgspec.structs.astuple(attempt.record), attempt.number, attempt.attempts_max)
+        fields += (attempt, _Handle(self))
+        self._context = TaskContext(_Job(*fields))
+        self._context.parents = self._parents
+        self._token = task_context.set(self._context)
         return self
 
     def __exit__(self, kind: object, *_: object) -> None:
-        running_attempt.reset(self._token)
-        if kind is None and (forgotten := self._attempt.forgotten_call()) is not None:
+        task_context.reset(self._token)
+        if kind is None and (forgotten := self._context.forgotten_call()) is not None:
             raise RuntimeError(forgotten)
 
 
@@ -118,16 +118,16 @@ class _Handle(JobHandle):
     def __init__(self, fake: FakeJob) -> None:
         self._fake = fake
 
-    def submit(self, hold: Hold) -> None:
-        hold.is_answered = True
+    def submit(self, attempt: Attempt) -> None:
+        attempt.is_answered = True
 
     acknowledge = submit
 
-    def is_cancelled(self, hold: Hold) -> bool:
+    def is_cancelled(self, attempt: Attempt) -> bool:
         return self._fake.is_cancelled
 
-    def is_stopping(self, hold: Hold) -> bool:
+    def is_stopping(self, attempt: Attempt) -> bool:
         return self._fake.is_stopping
 
-    def set_progress(self, hold: Hold, progress: bytes) -> None:
+    def set_progress(self, attempt: Attempt, progress: bytes) -> None:
         self._fake.progress.append(msgspec.json.decode(progress))

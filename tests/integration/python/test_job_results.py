@@ -220,7 +220,7 @@ def test_the_asynchronous_client_has_the_same(log, name: str) -> None:
 
 def test_a_broker_that_is_too_old_is_named(log, name: str) -> None:
     _, _, job = taken(log, name)
-    job._hold.result_size_max = 0  # as an older broker leaves it
+    job._attempt.result_size_max = 0  # as an older broker leaves it
     for call in (job.set_result, job.set_progress, job.snooze):
         with pytest.raises(logmq.RequestError, match=r"the broker is too old to .*; upgrade it"):
             call(1)

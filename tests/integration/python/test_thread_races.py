@@ -14,7 +14,7 @@ from tests.support.interruptions import interrupted
 
 import logmq
 from logmq.api.admin.topics import Admin
-from logmq.api.jobs.state import Hold
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.sending.routing import Route
 from logmq.api.task_queue.abandoned import find_abandoned
 from logmq.api.task_queue.registry import Registry
@@ -67,7 +67,7 @@ def test_done_raises_if_the_worker_has_just_given_the_job_up(client, name):
     client.topic(name).send(b"job")
     worker = client.worker(name, [name])
     (job,) = worker.take()
-    with overtaken(Hold.ack_for, worker.close), pytest.raises(logmq.JobFinished, match="its worker was closed"):
+    with overtaken(Attempt.ack_for, worker.close), pytest.raises(logmq.JobFinished, match="its worker was closed"):
         job.done()
     assert client.queue(name, name).job(job.id).state == "ready"
 
@@ -78,7 +78,7 @@ def test_a_block_leaves_its_job_to_the_thread_that_has_just_acknowledged_it(clie
     client.topic(name).send(b"job")
     with client.worker(name, [name]) as worker:
         (job,) = worker.take()
-        with overtaken(Hold.ack_for, job.reject), job:
+        with overtaken(Attempt.ack_for, job.reject), job:
             if fails:
                 raise ValueError
         with pytest.raises(logmq.JobFinished, match="already been rejected"):

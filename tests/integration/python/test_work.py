@@ -24,7 +24,7 @@ from tests.integration.python.queues import Email, counts, filled
 from tests.support.waiting import until
 
 import logmq
-from logmq.api.jobs.worker import Hold
+from logmq.api.jobs.attempt import Attempt
 from logmq.testing import Broker
 
 WAIT_S = 60
@@ -260,7 +260,7 @@ def test_a_finished_job_leaves_no_timer_behind(broker: Broker, name: str) -> Non
 
     def count_jobs_in_memory() -> int:
         gc.collect()
-        return sum(type(one) is Hold for one in gc.get_objects())
+        return sum(type(one) is Attempt for one in gc.get_objects())
 
     topic, queue = filled(broker, name, *[b"a"] * 20)
     before = count_jobs_in_memory()

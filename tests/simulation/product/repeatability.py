@@ -10,7 +10,7 @@ from unittest.mock import patch
 from weakref import WeakKeyDictionary
 
 from logmq.api.jobs import handles, reasons
-from logmq.api.jobs.state import Hold
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.kafka import link, member
 from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.retry import Retry
@@ -28,7 +28,7 @@ from logmq.server.connections import Waiting, load_protocols
 from logmq.storage.local.log import PartitionLog
 
 _KEPT_IN_SETS = (
-    *(Hold, KafkaLink, Retry, Wait, RecordFeed, AwaitedSend, buffer.SendBuffer, buffer._Flush, sender._Lane),
+    *(Attempt, KafkaLink, Retry, Wait, RecordFeed, AwaitedSend, buffer.SendBuffer, buffer._Flush, sender._Lane),
     *(ClientConnection, Detector, Waiting, LeaderAppends, service._Connection, PartitionLog, PartitionCursor),
 )
 """The classes whose objects the product keeps in sets, whose order would depend on their addresses."""

@@ -11,8 +11,9 @@ from tests.simulation.network import End, Socket
 from tests.support.security import no_security
 from tests.unit.broker.queues.rig import SingleRig
 
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.locks import LockKeeper
-from logmq.api.jobs.state import Hold, WorkPlan
+from logmq.api.jobs.state import WorkPlan
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
@@ -110,18 +111,18 @@ async def connected(rig: SingleRig) -> AsyncIterator[Network]:
     yield network
 
 
-def supply(worker: JobWorker, concurrency: int, start: Callable[[Hold], object]) -> asyncio.Task[None]:
+def supply(worker: JobWorker, concurrency: int, start: Callable[[Attempt], object]) -> asyncio.Task[None]:
     """Keep the slots of a worker filled from a stream, as `work` does."""
-    running: set[Hold] = set()
+    running: set[Attempt] = set()
 
     def free_count() -> int:
-        running.difference_update([hold for hold in running if hold.is_submitted])
+        running.difference_update([attempt for attempt in running if attempt.is_submitted])
         return concurrency - len(running)
 
     def advance() -> None:
-        while (hold := worker.state.next_in_buffer()) is not None:
-            running.add(hold)
-            start(hold)
+        while (attempt := worker.state.next_in_buffer()) is not None:
+            running.add(attempt)
+            start(attempt)
         worker.capacity_changed()
 
     worker.on_change = advance

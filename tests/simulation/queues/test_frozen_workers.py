@@ -140,7 +140,7 @@ async def test_prefetched_jobs_wait_while_large_results_are_unconfirmed(rig: Sin
     await rig.send(*[b"0.5"] * 10)
     async with connected(rig) as network:
         worker = Worker(network, prefetch=9)
-        worker.on_start = lambda hold: setattr(hold, "result", b"1" * 1000)
+        worker.on_start = lambda attempt: setattr(attempt, "result", b"1" * 1000)
         await asyncio.sleep(0.3)
         is_working = stall_disk(rig, monkeypatch)
         await asyncio.sleep(6)

@@ -8,7 +8,8 @@ import pytest
 from tests.simulation.queues.connections import connected, supply
 from tests.unit.broker.queues.rig import GROUP, TOPIC, SingleRig, on_one_broker
 
-from logmq.api.jobs.state import Hold, WorkPlan
+from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.state import WorkPlan
 from logmq.protocols.kafka.handlers import jobs as handlers
 from logmq.wire.jobs import JobId, JobState, Outcome
 
@@ -29,8 +30,8 @@ async def test_the_own_time_limit_of_a_job_frees_it_from_a_frozen_worker(rig: Si
         network.on_request = lambda _: False
         network.cluster.watchdog.watch = lambda _: None
 
-    def limit_s(hold: Hold) -> float | None:
-        return None if hold.record.value == b"unlimited" else float(hold.record.value)
+    def limit_s(attempt: Attempt) -> float | None:
+        return None if attempt.record.value == b"unlimited" else float(attempt.record.value)
 
     await rig.create()
     await rig.configure(share_delivery_count_limit=1)
@@ -40,8 +41,8 @@ async def test_the_own_time_limit_of_a_job_frees_it_from_a_frozen_worker(rig: Si
         if way == "stream":
             supply(worker, 3, freeze)
         else:
-            for hold in await worker.take([TOPIC], 3, 0):
-                hold.deadline_s = rig.clock.monotonic() + worker.plan.time_limit_of(hold)
+            for attempt in await worker.take([TOPIC], 3, 0):
+                attempt.deadline_s = rig.clock.monotonic() + worker.plan.time_limit_of(attempt)
             await asyncio.sleep(LOCK_S / 2 if way == "renewed" else 0)
             freeze()
 
@@ -53,8 +54,8 @@ async def test_the_own_time_limit_of_a_job_frees_it_from_a_frozen_worker(rig: Si
         assert await running(rig) == [b"unlimited"]
 
 
-async def cancel(rig: SingleRig, hold: Hold) -> None:
-    await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(hold.partition, hold.record.offset)], list(JobState))
+async def cancel(rig: SingleRig, attempt: Attempt) -> None:
+    await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(attempt.partition, attempt.record.offset)], list(JobState))
 
 
 @on_one_broker
@@ -64,14 +65,14 @@ async def test_held_jobs_cost_no_requests_and_their_cancellations_arrive_at_once
     await rig.create()
     await rig.send(*[b"job"] * 1_000)
     async with connected(rig) as network:
-        holds = await network.worker(PLAN._replace(lock_ms=3_600_000)).take([TOPIC], 1_000, 0)
+        attempts = await network.worker(PLAN._replace(lock_ms=3_600_000)).take([TOPIC], 1_000, 0)
         network.on_request = lambda data: not requests.append(data)
         for count in (1, 2, 3):
             await asyncio.sleep(20)
             assert len(requests) == count
-            await cancel(rig, holds[count - 1])
+            await cancel(rig, attempts[count - 1])
             await asyncio.sleep(0.05)
-            assert [hold for hold in holds if hold.is_cancelled] == holds[:count]
+            assert [attempt for attempt in attempts if attempt.is_cancelled] == attempts[:count]
 
 
 @pytest.mark.parametrize("when", ["before it lasts", "broker restarts", "before a restart", "earlier broker"])
@@ -89,17 +90,17 @@ async def test_a_cancellation_arrives_within_a_second(
     await rig.create()
     await rig.send(b"cancelled", b"other")
     async with connected(rig) as network:
-        (hold,), (other,) = [await network.worker(PLAN).take([TOPIC], 1, 0) for _ in range(2)]
+        (attempt,), (other,) = [await network.worker(PLAN).take([TOPIC], 1, 0) for _ in range(2)]
         await asyncio.sleep(0 if when == "before it lasts" else 2)
         if when == "broker restarts":
             await network.crash_broker()
         network.on_response = lambda _: when != "before a restart"
-        await cancel(rig, hold)
+        await cancel(rig, attempt)
         if when == "before a restart":
             await network.crash_broker()
             network.on_response = lambda _: True
         await asyncio.sleep(1)
-        assert (hold.is_cancelled, other.is_cancelled) == (True, False)
+        assert (attempt.is_cancelled, other.is_cancelled) == (True, False)
 
 
 @on_one_broker

@@ -8,7 +8,8 @@ import pytest
 from tests.simulation.queues.connections import Network, connected, supply
 from tests.unit.broker.queues.rig import GROUP, TOPIC, SingleRig, on_one_broker
 
-from logmq.api.jobs.state import Hold, WorkPlan
+from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.state import WorkPlan
 from logmq.api.jobs.worker import JobWorker
 from logmq.wire.job_messages import STREAM_JOBS, TAKE_JOBS
 from logmq.wire.jobs import Outcome
@@ -18,18 +19,18 @@ PLAN = WorkPlan(GROUP, "w", 3_000, topics=[TOPIC])
 in_each_way = pytest.mark.parametrize("key", [STREAM_JOBS, TAKE_JOBS], ids=["stream", "poll"])
 
 
-def work(worker: JobWorker, key: int) -> list[Hold]:
+def work(worker: JobWorker, key: int) -> list[Attempt]:
     """Wait for a job in the background. Returns the list to which it is added."""
 
     async def poll() -> None:
-        holds.extend(await worker.take([TOPIC], 1, None))
+        attempts.extend(await worker.take([TOPIC], 1, None))
 
-    holds: list[Hold] = []
+    attempts: list[Attempt] = []
     if key == STREAM_JOBS:
-        supply(worker, 1, holds.append)
+        supply(worker, 1, attempts.append)
     else:
         worker._tasks.start(poll())
-    return holds
+    return attempts
 
 
 async def lose_a_delivery(rig: SingleRig, network: Network) -> None:
@@ -58,12 +59,12 @@ async def test_a_broker_that_is_stopping_does_not_make_the_worker_forget(rig: Si
 
     await rig.create()
     async with connected(rig) as network:
-        holds = work(network.worker(PLAN), key)
+        attempts = work(network.worker(PLAN), key)
         await lose_a_delivery(rig, network)
         network.after_request = stop_once
         network.cut()
         await asyncio.sleep(10)
-    assert [hold.attempt for hold in holds] == [1]
+    assert [attempt.number for attempt in attempts] == [1]
 
 
 class Debt:
@@ -108,8 +109,8 @@ async def test_an_acknowledgement_whose_prefetch_fails_does_not_make_the_worker_
     await rig.send(b"job")
     async with connected(rig) as network:
         worker = network.worker(PLAN._replace(prefetch=1, topics=[TOPIC, "missing"]))
-        (hold,) = await worker.take([TOPIC], 1, 0)
+        (attempt,) = await worker.take([TOPIC], 1, 0)
         worker.state.lose_takes(range(1, 2))
-        worker.submit(hold.decide(Outcome.DONE))
+        worker.submit(attempt.decide(Outcome.DONE))
         await worker.flush()
         assert worker.state.lost_takes == [range(1, 2)]

@@ -15,8 +15,9 @@ from tests.simulation.seeds import more_at_length
 from tests.unit.broker.queues.rig import GROUP, TOPIC, SingleRig, on_one_broker
 
 from logmq.api.jobs import state
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.direct import DirectTaskWorker
-from logmq.api.jobs.state import Hold, WorkerState, WorkPlan
+from logmq.api.jobs.state import WorkerState, WorkPlan
 from logmq.api.jobs.worker import JobWorker
 from logmq.broker.queues.core import queue
 from logmq.broker.queues.operations import workers
@@ -50,28 +51,28 @@ async def reports(rig: SingleRig, count: int) -> list[JobReport]:
     return [await rig.broker.queues.job(GROUP, TOPIC, JobId(0, offset)) for offset in range(count)]
 
 
-def done(hold: Hold, result: bytes | None) -> Hold:
-    hold.result = result
-    return hold.decide(Outcome.DONE)
+def done(attempt: Attempt, result: bytes | None) -> Attempt:
+    attempt.result = result
+    return attempt.decide(Outcome.DONE)
 
 
-async def finish_all(worker: JobWorker, way: str, results: list[bytes | None]) -> list[Hold]:
+async def finish_all(worker: JobWorker, way: str, results: list[bytes | None]) -> list[Attempt]:
     """Take a job for each result, and begin to send the outcomes in one of the three ways."""
-    holds: list[Hold] = []
+    attempts: list[Attempt] = []
     if way == "stream":
-        supply(worker, len(results), holds.append)
+        supply(worker, len(results), attempts.append)
         await asyncio.sleep(0.1)
     else:
-        holds = await worker.take([TOPIC], len(results), 0)
+        attempts = await worker.take([TOPIC], len(results), 0)
 
     direct = DirectTaskWorker(worker, asyncio.get_running_loop().call_soon)
-    for hold, result in zip(holds, results, strict=True):
-        hold.deadline_s = asyncio.get_running_loop().time() + worker.plan.time_limit_s
+    for attempt, result in zip(attempts, results, strict=True):
+        attempt.deadline_s = asyncio.get_running_loop().time() + worker.plan.time_limit_s
         if way == "direct":
-            await direct.acknowledge(done(hold, result))
+            await direct.acknowledge(done(attempt, result))
         else:
-            worker.submit(done(hold, result))
-    return holds
+            worker.submit(done(attempt, result))
+    return attempts
 
 
 in_each_way = pytest.mark.parametrize("way", ["stream", "batch", "direct"])
@@ -135,10 +136,10 @@ async def test_a_worker_that_is_closed_under_backpressure_gives_its_locks_up(rig
     rig.faults.refusals = ALWAYS
     async with connected(rig) as network:
         worker = network.worker(PLAN)
-        holds = await finish_all(worker, "batch", [RESULT] * 5)
+        attempts = await finish_all(worker, "batch", [RESULT] * 5)
         await worker.close(is_hurried=True)
         await asyncio.sleep(LOCK_S + 1)
-        assert "cannot accept another result" in str(holds[-1].error)
+        assert "cannot accept another result" in str(attempts[-1].error)
         assert (await rig.counts(), worker.state.held) == ((0, 0, 0, 1), set())
 
 
@@ -165,7 +166,7 @@ async def test_a_result_that_cannot_be_stored_fails_only_its_own_job(
     await fill(rig, 4)
     async with connected(rig) as network:
         worker = network.worker(PLAN)
-        holds = await finish_all(worker, way, [b"0", TOO_DEEP, b"2", None])
+        attempts = await finish_all(worker, way, [b"0", TOO_DEEP, b"2", None])
         await worker.flush()
 
     jobs = await reports(rig, 4)
@@ -176,7 +177,7 @@ async def test_a_result_that_cannot_be_stored_fails_only_its_own_job(
         (None, None),
     ]
     assert jobs[1].error.startswith("the result cannot be stored: a result must be JSON")
-    assert [isinstance(hold.error, InvalidJobRequest) for hold in holds] == [False, True, False, False]
+    assert [isinstance(attempt.error, InvalidJobRequest) for attempt in attempts] == [False, True, False, False]
 
 
 @on_one_broker
@@ -187,9 +188,9 @@ async def test_results_are_sent_in_requests_that_the_broker_accepts(rig: SingleR
     await fill(rig, 3)
     async with connected(rig) as network:
         worker = network.worker(PLAN)
-        for hold in await worker.take([TOPIC], 3, 0):
-            hold.ack = replace(hold.decide(Outcome.DONE).ack, json=b"0".ljust(hold.result_size_max))
-            worker.submit(hold)
+        for attempt in await worker.take([TOPIC], 3, 0):
+            attempt.ack = replace(attempt.decide(Outcome.DONE).ack, json=b"0".ljust(attempt.result_size_max))
+            worker.submit(attempt)
         await worker.flush()
     assert [job.outcome for job in await reports(rig, 3)] == ["done"] * 3
 
@@ -211,16 +212,16 @@ async def disturb(rig: SingleRig, network: Network, random: Random) -> None:
 
 
 async def campaign(rig: SingleRig, random: Random) -> None:
-    def start(hold: Hold) -> None:
-        holds.append(hold)
-        asyncio.get_running_loop().call_later(random.uniform(0, 2), end, hold)
+    def start(attempt: Attempt) -> None:
+        attempts.append(attempt)
+        asyncio.get_running_loop().call_later(random.uniform(0, 2), end, attempt)
 
-    def end(hold: Hold) -> None:
+    def end(attempt: Attempt) -> None:
         (result,) = random.choices([RESULT, None, b"{"], [8, 1, 1])
-        worker.submit(hold.decide(Outcome.RETRY, 0) if random.random() < 0.1 else done(hold, result))
+        worker.submit(attempt.decide(Outcome.RETRY, 0) if random.random() < 0.1 else done(attempt, result))
 
     count = 60
-    holds: list[Hold] = []
+    attempts: list[Attempt] = []
     await fill(rig, count, attempts_max=100)
     await rig.configure(queue_backoff_max_ms="1s")  # or a job that fails often would outlast the run
     async with connected(rig) as network:
@@ -230,9 +231,9 @@ async def campaign(rig: SingleRig, random: Random) -> None:
         await asyncio.sleep(40)
 
         assert await rig.counts() == (0, 0, 0, 0)
-        assert all(hold.is_answered for hold in holds)
-        confirmed = [hold for hold in holds if hold.ack.outcome is Outcome.DONE and hold.error is None]
-        results = {hold.record.offset: hold.result for hold in confirmed}
+        assert all(attempt.is_answered for attempt in attempts)
+        confirmed = [attempt for attempt in attempts if attempt.ack.outcome is Outcome.DONE and attempt.error is None]
+        results = {attempt.record.offset: attempt.result for attempt in confirmed}
         assert {job.id.offset: job.result for job in await reports(rig, count)} == results
 
 

@@ -9,7 +9,7 @@ from tests.simulation.queues.connections import Network, connected
 from tests.simulation.queues.workers import Worker
 from tests.unit.broker.queues.rig import GROUP, TOPIC, SingleRig, on_one_broker
 
-from logmq.api.jobs.state import Hold
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.worker import prefetched
 from logmq.wire.jobs import JobId, JobState
 
@@ -85,7 +85,7 @@ async def test_the_broker_counts_a_time_limit_from_the_start_of_the_job(
     await rig.send(b"%f" % waited_s, b"1000 %f" % limit_s, b"0 1")
     async with connected(rig) as network:
         worker = Worker(network, prefetch=2, time_limit=10, lock_time=LOCK_S)
-        worker.on_start = lambda hold: hold.record.offset == 1 and (freeze(network), frozen.set())
+        worker.on_start = lambda attempt: attempt.record.offset == 1 and (freeze(network), frozen.set())
         await frozen.wait()
         await asyncio.sleep(limit_s)
         assert await running(rig) == [1, 2]
@@ -99,9 +99,9 @@ async def test_a_worker_whose_event_loop_is_blocked_loses_its_prefetched_jobs(
 ) -> None:
     """Another thread goes on renewing locks, but the dispatcher's timers do not run. The jobs do not start later."""
 
-    def block(hold: Hold) -> None:
-        worker.dispatcher.suspend_time_limit(hold)
-        hold.deadline_s = rig.clock.monotonic() + 10
+    def block(attempt: Attempt) -> None:
+        worker.dispatcher.suspend_time_limit(attempt)
+        attempt.deadline_s = rig.clock.monotonic() + 10
 
     monkeypatch.setattr(prefetched, "_REFRESH_S", 3600)
     await rig.create()
@@ -144,7 +144,13 @@ async def test_a_suspect_runs_alone_in_a_worker_that_holds_nothing_else(rig: Sin
         assert (worker.offsets, await running(rig)) == ([1, 2, 0], [0])
         await asyncio.sleep(10)
         await worker.stop()
-    assert [(hold.record.offset, hold.attempt) for hold in worker.started] == [(1, 1), (2, 1), (0, 2), (3, 1), (4, 1)]
+    assert [(attempt.record.offset, attempt.number) for attempt in worker.started] == [
+        (1, 1),
+        (2, 1),
+        (0, 2),
+        (3, 1),
+        (4, 1),
+    ]
 
 
 @on_one_broker

@@ -9,8 +9,8 @@ from typing import Any
 from tests.simulation.queues.connections import Network
 from tests.unit.broker.queues.rig import GROUP, TOPIC
 
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import WorkerHandle
-from logmq.api.jobs.state import Hold
 from logmq.api.worker.dispatcher import Dispatcher, Executor
 from logmq.api.worker.options import work_options
 from logmq.api.worker.rules import JobRules
@@ -18,8 +18,8 @@ from logmq.wire.jobs import Outcome
 
 
 class _Handle(WorkerHandle):
-    def submit(self, hold: Hold) -> None:
-        self.worker.submit(hold)
+    def submit(self, attempt: Attempt) -> None:
+        self.worker.submit(attempt)
 
     acknowledge = submit
 
@@ -31,14 +31,14 @@ class Worker(Executor):
     """A job's value is its duration in seconds. A space and its own time limit may follow."""
 
     def __init__(self, network: Network, group: str = GROUP, **arguments: Any) -> None:
-        self.started: list[Hold] = []
-        self.on_start: Callable[[Hold], object] = id
+        self.started: list[Attempt] = []
+        self.on_start: Callable[[Attempt], object] = id
         self._stop = asyncio.Event()
         options = work_options([TOPIC], group, stop=self._stop, **arguments)
         plan = options.plan._replace(own_time_limit_s=_own_limit_s)
-        options = options._replace(plan=plan, rules_of=lambda hold: JobRules(time_limit_s=_own_limit_s(hold)))
+        options = options._replace(plan=plan, rules_of=lambda attempt: JobRules(time_limit_s=_own_limit_s(attempt)))
         self._loop = asyncio.get_running_loop()
-        self._timers: dict[Hold, asyncio.TimerHandle] = {}
+        self._timers: dict[Attempt, asyncio.TimerHandle] = {}
         self.job_worker = network.worker(plan)
         self.dispatcher = Dispatcher(
             [_Handle(self.job_worker, self._loop.call_soon, raise_errors=False)], options, self
@@ -47,17 +47,17 @@ class Worker(Executor):
 
     @property
     def offsets(self) -> list[int]:
-        return [hold.record.offset for hold in self.started]
+        return [attempt.record.offset for attempt in self.started]
 
-    def start(self, hold: Hold) -> None:
-        self.started.append(hold)
-        self.dispatcher.start_time_limit(hold)
-        self._timers[hold] = self._loop.call_later(float(hold.record.value.split()[0]), self._end, hold)
-        self.on_start(hold)
+    def start(self, attempt: Attempt) -> None:
+        self.started.append(attempt)
+        self.dispatcher.start_time_limit(attempt)
+        self._timers[attempt] = self._loop.call_later(float(attempt.record.value.split()[0]), self._end, attempt)
+        self.on_start(attempt)
 
-    def _end(self, hold: Hold) -> None:
-        del self._timers[hold]
-        self.dispatcher.finish(hold.decide(Outcome.DONE))
+    def _end(self, attempt: Attempt) -> None:
+        del self._timers[attempt]
+        self.dispatcher.finish(attempt.decide(Outcome.DONE))
 
     async def stop(self) -> None:
         self._stop.set()
@@ -65,6 +65,6 @@ class Worker(Executor):
         assert self.dispatcher.error is None
 
 
-def _own_limit_s(hold: Hold) -> float | None:
-    limit = hold.record.value.split()[1:2]
+def _own_limit_s(attempt: Attempt) -> float | None:
+    limit = attempt.record.value.split()[1:2]
     return float(limit[0]) if limit else None

@@ -12,9 +12,10 @@ from logmq.api import hooks
 from logmq.api.admin.queues import JobReference, QueueAdmin
 from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds
 from logmq.api.job_reports import GivenState, JobInfo, JobRecord, QueueInfo, QueueSettings, SettingChanges
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.direct import DirectTaskWorker
 from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
-from logmq.api.jobs.state import Hold, WorkPlan
+from logmq.api.jobs.state import WorkPlan
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.session import ClientSession
 from logmq.client.errors import ClientClosed
@@ -36,27 +37,27 @@ class TaskHandle(WorkerHandle):
         super().__init__(session().workers.new(plan, shares_loop=True), call_soon, raise_errors=raise_errors)
         self.direct = DirectTaskWorker(self.worker, call_soon)
 
-    def submit(self, hold: Hold) -> None:
+    def submit(self, attempt: Attempt) -> None:
         """Let the worker send a job's outcome. Only finalizers call this from outside the loop."""
         if running_loop() is self._loop:
             self._client()
-            self.worker.submit(hold)
+            self.worker.submit(attempt)
         else:
-            self.call_soon(partial(self.worker.submit, hold))
+            self.call_soon(partial(self.worker.submit, attempt))
 
-    def acknowledge(self, hold: Hold) -> None:
+    def acknowledge(self, attempt: Attempt) -> None:
         """Check that the client is open. `confirm` sends the outcome."""
         if running_loop() is self._loop:
             self._client()
         else:
-            self.submit(hold)
+            self.submit(attempt)
 
-    async def confirm(self, hold: Hold) -> None:
+    async def confirm(self, attempt: Attempt) -> None:
         """Send a job's outcome, and wait for the answer. Raises: as `JobWorker.confirm`."""
         if running_loop() is self._loop:
-            await self.direct.acknowledge(hold)
-        if not hold.is_answered or hold.error is not None:
-            await self.worker.confirm(hold)
+            await self.direct.acknowledge(attempt)
+        if not attempt.is_answered or attempt.error is not None:
+            await self.worker.confirm(attempt)
 
 
 def _call_soon(loop: asyncio.AbstractEventLoop, work: Callable[[], object]) -> None:
@@ -131,7 +132,7 @@ class AsyncJob(HeldJob[T_co], eq=False):
         return self._suppresses(error)
 
     async def _confirm(self) -> None:
-        await self._handle.confirm(self._hold)
+        await self._handle.confirm(self._attempt)
 
 
 class AsyncJobs(Generic[T]):
@@ -214,8 +215,8 @@ class AsyncWorker:
         codecs = self._codecs if topics is None else codecs_of(topics)
         count = job_count(count, "count", 1)
         wait_s = wait_seconds(timeout)
-        while holds := await handle.worker.take(list(codecs), count, wait_s):
-            if jobs := handle.jobs(AsyncJob, holds, codecs):
+        while attempts := await handle.worker.take(list(codecs), count, wait_s):
+            if jobs := handle.jobs(AsyncJob, attempts, codecs):
                 return jobs
         return []
 

@@ -10,10 +10,11 @@ from logmq.api import hooks
 from logmq.api.admin.queues import JobReference, QueueAdmin
 from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds
 from logmq.api.job_reports import GivenState, JobInfo, JobRecord, QueueInfo, QueueSettings, SettingChanges
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.blocking_waits import blocking_wait
 from logmq.api.jobs.direct import DirectThreadWorker
 from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
-from logmq.api.jobs.state import Hold, WorkPlan
+from logmq.api.jobs.state import WorkPlan
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.runner import SessionThread
@@ -41,13 +42,13 @@ class ThreadHandle(WorkerHandle):
         super().__init__(self.runner.call(new_worker()), self.runner.call_soon, raise_errors=raise_errors)
         self.direct = DirectThreadWorker(self.worker, self.call_soon)
 
-    def submit(self, hold: Hold) -> None:
+    def submit(self, attempt: Attempt) -> None:
         """Let the worker send a job's outcome. Raises: ClientClosed."""
-        self.direct.submit(hold)
+        self.direct.submit(attempt)
 
-    def acknowledge(self, hold: Hold) -> None:
+    def acknowledge(self, attempt: Attempt) -> None:
         """Send a job's outcome on this thread if that is possible, or else `submit` it."""
-        run_now(self.direct.acknowledge(hold))
+        run_now(self.direct.acknowledge(attempt))
 
 
 class Job(HeldJob[T_co], eq=False):
@@ -112,8 +113,8 @@ class Job(HeldJob[T_co], eq=False):
         return self._suppresses(error)
 
     def _confirm(self) -> None:
-        if not self._hold.is_answered or self._hold.error is not None:
-            self._handle.runner.call(self._handle.worker.confirm(self._hold))
+        if not self._attempt.is_answered or self._attempt.error is not None:
+            self._handle.runner.call(self._handle.worker.confirm(self._attempt))
 
 
 class Jobs(Generic[T]):
@@ -197,8 +198,8 @@ class Worker:
         codecs = self._codecs if topics is None else codecs_of(topics)
         count = job_count(count, "count", 1)
         wait_s = wait_seconds(timeout)
-        while holds := handle.runner.call(handle.worker.take(list(codecs), count, wait_s)):
-            if jobs := handle.jobs(Job, holds, codecs):
+        while attempts := handle.runner.call(handle.worker.take(list(codecs), count, wait_s)):
+            if jobs := handle.jobs(Job, attempts, codecs):
                 return jobs
         return []
 

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Protocol, TypeAlias
 
 from logmq.api.job_reports import JobInfo
-from logmq.api.jobs.state import Hold
+from logmq.api.jobs.attempt import Attempt
 
 _CHECK_S = 0.2
 
@@ -24,13 +24,13 @@ Wait: TypeAlias = Coroutine[Any, Any, JobInfo[bytes]]
 class JobLoop(Protocol):
     """The event loop on which a worker runs its async jobs."""
 
-    def calling_job(self) -> Hold | None:
+    def calling_job(self) -> Attempt | None:
         """The job whose code is calling this on the loop; None on other threads."""
 
-    def is_cancellation_due(self, hold: Hold) -> bool:
+    def is_cancellation_due(self, attempt: Attempt) -> bool:
         """Whether the loop will cancel a job as soon as it can. For any thread."""
 
-    def note_cancelled(self, hold: Hold) -> None:
+    def note_cancelled(self, attempt: Attempt) -> None:
         """Note that the current asyncio task is getting `CancelledError` ahead of that."""
 
     def has_job(self, uuid: str) -> bool:
@@ -53,24 +53,24 @@ def blocking_wait(uuids: Sequence[str] = ()) -> Iterator[Callable[[Wait], Wait]]
     Raises: asyncio.CancelledError; RuntimeError for a deadlock.
     """
     loop = job_loop.get(None)
-    if loop is None or (hold := loop.calling_job()) is None:
+    if loop is None or (attempt := loop.calling_job()) is None:
         yield lambda wait: wait
         return
     try:
-        yield partial(_watched, loop, hold, uuids)
+        yield partial(_watched, loop, attempt, uuids)
     except _Cancelled:
-        loop.note_cancelled(hold)
+        loop.note_cancelled(attempt)
         raise asyncio.CancelledError from None
 
 
-async def _watched(loop: JobLoop, hold: Hold, uuids: Sequence[str], wait: Wait) -> JobInfo[bytes]:
+async def _watched(loop: JobLoop, attempt: Attempt, uuids: Sequence[str], wait: Wait) -> JobInfo[bytes]:
     waiting = asyncio.create_task(wait)
     try:
         while True:
             await asyncio.wait([waiting], timeout=_CHECK_S)
             if waiting.done():
                 return waiting.result()
-            if loop.is_cancellation_due(hold):
+            if loop.is_cancellation_due(attempt):
                 raise _Cancelled
             if any(map(loop.has_job, uuids)):
                 raise RuntimeError(

@@ -62,7 +62,7 @@ class CancellationWatch:
     def _notify(self) -> None:
         if not self._cancelled:
             return
-        for hold in list(self._worker.state.held):
-            is_cancelled = CancelledJob(hold.topic, hold.token, hold.record.offset) in self._cancelled
-            if is_cancelled and hold.ack is None and not hold.is_cancelled:
-                self._worker.note_cancelled(hold)
+        for attempt in list(self._worker.state.held):
+            is_cancelled = CancelledJob(attempt.topic, attempt.token, attempt.record.offset) in self._cancelled
+            if is_cancelled and attempt.ack is None and not attempt.is_cancelled:
+                self._worker.note_cancelled(attempt)

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from threading import get_ident
 
-from logmq.api.jobs.state import Hold
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.kafka.direct_link import DirectLink
 from logmq.client.errors import ClientClosed
@@ -55,49 +55,49 @@ class DirectWorker(ABC):
             self._release()
         return bool(worker.state.buffer)
 
-    async def acknowledge(self, hold: Hold) -> None:
+    async def acknowledge(self, attempt: Attempt) -> None:
         """Send a job's outcome and note the answer, or else `submit` it. Raises: ClientClosed."""
         # Only the caller that takes jobs may prefetch here. Otherwise it could be waiting, and not notice the buffer.
-        is_possible = not hold.is_submitted and (not self._worker.plan.prefetch or self._taker == self._caller())
+        is_possible = not attempt.is_submitted and (not self._worker.plan.prefetch or self._taker == self._caller())
         try:
             if is_possible and self._acquire(ack_count=1):
                 try:
-                    await self._acknowledge(hold)
+                    await self._acknowledge(attempt)
                 finally:
                     self._release()
         except BaseException:  # an interruption does not change the outcome
-            hold.is_awaited = False
+            attempt.is_awaited = False
             with suppress(ClientClosed):
-                self.submit(hold)
+                self.submit(attempt)
             raise
-        if not hold.is_answered:
-            self.submit(hold)
+        if not attempt.is_answered:
+            self.submit(attempt)
 
-    async def _acknowledge(self, hold: Hold) -> None:
+    async def _acknowledge(self, attempt: Attempt) -> None:
         began_s = monotonic()
         count = self._worker.plan.prefetch
         if count and not self._worker.may_take:
             count = 0
         try:
-            await self._exchange([hold], count)
+            await self._exchange([attempt], count)
         except LogMQError:
-            hold.waited_s = monotonic() - began_s
+            attempt.waited_s = monotonic() - began_s
 
-    async def _exchange(self, outcomes: list[Hold], count: int) -> None:
+    async def _exchange(self, outcomes: list[Attempt], count: int) -> None:
         """Send outcomes, and take up to `count` jobs into the buffer. Raises: LogMQError."""
         state = self._state
         take = state.new_take(state.plan.topics, count) if count else None
         exchange = state.begin(outcomes, take, is_direct=True)
         try:
-            holds = state.answered(exchange, await self._ask(exchange.request))
+            attempts = state.answered(exchange, await self._ask(exchange.request))
         except BaseException as error:
             state.failed(exchange, error)
             if count and not isinstance(error, LogMQError):  # an interruption, after which no other take may follow
                 self._tell_worker(self._worker.return_lost_takes)
             raise
 
-        if holds:
-            state.add_to_buffer(holds)
+        if attempts:
+            state.add_to_buffer(attempts)
             self._skipped_takes = 0
         elif count:
             self._skipped_takes = _TAKES_AFTER_NOTHING
@@ -109,7 +109,7 @@ class DirectWorker(ABC):
             self._call_soon(work)
 
     @abstractmethod
-    def submit(self, hold: Hold) -> None:
+    def submit(self, attempt: Attempt) -> None:
         """Let the worker send a job's outcome in the background. Raises: ClientClosed."""
 
     @abstractmethod
@@ -133,13 +133,13 @@ class DirectThreadWorker(DirectWorker):
     """The variant for blocking callers. Its coroutines block and never suspend: use `run_now`. Thread-safe."""
 
     _link: DirectLink | None = None
-    _last_submitted: Hold | None = None
+    _last_submitted: Attempt | None = None
     """The worker's loop may not have heard of it yet."""
 
-    def submit(self, hold: Hold) -> None:
+    def submit(self, attempt: Attempt) -> None:
         """Let the worker send a job's outcome in the background. Raises: ClientClosed."""
-        self._last_submitted = hold
-        self._call_soon(partial(self._worker.submit, hold))
+        self._last_submitted = attempt
+        self._call_soon(partial(self._worker.submit, attempt))
 
     _caller = staticmethod(get_ident)
 
@@ -167,9 +167,9 @@ class DirectTaskWorker(DirectWorker):
 
     _is_busy = False
 
-    def submit(self, hold: Hold) -> None:
+    def submit(self, attempt: Attempt) -> None:
         """Let the worker send a job's outcome in the background."""
-        self._worker.submit(hold)
+        self._worker.submit(attempt)
 
     def _caller(self) -> int:
         return id(asyncio.current_task())

@@ -14,8 +14,9 @@ import msgspec
 from logmq.api import hooks
 from logmq.api.arguments.values import Duration, ValueCodec, duration_ms, group_name, wait_seconds
 from logmq.api.jobs import observing
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.reasons import printable, reason_text
-from logmq.api.jobs.state import UNSTORABLE, Hold, WorkPlan
+from logmq.api.jobs.state import UNSTORABLE, WorkPlan
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.kafka.link import process_name
 from logmq.api.record import Record, UndecodableMessage
@@ -106,38 +107,44 @@ class JobHandle(ABC):
     raise_errors: bool
 
     @abstractmethod
-    def submit(self, hold: Hold) -> None:
+    def submit(self, attempt: Attempt) -> None:
         """Let the worker send a job's outcome in the background. Raises: ClientClosed."""
 
     @abstractmethod
-    def acknowledge(self, hold: Hold) -> None:
+    def acknowledge(self, attempt: Attempt) -> None:
         """Begin to send an outcome whose confirmation the caller waits for next. Raises: ClientClosed."""
 
     @abstractmethod
-    def is_stopping(self, hold: Hold) -> bool:
+    def is_stopping(self, attempt: Attempt) -> bool:
         """Whether a job's worker takes no more jobs."""
 
-    def is_cancelled(self, hold: Hold) -> bool:
+    def is_cancelled(self, attempt: Attempt) -> bool:
         """Whether the worker has heard that a job was cancelled."""
-        return hold.is_cancelled
+        return attempt.is_cancelled
 
-    def set_progress(self, hold: Hold, progress: bytes) -> None:
+    def set_progress(self, attempt: Attempt, progress: bytes) -> None:
         """Let the worker report a job's progress in the background."""
-        hold.progress = progress
+        attempt.progress = progress
 
-    def job(self, kind: type[J], hold: Hold, codec: ValueCodec) -> J | None:
+    def job(self, kind: type[J], attempt: Attempt, codec: ValueCodec) -> J | None:
         """The job for the program; None if its value does not have the topic's type, in which case it is rejected."""
-        record = hold.record
-        if hold.is_plain:
+        record = attempt.record
+        if attempt.is_plain:
             record.next_offset = record.offset + frames.HEADER_SIZE + len(record.value or b"")
         if not codec.is_raw and isinstance(record := codec.typed(record), UndecodableMessage):
             try:
                 _ = record.value
             except DecodeError as error:
-                _log.error("rejected %s: %s", hold, error)
-                self.submit(hold.decide(Outcome.REJECT, None, reason_text(f"DecodeError: {error}")))
+                _log.error("rejected %s: %s", attempt, error)
+                self.submit(attempt.decide(Outcome.REJECT, None, reason_text(f"DecodeError: {error}")))
             return None
-        fields: tuple[Any, ...] = (*msgspec.structs.astuple(record), hold.attempt, hold.attempts_max, hold, self)
+        fields: tuple[Any, ...] = (
+            *msgspec.structs.astuple(record),
+            attempt.number,
+            attempt.attempts_max,
+            attempt,
+            self,
+        )
         return kind(*fields)
 
     def is_ctrl_c(self) -> bool:
@@ -165,25 +172,25 @@ class WorkerHandle(JobHandle):
         """Whether Ctrl-C has interrupted the worker's event loop."""
         return self.worker.is_ctrl_c()
 
-    def is_stopping(self, hold: Hold) -> bool:
+    def is_stopping(self, attempt: Attempt) -> bool:
         """See `JobHandle.is_stopping`."""
         return self.worker.state.is_stopped
 
     def next_in_buffer(self, kind: type[J], codec: ValueCodec) -> J | None:
         """The next job that the worker has already taken, if there is one."""
-        while (hold := self.worker.state.next_in_buffer()) is not None:
+        while (attempt := self.worker.state.next_in_buffer()) is not None:
             try:
-                job = self.job(kind, hold, codec)
+                job = self.job(kind, attempt, codec)
             except BaseException:  # such as Ctrl-C, before the program has seen the job
-                self.submit(hold.decide(Outcome.RETURN))
+                self.submit(attempt.decide(Outcome.RETURN))
                 raise
             if job is not None:
                 return job
         return None
 
-    def jobs(self, kind: type[J], holds: list[Hold], codecs: dict[str, ValueCodec]) -> list[J]:
+    def jobs(self, kind: type[J], attempts: list[Attempt], codecs: dict[str, ValueCodec]) -> list[J]:
         """The jobs for the program, as `job`."""
-        return [job for hold in holds if (job := self.job(kind, hold, codecs[hold.topic])) is not None]
+        return [job for attempt in attempts if (job := self.job(kind, attempt, codecs[attempt.topic])) is not None]
 
 
 class HeldJob(Record[T_co], eq=False, gc=True):
@@ -193,7 +200,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
     """The number of this attempt; the first is 1."""
     max_attempts: int = 1
     """The group's limit. If the attempt with this number fails, the job fails for good."""
-    _hold: Any = None
+    _attempt: Any = None
     _handle: Any = None
 
     @property
@@ -204,18 +211,18 @@ class HeldJob(Record[T_co], eq=False, gc=True):
     @property
     def uuid(self) -> str | None:
         """The uuid of a task's job. It is `None` for other jobs, such as those that a schedule has sent."""
-        record = self._hold.record
+        record = self._attempt.record
         return identity_in(record.value, record.raw_headers).uuid
 
     @property
     def is_cancelled(self) -> bool:
         """Whether the job was cancelled while it runs, which shows here within a second. It should then return."""
-        return bool(self._handle.is_cancelled(self._hold))
+        return bool(self._handle.is_cancelled(self._attempt))
 
     @property
     def is_stopping(self) -> bool:
         """Whether the job's worker is stopping. A long job can then save its work and call `snooze(0)`."""
-        return bool(self._handle.is_stopping(self._hold))
+        return bool(self._handle.is_stopping(self._attempt))
 
     def set_result(self, value: object) -> None:
         """Give the job a result, which `Queue.job` and `Queue.wait` return once the job is done.
@@ -225,10 +232,10 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         has an outcome.
         """
         self._check_broker("store a result")
-        result = _json_of(value, "a result", self._hold.result_size_max)
-        if self._hold.ack is not None:
-            raise _already_decided(self._hold)
-        self._hold.result = result
+        result = _json_of(value, "a result", self._attempt.result_size_max)
+        if self._attempt.ack is not None:
+            raise _already_decided(self._attempt)
+        self._attempt.result = result
 
     def set_progress(self, value: object) -> None:
         """Say how far this attempt has come, as a number, a dict or any other JSON of up to 4 KiB.
@@ -237,10 +244,10 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         Raises `TypeError` and `MessageTooLarge`.
         """
         self._check_broker("show progress")
-        self._handle.set_progress(self._hold, _json_of(value, "progress", JOB_PROGRESS_SIZE_MAX))
+        self._handle.set_progress(self._attempt, _json_of(value, "progress", JOB_PROGRESS_SIZE_MAX))
 
     def _check_broker(self, action: str) -> None:
-        if not self._hold.result_size_max:
+        if not self._attempt.result_size_max:
             raise too_old(action)
 
     def _snooze(self, delay: Duration, wait: bool, reason: str = "") -> bool:
@@ -257,32 +264,32 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         raise TypeError("a job cannot be pickled, since it belongs to its worker; pass job.value instead")
 
     def __del__(self) -> None:
-        hold = self._hold
+        attempt = self._attempt
         handle = self._handle
-        if hold is not None and hold.ack is None and handle.worker.plan.topics:
+        if attempt is not None and attempt.ack is None and handle.worker.plan.topics:
             with suppress(ClientClosed):
-                handle.submit(hold.decide(Outcome.RETRY, None, _DROPPED))
-                _log.warning("%s: %s", hold, _DROPPED)
+                handle.submit(attempt.decide(Outcome.RETRY, None, _DROPPED))
+                _log.warning("%s: %s", attempt, _DROPPED)
 
     def _decide(self, outcome: Outcome, wait: bool, delay: Duration | None = None, reason: object = "") -> bool:
         """Send the outcome in the background, and return `wait`. Raises: TypeError, ValueError, JobFinished."""
         delay_ms = None if delay is None else duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
-        hold = self._hold
+        attempt = self._attempt
         text = "" if reason == "" else reason_text(reason)
         checked(wait, bool, "wait")
 
-        ack = hold.ack_for(outcome, delay_ms, text)
-        if not hold.claim_outcome(ack):
+        ack = attempt.ack_for(outcome, delay_ms, text)
+        if not attempt.claim_outcome(ack):
             # The same outcome may be repeated, as after a timeout, until the broker has accepted it.
-            is_accepted = hold.is_answered and hold.error is None
-            if hold.ack.outcome is not ack.outcome or is_accepted:
-                raise _already_decided(hold)
+            is_accepted = attempt.is_answered and attempt.error is None
+            if attempt.ack.outcome is not ack.outcome or is_accepted:
+                raise _already_decided(attempt)
 
-        hold.is_awaited = wait
+        attempt.is_awaited = wait
         if wait:
-            self._handle.acknowledge(hold)
+            self._handle.acknowledge(attempt)
         else:
-            self._handle.submit(hold)
+            self._handle.submit(attempt)
         return wait
 
     def _begin_block(self) -> None:
@@ -297,10 +304,10 @@ class HeldJob(Record[T_co], eq=False, gc=True):
             return self._decide_block(error)
 
     def _decide_block(self, error: BaseException | None) -> bool:
-        hold = self._hold
+        attempt = self._attempt
         if isinstance(error, Exception) and not self._handle.raise_errors:
-            log_failure(hold, printable(error))
-        if hold.ack is not None:
+            log_failure(attempt, printable(error))
+        if attempt.ack is not None:
             return False
         try:
             return self._decide_by_error(error)
@@ -330,15 +337,20 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         return isinstance(error, Exception) and not self._handle.raise_errors
 
 
-def _already_decided(hold: Hold) -> ServerError:
-    assert hold.ack is not None
-    why = hold.given_up_because and f", since {hold.given_up_because}"
-    return ServerError("JOB_FINISHED", f"this attempt at {hold} has already been {_PAST[hold.ack.outcome]}{why}")
+def _already_decided(attempt: Attempt) -> ServerError:
+    assert attempt.ack is not None
+    why = attempt.given_up_because and f", since {attempt.given_up_because}"
+    return ServerError("JOB_FINISHED", f"this attempt at {attempt} has already been {_PAST[attempt.ack.outcome]}{why}")
 
 
-def log_failure(hold: Hold, error: BaseException) -> None:
+def log_failure(attempt: Attempt, error: BaseException) -> None:
     """Log the exception with which an attempt has failed, and report it to Sentry."""
     observing.failed(error)
     _log.error(
-        "%s failed in attempt %d of %d", hold, hold.attempt, hold.attempts_max, exc_info=error, extra=hold.log_fields()
+        "%s failed in attempt %d of %d",
+        attempt,
+        attempt.number,
+        attempt.attempts_max,
+        exc_info=error,
+        extra=attempt.log_fields(),
     )

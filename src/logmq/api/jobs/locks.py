@@ -21,8 +21,9 @@ from contextlib import closing
 from itertools import accumulate
 from typing import TYPE_CHECKING
 
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.progress import report_progress
-from logmq.api.jobs.state import Hold, WorkerState, keep_ms
+from logmq.api.jobs.state import WorkerState, keep_ms
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.api.kafka.retry import is_transient
@@ -93,17 +94,17 @@ class LockKeeper:
                         _log.warning("cannot renew the locks of worker %s: %s", worker.plan.name, error)
 
     async def _renew(self, links: JobLinks, worker: JobWorker, interval_s: float) -> None:
-        by_lock: dict[tuple[float, bool, str, int, int, int], list[Hold]] = {}
+        by_lock: dict[tuple[float, bool, str, int, int, int], list[Attempt]] = {}
         now_s = monotonic()
-        for hold in list(worker.state.held):
-            limit_s = worker.plan.time_limit_of(hold)
-            if (deadline_s := hold.deadline_s) is None:
-                deadline_s = hold.deadline_s = now_s + _START_S + limit_s
-            if hold.error is None and now_s < deadline_s:
+        for attempt in list(worker.state.held):
+            limit_s = worker.plan.time_limit_of(attempt)
+            if (deadline_s := attempt.deadline_s) is None:
+                deadline_s = attempt.deadline_s = now_s + _START_S + limit_s
+            if attempt.error is None and now_s < deadline_s:
                 # A job with an outcome may be finished by now, and the renewal of its whole part would be refused.
-                apart = -1 if hold.ack is None else hold.record.offset
-                key = (limit_s, hold.is_waiting, hold.topic, hold.partition, hold.token, apart)
-                by_lock.setdefault(key, []).append(hold)
+                apart = -1 if attempt.ack is None else attempt.record.offset
+                key = (limit_s, attempt.is_waiting, attempt.topic, attempt.partition, attempt.token, apart)
+                by_lock.setdefault(key, []).append(attempt)
         parts = [by_lock[key] for key in sorted(by_lock)]  # an older broker applies the last limit to the whole lock
         while parts:
             count = count_for_one_request(parts)
@@ -111,8 +112,8 @@ class LockKeeper:
             parts = refused + parts[count:]
 
     async def _extend(
-        self, links: JobLinks, worker: JobWorker, parts: list[list[Hold]], interval_s: float
-    ) -> list[list[Hold]]:
+        self, links: JobLinks, worker: JobWorker, parts: list[list[Attempt]], interval_s: float
+    ) -> list[list[Attempt]]:
         """Extend the lock of each part. A part is refused as a whole, so its jobs are returned to be tried singly."""
         acks = [_extension(part, worker.state) for part in parts]
         request = JobsRequest(worker.plan.group, acks, None, keeps_locks=True)
@@ -121,8 +122,8 @@ class LockKeeper:
         try:
             response = await links.ask_hedged(request, timeout_s, hedge_s=max(interval_s / 2, _HEDGE_MIN_S))
         except (NotAuthorized, NotAuthenticated) as denial:  # the locks will expire
-            for hold in [hold for part in parts for hold in part if hold.ack is None]:
-                hold.error = denial
+            for attempt in [attempt for part in parts for attempt in part if attempt.ack is None]:
+                attempt.error = denial
             raise
         again = []
         for part, refusal in zip(parts, response.refusals, strict=True):
@@ -133,23 +134,23 @@ class LockKeeper:
             if isinstance(error, InvalidJobRequest) or is_transient(error):  # the locks are still held
                 raise error
             if len(part) > 1:
-                again += [[hold] for hold in part if hold in worker.state.held]
+                again += [[attempt] for attempt in part if attempt in worker.state.held]
             elif part[0].ack is None:
                 part[0].error = error
                 _log.warning("cannot renew a lock: %s", error)
         return again
 
 
-def note_locked(holds: list[Hold], age_s: float = 0) -> None:
+def note_locked(attempts: list[Attempt], age_s: float = 0) -> None:
     """Note that the broker has taken or renewed the locks of these jobs, at most `age_s` ago."""
     locked_s = monotonic() - age_s
-    for hold in holds:
-        hold.locked_until_s = locked_s + hold.lock_ms / 1000
+    for attempt in attempts:
+        attempt.locked_until_s = locked_s + attempt.lock_ms / 1000
 
 
-def may_have_lost_lock(hold: Hold) -> bool:
+def may_have_lost_lock(attempt: Attempt) -> bool:
     """Whether a job's lock is lost, or was last confirmed more than the lock time ago. Another worker may have it."""
-    return hold.error is not None or monotonic() > hold.locked_until_s
+    return attempt.error is not None or monotonic() > attempt.locked_until_s
 
 
 def count_for_one_request(locks: Sequence[Sized]) -> int:
@@ -158,7 +159,7 @@ def count_for_one_request(locks: Sequence[Sized]) -> int:
     return max(1, bisect_right(job_counts, JOBS_ACKNOWLEDGED_MAX))
 
 
-def _extension(part: list[Hold], state: WorkerState) -> Ack:
+def _extension(part: list[Attempt], state: WorkerState) -> Ack:
     first = part[0]
     offsets = [one.record.offset for one in part]
     deadlines_s = [one.deadline_s for one in part]

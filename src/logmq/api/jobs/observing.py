@@ -10,8 +10,8 @@ from logmq.api import hooks
 from logmq.api.jobs.sentry import SentryHooks
 
 if TYPE_CHECKING:
+    from logmq.api.jobs.attempt import Attempt
     from logmq.api.jobs.handles import HeldJob
-    from logmq.api.jobs.state import Hold
 
 _SENTRY = SentryHooks()
 _NO_BLOCK = nullcontext()
@@ -21,11 +21,11 @@ def _all() -> tuple[hooks.JobHooks, ...]:
     return (_SENTRY, *hooks.for_jobs)
 
 
-def job_scope(hold: Hold) -> AbstractContextManager[object]:
+def job_scope(attempt: Attempt) -> AbstractContextManager[object]:
     """The block around an attempt, including the report of its failure."""
     if not hooks.for_jobs:
-        return _SENTRY.scope(hold) or _NO_BLOCK
-    return _as_one([block for one in _all() if (block := one.scope(hold)) is not None])
+        return _SENTRY.scope(attempt) or _NO_BLOCK
+    return _as_one([block for one in _all() if (block := one.scope(attempt)) is not None])
 
 
 def running(job: HeldJob[Any]) -> AbstractContextManager[object]:
@@ -41,10 +41,10 @@ def failed(error: BaseException, **tags: str) -> None:
         one.failed(error, tags)
 
 
-def killed(hold: Hold, group: str, error: Exception, duration_s: float) -> None:
+def killed(attempt: Attempt, group: str, error: Exception, duration_s: float) -> None:
     """Report that a job's process has ended while its handler was running."""
     for one in _all():
-        one.killed(hold, group, error, duration_s)
+        one.killed(attempt, group, error, duration_s)
 
 
 def reports_failures() -> bool:

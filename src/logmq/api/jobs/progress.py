@@ -11,8 +11,9 @@ import asyncio
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.cancellations import CancellationWatch
-from logmq.api.jobs.state import ACKS_MAX, Hold
+from logmq.api.jobs.state import ACKS_MAX
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.errors import LogMQError, WrongJobState
@@ -40,7 +41,7 @@ async def report_progress(cluster: ClusterClient, worker: JobWorker, tasks: Task
 
 
 async def _report_forever(links: JobLinks, worker: JobWorker, watch: CancellationWatch) -> None:
-    earlier: set[Hold] = set()
+    earlier: set[Attempt] = set()
     while True:
         await asyncio.sleep(INTERVAL_S * max(1, len(earlier) / _JOBS_PER_INTERVAL))
         running = set(filter(_is_running, worker.state.held.copy()))
@@ -50,23 +51,30 @@ async def _report_forever(links: JobLinks, worker: JobWorker, watch: Cancellatio
             watch.keep_watching()
 
         polled = () if watch.is_working else lasting
-        holds = [hold for hold in running if hold.progress is not None or hold in polled]
+        attempts = [attempt for attempt in running if attempt.progress is not None or attempt in polled]
         with suppress(LogMQError):  # the renewal of locks reports the problem
-            for start in range(0, len(holds), ACKS_MAX):
-                await _report(links, worker, holds[start : start + ACKS_MAX])
+            for start in range(0, len(attempts), ACKS_MAX):
+                await _report(links, worker, attempts[start : start + ACKS_MAX])
 
 
-def _is_running(hold: Hold) -> bool:
+def _is_running(attempt: Attempt) -> bool:
     """Whether a job goes on, at a broker that knows about progress."""
-    return bool(hold.result_size_max) and hold.ack is None and not hold.is_cancelled
+    return bool(attempt.result_size_max) and attempt.ack is None and not attempt.is_cancelled
 
 
-async def _report(links: JobLinks, worker: JobWorker, holds: list[Hold]) -> None:
+async def _report(links: JobLinks, worker: JobWorker, attempts: list[Attempt]) -> None:
     acks = [
-        Ack(hold.topic, hold.partition, [hold.record.offset], Outcome.PROGRESS, hold.token, json=hold.progress)
-        for hold in holds
+        Ack(
+            attempt.topic,
+            attempt.partition,
+            [attempt.record.offset],
+            Outcome.PROGRESS,
+            attempt.token,
+            json=attempt.progress,
+        )
+        for attempt in attempts
     ]
     response = await links.ask(JobsRequest(worker.plan.group, acks, None), links.attempt_s)
-    for hold, refusal in zip(holds, response.refusals, strict=True):
+    for attempt, refusal in zip(attempts, response.refusals, strict=True):
         if refusal is not None and WrongJobState.__name__ in refusal.kinds:
-            worker.note_cancelled(hold)
+            worker.note_cancelled(attempt)

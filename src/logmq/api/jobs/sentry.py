@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 from logmq.api.hooks import JobHooks
 
 if TYPE_CHECKING:
-    from logmq.api.jobs.state import Hold
+    from logmq.api.jobs.attempt import Attempt
 
 _FRAME = re.compile(r'^  File "(?P<path>.+)", line (?P<line>\d+) in (?P<function>.+)$', re.MULTILINE)
 """As `faulthandler` writes it. Python offers the stack of a crash in no other form."""
@@ -28,10 +28,10 @@ _WORKER_DIRECTORY = Path(__file__).parents[1] / "work"
 class SentryHooks(JobHooks):
     """These do nothing until the program has called `sentry_sdk.init`."""
 
-    def scope(self, hold: Hold) -> AbstractContextManager[None] | None:
+    def scope(self, attempt: Attempt) -> AbstractContextManager[None] | None:
         """A block whose events name the job, and whose user, tags and breadcrumbs end with it."""
         if sdk := _sdk():
-            return _isolated(sdk, hold)
+            return _isolated(sdk, attempt)
         return None
 
     def failed(self, error: BaseException, tags: dict[str, str]) -> None:
@@ -39,7 +39,7 @@ class SentryHooks(JobHooks):
         if sdk := _sdk():
             sdk.capture_exception(error, tags=tags)
 
-    def killed(self, hold: Hold, group: str, error: Exception, duration_s: float) -> None:
+    def killed(self, attempt: Attempt, group: str, error: Exception, duration_s: float) -> None:
         """The error has no traceback, so give its event the frames of the stack in its note."""
         if (sdk := _sdk()) and (frames := _frames_in(getattr(error, "__notes__", []))):
             sdk.get_isolation_scope().add_event_processor(partial(_with_frames, error, frames))
@@ -79,13 +79,13 @@ def _with_frames(error: Exception, frames: list[dict[str, object]], event: Any, 
 
 
 @contextmanager
-def _isolated(sdk: Any, hold: Hold) -> Iterator[None]:
+def _isolated(sdk: Any, attempt: Attempt) -> Iterator[None]:
     with sdk.isolation_scope() as scope:
         scope.clear_breadcrumbs()
         scope.set_new_propagation_context()
-        job_id = f"{hold.partition}-{hold.record.offset}"
-        scope.set_context("job", {"topic": hold.topic, "id": job_id, "attempt": hold.attempt})
-        if fields := hold.log_fields():
+        job_id = f"{attempt.partition}-{attempt.record.offset}"
+        scope.set_context("job", {"topic": attempt.topic, "id": job_id, "attempt": attempt.number})
+        if fields := attempt.log_fields():
             scope.set_transaction_name(fields["task"], source="task")
             scope.set_tag("logmq.task", fields["task"])
             scope.set_tag("logmq.job", fields["job"])

@@ -18,8 +18,8 @@ from math import ceil, inf
 from typing import Any, NamedTuple
 
 from msgspec import Struct
-from msgspec.structs import replace
 
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.kafka.batches import RecordOrigin, records_of
 from logmq.api.kafka.retry import is_in_doubt, is_transient
 from logmq.api.record import Record
@@ -28,12 +28,9 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidJobRequest, JobFinished, LogMQError, MessageTooLarge, UnreadableBatch
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_RESULT_SIZE_MAX, JOBS_TAKEN_MAX, UNANSWERED_TAKES_MAX
 from logmq.records import batches
-from logmq.runtime.sources import RANDOM
 from logmq.wire.failures import EncodedError
 from logmq.wire.job_messages import END_OF_STREAM, JobsRequest, JobsResponse, TimeLimit
-from logmq.wire.job_records import identity_in
-from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest, WorkerProfile
-from logmq.wire.retries import RetryPolicy, retry_after
+from logmq.wire.jobs import Outcome, Taken, TakeRequest, WorkerProfile
 
 _log = logger("logmq.jobs")
 
@@ -57,146 +54,24 @@ class WorkPlan(NamedTuple):
     """The topics from which `buffer` is filled."""
     time_limit_s: float = inf
     """That of each job. Locks are not renewed beyond it."""
-    own_time_limit_s: Callable[[Hold], float | None] | None = None
+    own_time_limit_s: Callable[[Attempt], float | None] | None = None
     """Set if some jobs have a shorter limit. It returns that of a job, or None for `time_limit_s`. For any thread."""
     lets_jobs_wait: bool = False
     """Whether jobs may wait for a slot. They are `is_waiting` until `JobWorker.note_started` is called."""
     profile: WorkerProfile = WorkerProfile()
 
-    def time_limit_of(self, hold: Hold) -> float:
+    def time_limit_of(self, attempt: Attempt) -> float:
         """The time limit of one job, in seconds. One that waits has the longest, since any job may hold it up."""
-        if self.own_time_limit_s is None or hold.is_waiting:
+        if self.own_time_limit_s is None or attempt.is_waiting:
             return self.time_limit_s
-        return self.own_time_limit_s(hold) or self.time_limit_s
-
-
-class Hold(Struct, eq=False):
-    """One attempt at a job. The program's thread sets `ack` and `is_awaited`, and `WorkerState` notes its fate."""
-
-    topic: str
-    partition: int
-    token: int
-    lock_ms: int
-    attempt: int
-    attempts_max: int
-    is_plain: bool
-    record: Record[Any]
-    is_suspect: bool = False
-    """Whether the job may be what has killed its earlier workers."""
-    result_size_max: int = 0
-    """See `Taken.result_size_max`."""
-    is_waiting: bool = False
-    """Whether the job waits for a slot, so that its time limit has not begun."""
-    result: bytes | None = None
-    progress: bytes | None = None
-    """These two are JSON that the program has set."""
-    is_cancelled: bool = False
-    deadline_s: float | None = None
-    """The monotonic time from which its lock is no longer renewed; None until its time limit starts."""
-    ack: Ack | None = None
-    is_awaited: bool = False
-    """Whether the program waits for the answer to `ack`. Otherwise a refusal is logged."""
-    given_up_because: str = ""
-    """Why the worker has decided the outcome instead of the program, if it has."""
-    is_submitted: bool = False
-    send_count: int = 0
-    """How many requests with `ack` may have reached the broker, including those under way."""
-    is_in_doubt: bool = False
-    """Whether the broker may have applied `ack` without the worker learning of it."""
-    waited_s: float = 0.0
-    """How much of the program's timeout a failed attempt on its own thread has used up."""
-    is_answered: bool = False
-    error: LogMQError | None = None
-    """Why the broker refused `ack` or the result, or refused to renew the lock."""
-    result_error: LogMQError | None = None
-    """Why `ack` is a failure in place of the result that the program has set."""
-    policy: RetryPolicy | None = None
-    """That of the job's task. Without one, a failure is left to the broker, which knows only the group's."""
-    locked_until_s: float = inf
-    """The monotonic time until which the broker has confirmed its lock. See `locks.py`."""
-    is_failure_claimed: bool = False
-    group: str = ""
-    handler: str = ""
-    """The name of the declared handler that runs it, if it is an event."""
-    stopwatch: Callable[[], int] | None = None
-    """For a job that has waited for a slot, returns the milliseconds since its start."""
-
-    def __str__(self) -> str:
-        if self.handler:
-            return f"handler {self.handler} (event {self.partition}-{self.record.offset} of topic {self.topic})"
-        if fields := self.log_fields():
-            return f"task {fields['task']} (job {fields['job']})"
-        return f"job {self.partition}-{self.record.offset} of topic {self.topic}"
-
-    def log_fields(self) -> dict[str, object]:
-        """The names of a task or a handler, and of its job, for logs in JSON; empty for other jobs."""
-        if self.handler:
-            job = f"{self.partition}-{self.record.offset}"
-            return {"task": self.handler, "job": job, "topic": self.topic, "group": self.group}
-        task, uuid = identity_in(self.record.value) if ".queue." in self.topic else (None, None)
-        return {} if task is None else {"task": task, "job": uuid or f"{self.partition}-{self.record.offset}"}
-
-    def follow(self, policy: RetryPolicy) -> None:
-        """Let a task's policy decide what follows if this attempt fails."""
-        self.policy = policy
-        own_max = max(policy.attempts_max, self.attempt)  # a job whose workers have died may be past its own limit
-        self.attempts_max = min(self.attempts_max, own_max)
-
-    def decide(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Hold:
-        """Set the outcome, unless the attempt has one."""
-        if self.ack is None:
-            self.claim_outcome(self.ack_for(outcome, delay_ms, reason))
-        return self
-
-    def claim_outcome(self, ack: Ack) -> bool:
-        """Set the outcome, and return True, unless another thread was first. It needs no lock, as `claim_failure`."""
-        self.ack = self.ack or ack
-        return self.ack is ack
-
-    def ack_for(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Ack:
-        """What tells the broker of an outcome. The policy may give a retry its delay, or turn it into a rejection."""
-        if outcome is Outcome.RETRY and (policy := self.policy) is not None:
-            retry = retry_after(self.attempt, policy, delay_ms, RANDOM.random())
-            if retry is None:
-                outcome = Outcome.REJECT
-                delay_ms = None
-                reason = reason or "retry() was called, but no attempts are left"
-            else:
-                delay_ms = retry.delay_ms
-
-        result = self.result if outcome is Outcome.DONE else None
-        offsets = [self.record.offset]
-        return Ack(self.topic, self.partition, offsets, outcome, self.token, delay_ms, reason, None, result)
-
-    def give_up(self, outcome: Outcome, delay_ms: int | None, reason: str, because: str) -> Hold:
-        """Set the outcome of a job that the program is still working on, unless it has one, and note why."""
-        ack = self.ack_for(outcome, delay_ms, reason)
-        if self.ack is None:
-            self.given_up_because = because  # first, so that whoever finds this outcome also finds why
-            if not self.claim_outcome(ack):
-                self.given_up_because = ""
-        return self
-
-    def note_duration(self) -> None:
-        """Stop the `stopwatch`, and add its time to the outcome."""
-        stopwatch, self.stopwatch = self.stopwatch, None
-        if stopwatch is not None and self.ack is not None:
-            self.ack = replace(self.ack, ran_ms=[stopwatch()])
-
-    def claim_failure(self) -> bool:
-        """True only for the first caller. Both the attempt and its worker may be about to tell the middleware.
-
-        It needs no lock, since the interpreter does not switch threads between reading and setting an attribute.
-        """
-        was_claimed, self.is_failure_claimed = self.is_failure_claimed, True
-        return not was_claimed
+        return self.own_time_limit_s(attempt) or self.time_limit_s
 
 
 class Exchange(Struct, eq=False):
     """A request, and the jobs whose outcomes it carries."""
 
     request: JobsRequest
-    holds: Sequence[Hold]
+    attempts: Sequence[Attempt]
     is_direct: bool
 
 
@@ -209,11 +84,11 @@ class WorkerState:
 
     def __init__(self, plan: WorkPlan, first_take_id: int) -> None:
         self.plan = plan
-        self.held: set[Hold] = set()
+        self.held: set[Attempt] = set()
         """The jobs whose locks have to be renewed, including those whose outcomes are pending."""
-        self.buffer: deque[Hold] = deque()
+        self.buffer: deque[Attempt] = deque()
         """Held jobs that the program has not seen yet."""
-        self.pending: list[Hold] = []
+        self.pending: list[Attempt] = []
         """The jobs whose outcomes the event loop has to send."""
         self.backpressure: LogMQError | None = None
         """Why the broker has last asked for an outcome to be sent again later."""
@@ -227,7 +102,7 @@ class WorkerState:
         self._keep_ms = keep_ms(plan.time_limit_s)
         self._take_ids = itertools.count(first_take_id)
         self._direct_take: TakeRequest | None = None
-        self._unwanted: deque[Hold] = deque()
+        self._unwanted: deque[Attempt] = deque()
         self._shorter_locks_ms: deque[int] = deque()
 
     def limit_silence(self, silence_max_s: float) -> None:
@@ -247,20 +122,20 @@ class WorkerState:
 
     def held_tokens(self) -> set[int]:
         """The tokens of the locks of all held jobs."""
-        return {hold.token for hold in list(self.held)}
+        return {attempt.token for attempt in list(self.held)}
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
-    def next_outcomes(self, start: int = 0) -> list[Hold]:
+    def next_outcomes(self, start: int = 0) -> list[Attempt]:
         """As many of the pending outcomes from `start` on as fit into a request."""
-        holds = self.pending[start : start + ACKS_MAX]
+        attempts = self.pending[start : start + ACKS_MAX]
         size = 0
-        for number, hold in enumerate(holds):
-            assert hold.ack is not None
-            size += _ACK_SIZE + len(hold.ack.json or hold.ack.reason.encode())
-            if number and size > (hold.result_size_max or JOB_RESULT_SIZE_MAX):
-                return holds[:number]
-        return holds
+        for number, attempt in enumerate(attempts):
+            assert attempt.ack is not None
+            size += _ACK_SIZE + len(attempt.ack.json or attempt.ack.reason.encode())
+            if number and size > (attempt.result_size_max or JOB_RESULT_SIZE_MAX):
+                return attempts[:number]
+        return attempts
 
     def new_take(self, topics: Sequence[str], count: int, wait_s: float = 0) -> TakeRequest:
         """A request for jobs. It also makes the broker return the jobs of lost takes."""
@@ -278,44 +153,46 @@ class WorkerState:
         )
 
     def begin(
-        self, holds: Sequence[Hold], take: TakeRequest | None, *, is_direct: bool = False, limit: int = 0
+        self, attempts: Sequence[Attempt], take: TakeRequest | None, *, is_direct: bool = False, limit: int = 0
     ) -> Exchange:
-        """Build a request with the outcomes of `holds`, and note that it is about to be sent."""
+        """Build a request with the outcomes of `attempts`, and note that it is about to be sent."""
         acks = []
         is_urgent = limit == END_OF_STREAM
-        for hold in holds:
-            if hold.stopwatch is not None:  # the program's own thread sends it
-                hold.note_duration()
-            assert hold.ack is not None
-            acks.append(hold.ack)
-            hold.send_count += 1
-            is_urgent |= hold.is_awaited
+        for attempt in attempts:
+            if attempt.stopwatch is not None:  # the program's own thread sends it
+                attempt.note_duration()
+            assert attempt.ack is not None
+            acks.append(attempt.ack)
+            attempt.send_count += 1
+            is_urgent |= attempt.is_awaited
         if is_direct:
             self._direct_take = take
         request = JobsRequest(
             self.plan.group, acks, take, keeps_locks=True, keep_ms=self._keep_ms, limit=limit, is_urgent=is_urgent
         )
-        return Exchange(request, holds, is_direct)
+        return Exchange(request, attempts, is_direct)
 
-    def time_limits(self, holds: Sequence[Hold]) -> list[TimeLimit]:
+    def time_limits(self, attempts: Sequence[Attempt]) -> list[TimeLimit]:
         """The limits that the broker has to be sent before these jobs start, since a job may freeze the worker."""
         if self.plan.own_time_limit_s is None:
             return []
         limits = []
-        for hold in holds:
-            limit_ms = keep_ms(min(self.plan.time_limit_of(hold), self.silence_max_s))
+        for attempt in attempts:
+            limit_ms = keep_ms(min(self.plan.time_limit_of(attempt), self.silence_max_s))
             if limit_ms is not None and limit_ms != self._keep_ms:
-                limits.append(TimeLimit(hold.topic, hold.partition, hold.token, hold.record.offset, limit_ms))
+                limits.append(
+                    TimeLimit(attempt.topic, attempt.partition, attempt.token, attempt.record.offset, limit_ms)
+                )
         return limits
 
     def failed(self, exchange: Exchange, error: BaseException) -> None:
         """Note that a request has failed as a whole, or that its sender was interrupted."""
         may_have_arrived = is_in_doubt(error) or not isinstance(error, LogMQError)
-        for hold in exchange.holds:
+        for attempt in exchange.attempts:
             if may_have_arrived:
-                hold.is_in_doubt = True
+                attempt.is_in_doubt = True
             else:
-                hold.send_count -= 1
+                attempt.send_count -= 1
 
         take = exchange.request.take
         if take is not None and may_have_arrived:
@@ -328,18 +205,18 @@ class WorkerState:
         if len(self.lost_takes) < UNANSWERED_TAKES_MAX:
             self.lost_takes.append(ids)
 
-    def answered(self, exchange: Exchange, response: JobsResponse) -> list[Hold]:
+    def answered(self, exchange: Exchange, response: JobsResponse) -> list[Attempt]:
         """Note the broker's answer. Returns the jobs in it, which are held from now on.
 
         Outcomes that are not `is_answered` afterwards have to be sent again.
         """
-        for hold, refusal in zip(exchange.holds, response.refusals, strict=True):
+        for attempt, refusal in zip(exchange.attempts, response.refusals, strict=True):
             # Closing the worker has sent this outcome again, which may be why it is refused. That answer decides.
-            is_overtaken = exchange.is_direct and hold.is_submitted
-            if refusal is None or _is_repeated_done(hold, refusal):
-                self.conclude(hold, None)
+            is_overtaken = exchange.is_direct and attempt.is_submitted
+            if refusal is None or _is_repeated_done(attempt, refusal):
+                self.conclude(attempt, None)
             elif not is_overtaken:
-                self.refused(hold, refusal_of(refusal.kinds, refusal.sentence))
+                self.refused(attempt, refusal_of(refusal.kinds, refusal.sentence))
 
         take = exchange.request.take
         if take is None:
@@ -347,47 +224,47 @@ class WorkerState:
         for ids in take.unanswered_ids():
             if ids in self.lost_takes:  # concurrent takes name the same ones
                 self.lost_takes.remove(ids)
-        holds = self.delivered(response.taken)
+        attempts = self.delivered(response.taken)
         if exchange.is_direct:
             self._direct_take = None
-        return holds
+        return attempts
 
-    def delivered(self, locks: list[Taken]) -> list[Hold]:
+    def delivered(self, locks: list[Taken]) -> list[Attempt]:
         """The jobs that the broker has sent, which are held from now on."""
-        holds: list[Hold] = []
+        attempts: list[Attempt] = []
         for taken in locks:
-            holds += self._unpack(taken)
+            attempts += self._unpack(taken)
             if taken.lock_ms < self.lock_ms:
                 self._shorter_locks_ms.append(taken.lock_ms)
-        self.held.update(holds)
-        return holds
+        self.held.update(attempts)
+        return attempts
 
-    def refused(self, hold: Hold, error: LogMQError) -> None:
+    def refused(self, attempt: Attempt, error: LogMQError) -> None:
         """Note that the broker has not applied an outcome. That is final unless the job may still have its lock."""
-        assert hold.ack is not None
+        assert attempt.ack is not None
         if is_transient(error):
             self.backpressure = error
-            hold.send_count -= 1
-        elif isinstance(error, UNSTORABLE) and hold.ack.json is not None:
-            hold.ack = hold.ack_for(Outcome.RETRY, None, f"the result cannot be stored: {error}")
-            hold.result_error = error
+            attempt.send_count -= 1
+        elif isinstance(error, UNSTORABLE) and attempt.ack.json is not None:
+            attempt.ack = attempt.ack_for(Outcome.RETRY, None, f"the result cannot be stored: {error}")
+            attempt.result_error = error
         else:
-            self.conclude(hold, error)
+            self.conclude(attempt, error)
 
-    def conclude(self, hold: Hold, error: LogMQError | None) -> None:
+    def conclude(self, attempt: Attempt, error: LogMQError | None) -> None:
         """Note the final answer to a job's outcome."""
-        assert hold.ack is not None
-        error = error or hold.result_error
-        hold.error = error
-        hold.is_answered = True  # after the error, since another thread may be watching
-        self.held.discard(hold)
-        hold.is_submitted = True
-        if error is not None and not hold.is_awaited and hold.ack.outcome is not Outcome.RETURN:
-            _log.warning("cannot acknowledge %s: %s", hold, error)
+        assert attempt.ack is not None
+        error = error or attempt.result_error
+        attempt.error = error
+        attempt.is_answered = True  # after the error, since another thread may be watching
+        self.held.discard(attempt)
+        attempt.is_submitted = True
+        if error is not None and not attempt.is_awaited and attempt.ack.outcome is not Outcome.RETURN:
+            _log.warning("cannot acknowledge %s: %s", attempt, error)
 
-    def _unpack(self, taken: Taken) -> list[Hold]:
+    def _unpack(self, taken: Taken) -> list[Attempt]:
         """The jobs of one lock. Those of a batch that cannot be decoded are rejected: no worker could run them."""
-        holds: list[Hold] = []
+        attempts: list[Attempt] = []
         origin = RecordOrigin(taken.topic, taken.partition, 0)
         count = 0
         for position, header in batches.headers(taken.data):
@@ -399,47 +276,47 @@ class WorkerState:
                 records = [Record(taken.topic, taken.partition, offset, None) for offset in offsets]
                 problem = f"its record batch cannot be decoded: {error.__cause__}"
             for record in records:
-                hold = _hold_of(taken, taken.attempts[count], record, self.plan)
+                attempt = _attempt_of(taken, taken.attempts[count], record, self.plan)
                 count += 1
                 if problem:
-                    _log.error("rejected %s: %s", hold, problem)
-                    self._unwanted.append(hold.decide(Outcome.REJECT, None, problem))
+                    _log.error("rejected %s: %s", attempt, problem)
+                    self._unwanted.append(attempt.decide(Outcome.REJECT, None, problem))
                 else:
-                    holds.append(hold)
-        return holds
+                    attempts.append(attempt)
+        return attempts
 
     # -- the buffer --------------------------------------------------------------------------------------------------
 
-    def add_to_buffer(self, holds: list[Hold]) -> None:
+    def add_to_buffer(self, attempts: list[Attempt]) -> None:
         """Keep jobs for the program, unless the worker has stopped: that may have given them back already."""
         if self.is_stopped:
-            self._unwanted.extend([hold.decide(Outcome.RETURN) for hold in holds])
+            self._unwanted.extend([attempt.decide(Outcome.RETURN) for attempt in attempts])
         else:
-            self.buffer.extend(holds)
+            self.buffer.extend(attempts)
 
-    def next_in_buffer(self) -> Hold | None:
+    def next_in_buffer(self) -> Attempt | None:
         """Remove the next job whose lock has not been lost from `buffer`."""
         try:
-            while (hold := self.buffer.popleft()).error is not None:
-                self.held.discard(hold)
+            while (attempt := self.buffer.popleft()).error is not None:
+                self.held.discard(attempt)
         except IndexError:
             return None
-        return hold
+        return attempt
 
     # -- for the event loop only -------------------------------------------------------------------------------------
 
-    def submit(self, hold: Hold) -> None:
+    def submit(self, attempt: Attempt) -> None:
         """Make a job's outcome pending, unless that has been done."""
-        if not hold.is_submitted:
-            hold.is_submitted = True
-            hold.deadline_s = None  # the job has ended, and its outcome may take longer than its time limit
-            if hold.stopwatch is not None:
-                hold.note_duration()
-            self.pending.append(hold)
+        if not attempt.is_submitted:
+            attempt.is_submitted = True
+            attempt.deadline_s = None  # the job has ended, and its outcome may take longer than its time limit
+            if attempt.stopwatch is not None:
+                attempt.note_duration()
+            self.pending.append(attempt)
 
     def end_round(self, count: int) -> None:
         """Remove the first pending outcomes. Those to be sent again go to the end, where they hold up no others."""
-        unanswered = [hold for hold in self.pending[:count] if not hold.is_answered]
+        unanswered = [attempt for attempt in self.pending[:count] if not attempt.is_answered]
         self.pending += unanswered  # first, as a direct caller must not see the worker idle
         del self.pending[:count]
 
@@ -453,8 +330,8 @@ class WorkerState:
         """Submit the jobs that the program will never see, and update `lock_ms`."""
         while self._unwanted:
             self.submit(self._unwanted.popleft())
-        while self.is_stopped and (hold := self.next_in_buffer()) is not None:
-            self.submit(hold.decide(Outcome.RETURN))
+        while self.is_stopped and (attempt := self.next_in_buffer()) is not None:
+            self.submit(attempt.decide(Outcome.RETURN))
         while self._shorter_locks_ms:
             self.lock_ms = min(self.lock_ms, self._shorter_locks_ms.popleft())
 
@@ -466,13 +343,13 @@ def keep_ms(left_s: float) -> int | None:
     return ceil(left_s * 1000)
 
 
-def _hold_of(taken: Taken, attempt: int, record: Record[Any], plan: WorkPlan) -> Hold:
-    return Hold(
+def _attempt_of(taken: Taken, number: int, record: Record[Any], plan: WorkPlan) -> Attempt:
+    return Attempt(
         taken.topic,
         taken.partition,
         taken.token,
         taken.lock_ms,
-        attempt,
+        number,
         taken.attempts_max,
         taken.is_plain,
         record,
@@ -483,7 +360,7 @@ def _hold_of(taken: Taken, attempt: int, record: Record[Any], plan: WorkPlan) ->
     )
 
 
-def _is_repeated_done(hold: Hold, refusal: EncodedError) -> bool:
+def _is_repeated_done(attempt: Attempt, refusal: EncodedError) -> bool:
     """The broker refuses a repeated DONE if the first one arrived, which is a success."""
-    was_repeated = hold.send_count > 1 and hold.ack is not None and hold.ack.outcome is Outcome.DONE
+    was_repeated = attempt.send_count > 1 and attempt.ack is not None and attempt.ack.outcome is Outcome.DONE
     return was_repeated and refusal.kinds[0] == JobFinished.__name__

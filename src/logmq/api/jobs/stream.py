@@ -16,8 +16,9 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from logmq.api.jobs.absence import Absence
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.locks import note_locked
-from logmq.api.jobs.state import UNSTORABLE, Exchange, Hold, WorkerState
+from logmq.api.jobs.state import UNSTORABLE, Exchange, WorkerState
 from logmq.api.kafka.job_links import decoded, encoded
 from logmq.api.kafka.link import KafkaLink
 from logmq.client.errors import ClientError, refusal_of
@@ -185,15 +186,15 @@ class JobStream:
         limit = END_OF_STREAM if is_last else self._wanted_limit()
         is_due = is_needed or limit != self._limit or len(pending) > self._sent_count
         while is_due and self._last is None:
-            holds = self._state.next_outcomes(self._sent_count)
-            self._sent_count += len(holds)
+            attempts = self._state.next_outcomes(self._sent_count)
+            self._sent_count += len(attempts)
             is_due = len(pending) > self._sent_count
             self._limit = min(limit, self._limit) if is_due else limit  # more jobs may come only after the last outcome
-            self._send(self._state.begin(holds, None, limit=self._limit))
+            self._send(self._state.begin(attempts, None, limit=self._limit))
 
-    def send_time_limits(self, holds: list[Hold]) -> None:
+    def send_time_limits(self, attempts: list[Attempt]) -> None:
         """Tell the broker at once if any of these jobs, which are about to start, have limits of their own."""
-        if self.has_started and not self._ended.done() and (time_limits := self._state.time_limits(holds)):
+        if self.has_started and not self._ended.done() and (time_limits := self._state.time_limits(attempts)):
             exchange = self._state.begin([], None, limit=self._limit)
             exchange.request = replace(exchange.request, time_limits=time_limits)
             self._send(exchange)
@@ -224,17 +225,19 @@ class JobStream:
         if response.error is not None:
             error = refusal_of(response.error.kinds, response.error.sentence)
             state.failed(exchange, error)
-            is_due_to_outcome = exchange.holds and isinstance(error, UNSTORABLE)  # the worker then finds out to which
+            is_due_to_outcome = exchange.attempts and isinstance(
+                error, UNSTORABLE
+            )  # the worker then finds out to which
             self._end(JobsResponse() if is_due_to_outcome else response)
         elif not self.has_started:
             self._start(exchange, response)
         else:
             state.answered(exchange, response)
-            if any(response.refusals) and not all(hold.is_answered for hold in exchange.holds):
+            if any(response.refusals) and not all(attempt.is_answered for attempt in exchange.attempts):
                 self._stop(None)  # the worker sends these outcomes again, and takes no jobs meanwhile
             if self._last is None:  # otherwise refused outcomes may come before these
-                del state.pending[: len(exchange.holds)]
-                self._sent_count -= len(exchange.holds)
+                del state.pending[: len(exchange.attempts)]
+                self._sent_count -= len(exchange.attempts)
         self._advance()
 
     def _start(self, exchange: Exchange, response: JobsResponse) -> None:
@@ -257,10 +260,10 @@ class JobStream:
             self._end(response)
         self._advance()
 
-    def _accept(self, holds: list[Hold]) -> None:
-        note_locked(holds, self._absence.delivery_age_s())
-        self.send_time_limits(holds)
-        self._state.add_to_buffer(holds)
+    def _accept(self, attempts: list[Attempt]) -> None:
+        note_locked(attempts, self._absence.delivery_age_s())
+        self.send_time_limits(attempts)
+        self._state.add_to_buffer(attempts)
 
     def _count_received(self, response: JobsResponse) -> None:
         self._next_id += 1
@@ -305,5 +308,5 @@ class JobStream:
     def _finish(self, outcome: JobsResponse | LogMQError) -> None:
         """The outcomes that are still pending are left to the worker."""
         pending = self._state.pending
-        pending[:] = [hold for hold in pending if not hold.is_answered]
+        pending[:] = [attempt for attempt in pending if not attempt.is_answered]
         self._ended.set_result(outcome)

@@ -13,8 +13,9 @@ from functools import partial
 from secrets import randbits
 from typing import Any, TypeVar
 
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.locks import note_locked
-from logmq.api.jobs.state import UNSTORABLE, Hold, WorkerState, WorkPlan
+from logmq.api.jobs.state import UNSTORABLE, WorkerState, WorkPlan
 from logmq.api.jobs.stream import JobStream
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks, UnknownRequest
@@ -71,7 +72,7 @@ class JobWorker:
         self.state = WorkerState(plan, first_take_id=randbits(62) + 1)
         self.on_change: Callable[[], None] | None = None
         """Called when the broker has answered, and when the worker stops."""
-        self.on_cancelled: Callable[[Hold], None] | None = None
+        self.on_cancelled: Callable[[Attempt], None] | None = None
         """Called when a job that the program has got is cancelled."""
         self.expects_outcome: Callable[[], bool] = bool
         """Whether another job is about to end. Outcomes then wait a moment for it, to share a request and its sync."""
@@ -112,7 +113,7 @@ class JobWorker:
 
     # -- taking ------------------------------------------------------------------------------------------------------
 
-    async def take(self, topics: Sequence[str], count: int, wait_s: float | None) -> list[Hold]:
+    async def take(self, topics: Sequence[str], count: int, wait_s: float | None) -> list[Attempt]:
         """Up to `count` jobs; none after `wait_s`, `interrupt` or `stop`. If it is cancelled, no job is kept.
 
         Raises: TimedOut, unless it waits without a limit and has reached the broker before; final errors.
@@ -120,8 +121,8 @@ class JobWorker:
         return await self._until_interrupted(partial(self._poll, topics, count, wait_s))
 
     async def _until_interrupted(
-        self, run: Callable[[asyncio.Future[None]], Coroutine[Any, Any, list[Hold]]]
-    ) -> list[Hold]:
+        self, run: Callable[[asyncio.Future[None]], Coroutine[Any, Any, list[Attempt]]]
+    ) -> list[Attempt]:
         """Run a poll in a task that outlives a cancellation. It gets the future that ends it."""
         if self.state.is_stopped or self._is_interrupted:
             self._is_interrupted = False
@@ -130,16 +131,16 @@ class JobWorker:
         self._polls.add(stop)
         poll = self._tasks.start(run(stop))
         try:
-            holds: list[Hold] = await asyncio.shield(poll)
+            attempts: list[Attempt] = await asyncio.shield(poll)
         except BaseException:
             _resolve(stop)
             poll.add_done_callback(lambda _: self._end_poll(stop, _result_or_nothing(poll)))
             raise
         if self.state.is_stopped:
-            self._end_poll(stop, unwanted=holds)
+            self._end_poll(stop, unwanted=attempts)
             return []
         self._end_poll(stop, unwanted=[])
-        return holds
+        return attempts
 
     async def refill(self, wait_s: float | None) -> bool:
         """Wait until there are jobs in `buffer`; False if there are none. Raises: as `take`."""
@@ -155,15 +156,15 @@ class JobWorker:
         for stop in waiting:
             stop.set_result(None)
 
-    def _end_poll(self, stop: asyncio.Future[None], unwanted: list[Hold]) -> None:
+    def _end_poll(self, stop: asyncio.Future[None], unwanted: list[Attempt]) -> None:
         self._polls.discard(stop)
-        for hold in unwanted:
-            self.submit(hold.decide(Outcome.RETURN))
+        for attempt in unwanted:
+            self.submit(attempt.decide(Outcome.RETURN))
         self.advance()
 
     async def _poll(
         self, topics: Sequence[str], count: int, wait_s: float | None, stop: asyncio.Future[None]
-    ) -> list[Hold]:
+    ) -> list[Attempt]:
         deadline_s = _NEVER if wait_s is None else self._loop.time() + wait_s
         retry = self._cluster.retry(f"take jobs from {', '.join(topics)}")
         has_polled = False
@@ -173,15 +174,15 @@ class JobWorker:
             is_endless = wait_s is None and self._has_connected
             attempt_s = retry.attempt_s if is_endless else retry.attempt_in_time_s
             try:
-                holds = await self._take_once(self.state.new_take(topics, count, poll_s), attempt_s + poll_s, stop)
+                attempts = await self._take_once(self.state.new_take(topics, count, poll_s), attempt_s + poll_s, stop)
             except LogMQError as error:
                 pause_s = _pause_s(retry, error, is_endless=wait_s is None and self._has_connected)
                 await asyncio.wait([stop], timeout=pause_s)
                 continue
 
-            if holds:
-                return holds
-            is_queue_empty = holds is None
+            if attempts:
+                return attempts
+            is_queue_empty = attempts is None
             if is_queue_empty and self._loop.time() >= deadline_s:
                 return []
             if is_queue_empty and has_polled and self._loop.time() < began_s + _POLL_MIN_S:
@@ -191,8 +192,12 @@ class JobWorker:
         return []
 
     async def _ask(
-        self, outcomes: list[Hold], take: TakeRequest | None, timeout_s: float, stop: asyncio.Future[None] | None = None
-    ) -> list[Hold] | None:
+        self,
+        outcomes: list[Attempt],
+        take: TakeRequest | None,
+        timeout_s: float,
+        stop: asyncio.Future[None] | None = None,
+    ) -> list[Attempt] | None:
         """Make one attempt. Returns the usable jobs that it has taken, or None if the broker sent none at all."""
         exchange = self.state.begin(outcomes, take)
         try:
@@ -200,14 +205,16 @@ class JobWorker:
         except BaseException as error:
             self.state.failed(exchange, error)
             raise
-        holds = self.state.answered(exchange, response)
-        note_locked(holds)
-        if time_limits := self.state.time_limits(holds):
+        attempts = self.state.answered(exchange, response)
+        note_locked(attempts)
+        if time_limits := self.state.time_limits(attempts):
             self.links.send_time_limits(self.plan.group, time_limits)
         self._settle()
-        return holds if response.taken else None
+        return attempts if response.taken else None
 
-    async def _take_once(self, request: TakeRequest, timeout_s: float, stop: asyncio.Future[None]) -> list[Hold] | None:
+    async def _take_once(
+        self, request: TakeRequest, timeout_s: float, stop: asyncio.Future[None]
+    ) -> list[Attempt] | None:
         ask = partial(self._ask, [], request, timeout_s, stop)
         return await self._with_topics(request.topics, timeout_s - request.wait_ms / 1000, ask)
 
@@ -270,15 +277,15 @@ class JobWorker:
         elif not self._capacity():
             _resolve(self._supply_poll)
 
-    def note_started(self, holds: list[Hold]) -> None:
+    def note_started(self, attempts: list[Attempt]) -> None:
         """Call this just before jobs start that have waited for a slot. Their time limits count from now."""
         stopwatch = partial(_ms_since, monotonic())
-        for hold in holds:
-            hold.is_waiting = False
-            hold.stopwatch = stopwatch
-            hold.deadline_s = None
+        for attempt in attempts:
+            attempt.is_waiting = False
+            attempt.stopwatch = stopwatch
+            attempt.deadline_s = None
         if self._stream is not None:  # otherwise the broker learns their limits from the next renewal
-            self._stream.send_time_limits(holds)
+            self._stream.send_time_limits(attempts)
 
     def _wants_jobs(self) -> bool:
         return self.state.is_idle and self._capacity() > 0
@@ -286,7 +293,7 @@ class JobWorker:
     def _wants_stream(self) -> bool:
         return self._wants_jobs() or (self._streams_when_busy and self.state.is_idle)
 
-    async def _supply(self, is_endless: bool, stop: asyncio.Future[None]) -> list[Hold]:
+    async def _supply(self, is_endless: bool, stop: asyncio.Future[None]) -> list[Attempt]:
         retry = self._cluster.retry(f"take jobs from {', '.join(self.plan.topics)}")
         stop.add_done_callback(lambda _: self._changes.notify())
         has_asked = False
@@ -357,32 +364,32 @@ class JobWorker:
         stop.add_done_callback(end)
         try:
             take = self.state.new_take(self.plan.topics, self._capacity(), _POLL_S)
-            holds = await self._ask([], take, timeout_s + _POLL_S, ended)
-            self.state.add_to_buffer(holds or [])
+            attempts = await self._ask([], take, timeout_s + _POLL_S, ended)
+            self.state.add_to_buffer(attempts or [])
         finally:
             stop.remove_done_callback(end)
             self._supply_poll = None
             self.advance()
         retry.restart()
-        return bool(holds)
+        return bool(attempts)
 
     # -- acknowledging -----------------------------------------------------------------------------------------------
 
-    def submit(self, hold: Hold) -> None:
+    def submit(self, attempt: Attempt) -> None:
         """Send the outcome of a job in the background, unless that has been done."""
-        self.state.submit(hold)
+        self.state.submit(attempt)
         self._send_soon()
 
-    async def confirm(self, hold: Hold) -> None:
+    async def confirm(self, attempt: Attempt) -> None:
         """Wait for the answer to a job that was submitted. Raises: its refusal; TimedOut, while sending goes on."""
         try:
-            if not await self._wait(lambda: hold.is_answered, self._cluster.timeout_s - hold.waited_s):
-                raise self._timed_out(hold)
+            if not await self._wait(lambda: attempt.is_answered, self._cluster.timeout_s - attempt.waited_s):
+                raise self._timed_out(attempt)
         finally:
-            hold.is_awaited = False
-            hold.waited_s = 0.0
-        if hold.error is not None:
-            raise hold.error
+            attempt.is_awaited = False
+            attempt.waited_s = 0.0
+        if attempt.error is not None:
+            raise attempt.error
 
     async def flush(self) -> None:
         """Wait for the answers to everything that was submitted. Raises: TimedOut."""
@@ -396,11 +403,11 @@ class JobWorker:
         if not await self._wait(are_answered, self._cluster.timeout_s):
             raise self._timed_out(unanswered[-1])
 
-    def _timed_out(self, hold: Hold, waited_s: float | None = None) -> TimedOut:
-        action = f"acknowledge {hold}"
+    def _timed_out(self, attempt: Attempt, waited_s: float | None = None) -> TimedOut:
+        action = f"acknowledge {attempt}"
         retry = self._cluster.retry(action) if waited_s is None else Retry(action, waited_s)
         retry.error = self._acknowledging.error or TimedOut("the broker does not answer")
-        retry.in_doubt = hold.is_in_doubt or self._acknowledging.error is None
+        retry.in_doubt = attempt.is_in_doubt or self._acknowledging.error is None
         return retry.timed_out()
 
     async def _wait(self, is_so: Callable[[], object], timeout_s: float) -> bool:
@@ -441,7 +448,7 @@ class JobWorker:
             else:
                 await self._pause_after(state.backpressure)
 
-    async def _try_to_send(self, batch: list[Hold]) -> LogMQError | None:
+    async def _try_to_send(self, batch: list[Attempt]) -> LogMQError | None:
         """Make one attempt. Returns the error if the request has failed as a whole."""
         try:
             await self._send(batch)
@@ -453,31 +460,31 @@ class JobWorker:
         return None
 
     async def _pause_after(self, error: LogMQError) -> None:
-        for hold in self.state.pending:
-            hold.deadline_s = None  # these jobs have ended, so their time limits must not end the renewals
+        for attempt in self.state.pending:
+            attempt.deadline_s = None  # these jobs have ended, so their time limits must not end the renewals
         self._changes.notify()
         await asyncio.sleep(_pause_s(self._acknowledging, error, is_endless=True))
 
-    def _give_up(self, batch: list[Hold], error: LogMQError) -> None:
+    def _give_up(self, batch: list[Attempt], error: LogMQError) -> None:
         """Deal with outcomes whose request was refused. Unless a failure takes their place, their locks expire."""
-        for hold in batch:
-            self.state.refused(hold, error)
-        if not any(hold.is_answered for hold in batch):
+        for attempt in batch:
+            self.state.refused(attempt, error)
+        if not any(attempt.is_answered for attempt in batch):
             return
 
         self.links.close()  # the broker has kept locks for these connections, so the others are renewed at once
         if self.state.lock_ms != _NEVER:
             self._keep_locks(self, self.state.lock_ms / 1000)
 
-    async def _send(self, batch: list[Hold]) -> None:
+    async def _send(self, batch: list[Attempt]) -> None:
         """One attempt. If the worker has room for more jobs, the request also takes the next ones."""
         take = None
         if (count := self._prefetch_count()) > 0:
             take = self.state.new_take(self.plan.topics, count)
             self._is_prefetching = True
         try:
-            if holds := await self._ask(batch, take, self._acknowledging.attempt_s):
-                self.state.add_to_buffer(holds)
+            if attempts := await self._ask(batch, take, self._acknowledging.attempt_s):
+                self.state.add_to_buffer(attempts)
         finally:
             self._is_prefetching = False
 
@@ -494,20 +501,20 @@ class JobWorker:
 
     # -- cancelled jobs ----------------------------------------------------------------------------------------------
 
-    def note_cancelled(self, hold: Hold) -> None:
+    def note_cancelled(self, attempt: Attempt) -> None:
         """Tell the program that a held job was cancelled. For any thread."""
-        hold.is_cancelled = True
+        attempt.is_cancelled = True
         with suppress(RuntimeError):  # the loop has been closed
-            self._loop.call_soon_threadsafe(self._stop_cancelled, hold)
+            self._loop.call_soon_threadsafe(self._stop_cancelled, attempt)
 
-    def _stop_cancelled(self, hold: Hold) -> None:
+    def _stop_cancelled(self, attempt: Attempt) -> None:
         try:
-            self.state.buffer.remove(hold)
+            self.state.buffer.remove(attempt)
         except ValueError:
             if self.on_cancelled is not None:
-                self.on_cancelled(hold)
+                self.on_cancelled(attempt)
         else:
-            self.submit(hold.decide(Outcome.RETURN))
+            self.submit(attempt.decide(Outcome.RETURN))
 
     # -- the end -----------------------------------------------------------------------------------------------------
 
@@ -530,7 +537,9 @@ class JobWorker:
     async def stop(self, *, is_hurried: bool = False) -> None:
         """Call `stop_soon`, and wait until the broker has answered. Logs a warning if it does not."""
         self.stop_soon()
-        has_work = any(hold.ack is not None and hold.ack.outcome is not Outcome.RETURN for hold in self.state.pending)
+        has_work = any(
+            attempt.ack is not None and attempt.ack.outcome is not Outcome.RETURN for attempt in self.state.pending
+        )
         timeout_s = self._cluster.timeout_s
         if is_hurried or not has_work:
             timeout_s = min(timeout_s, _GOODBYE_S)
@@ -543,9 +552,9 @@ class JobWorker:
         self.stop_soon()
         outcome = Outcome.RETRY if self.plan.topics and not self.is_ctrl_c() else Outcome.RETURN
         reason = f"worker {self.plan.name} was closed before it finished the job"
-        for hold in list(self.state.held):
-            hold.policy = None  # as when a worker is lost, only the group's limit applies
-            self.submit(hold.give_up(outcome, 0, reason, "its worker was closed"))
+        for attempt in list(self.state.held):
+            attempt.policy = None  # as when a worker is lost, only the group's limit applies
+            self.submit(attempt.give_up(outcome, 0, reason, "its worker was closed"))
 
     async def close(self, *, is_hurried: bool = False) -> None:
         """Call `close_soon`, and wait as `stop` does. Whatever has not been sent by then is dropped."""
@@ -554,10 +563,10 @@ class JobWorker:
         await self._tasks.cancel()
         if self.state.pending or self._polls:
             self.links.close()  # so that the locks expire
-        for hold in self.state.pending:
-            hold.error = self._timed_out(hold)
-            hold.is_answered = True
-            self.state.held.discard(hold)
+        for attempt in self.state.pending:
+            attempt.error = self._timed_out(attempt)
+            attempt.is_answered = True
+            self.state.held.discard(attempt)
         self.state.pending.clear()
         self._polls.clear()
         self.advance()
@@ -596,7 +605,7 @@ def _resolve(stop: asyncio.Future[None]) -> None:
         stop.set_result(None)
 
 
-def _result_or_nothing(poll: asyncio.Task[list[Hold] | None]) -> list[Hold]:
+def _result_or_nothing(poll: asyncio.Task[list[Attempt] | None]) -> list[Attempt]:
     if poll.cancelled() or poll.exception() is not None:
         return []
     return poll.result() or []

@@ -20,7 +20,7 @@ from logmq.wire.retries import RetryPolicy, retry_after
 
 if TYPE_CHECKING:
     from logmq.api.job_reports import QueueSettings
-    from logmq.api.jobs.state import Hold
+    from logmq.api.jobs.attempt import Attempt
     from logmq.api.task_queue.clients import WorkerClient
 
 _log = logger("logmq.worker")
@@ -60,15 +60,24 @@ class AttemptLog:
         self._settings: dict[str, QueueSettings] = {}
         """By group."""
 
-    def add(self, hold: Hold, duration_s: float) -> None:
+    def add(self, attempt: Attempt, duration_s: float) -> None:
         """Note an attempt that has an outcome."""
-        if (ack := hold.ack) is None or not _log.isEnabledFor(logging.INFO):
+        if (ack := attempt.ack) is None or not _log.isEnabledFor(logging.INFO):
             return
-        fields = hold.log_fields()
+        fields = attempt.log_fields()
         reason = ack.reason.partition("\n")[0][:_REASON_LENGTH_MAX]
-        is_last = hold.attempt >= hold.attempts_max
-        facts = (ack.outcome, ack.duration_ms, reason, hold.is_cancelled, is_last, fields, hold.attempt, duration_s)
-        self._pending.append(_Attempt(str(hold), hold.group, hold.topic, *facts))
+        is_last = attempt.number >= attempt.attempts_max
+        facts = (
+            ack.outcome,
+            ack.duration_ms,
+            reason,
+            attempt.is_cancelled,
+            is_last,
+            fields,
+            attempt.number,
+            duration_s,
+        )
+        self._pending.append(_Attempt(str(attempt), attempt.group, attempt.topic, *facts))
         self._added_count += 1
 
     @contextmanager

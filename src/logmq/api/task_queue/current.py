@@ -23,7 +23,7 @@ F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 AnyJob: TypeAlias = Job[bytes] | AsyncJob[bytes]
 
 
-class Attempt:
+class TaskContext:
     """One run of a task's function."""
 
     def __init__(self, job: AnyJob) -> None:
@@ -51,28 +51,28 @@ class Attempt:
         return CurrentJob.of(self.job) if isinstance(self.job, AsyncJob) else self.job
 
 
-running_attempt: ContextVar[Attempt] = ContextVar("logmq.current_job")
+task_context: ContextVar[TaskContext] = ContextVar("logmq.current_job")
 
 
 def current_job() -> CurrentJob:
-    """Return the job of the running task, for its `attempt`, `set_progress`, `is_cancelled` and `is_stopping`.
+    """Return the job of the running task, for its `context`, `set_progress`, `is_cancelled` and `is_stopping`.
 
     `done`, `retry`, `reject`, `snooze` and `release` take effect when they are called. An async task can also await
     them, to wait until the broker has stored the outcome.
 
     Raises `RuntimeError` outside a task that a worker runs. To call such a task in a test, use `logmq.testing.FakeJob`.
     """
-    return cast(CurrentJob, current_attempt().visible_job)  # a `Job` has the same methods, which cannot be awaited
+    return cast(CurrentJob, current_context().visible_job)  # a `Job` has the same methods, which cannot be awaited
 
 
-def current_attempt() -> Attempt:
+def current_context() -> TaskContext:
     """Raises: RuntimeError."""
-    if (attempt := running_attempt.get(None)) is None:
+    if (context := task_context.get(None)) is None:
         raise RuntimeError(
             "there is no current job: this code is not part of a task that a worker runs;"
             " in a test, call it within `with logmq.testing.FakeJob():`"
         )
-    return attempt
+    return context
 
 
 class CurrentJob(AsyncJob[bytes], eq=False):
@@ -118,7 +118,7 @@ class _Confirmation(Coroutine[Any, Any, None]):
     def __init__(self, job: CurrentJob, is_wanted: bool) -> None:
         self._job = job
         self._is_wanted = is_wanted
-        job._hold.is_awaited = False  # until it is, a refusal is logged
+        job._attempt.is_awaited = False  # until it is, a refusal is logged
 
     @cached_property
     def _coroutine(self) -> Coroutine[Any, Any, None]:
@@ -126,7 +126,7 @@ class _Confirmation(Coroutine[Any, Any, None]):
 
     async def _wait(self) -> None:
         if self._is_wanted:
-            self._job._hold.is_awaited = True
+            self._job._attempt.is_awaited = True
             await self._job._confirm()
 
     def __await__(self) -> Generator[Any, Any, None]:
@@ -175,15 +175,15 @@ class _WatchedMethod:
         return self if owner is None else MethodType(self, owner)
 
     def __call__(self, owner: object, /, *args: object, **kwargs: object) -> Coroutine[Any, Any, Any]:
-        if (attempt := running_attempt.get(None)) is None:
+        if (context := task_context.get(None)) is None:
             return self._method(owner, *args, **kwargs)  # type: ignore[no-any-return]
 
         async def call() -> Any:
-            attempt.unstarted_calls.pop(key, None)
+            context.unstarted_calls.pop(key, None)
             return await self._method(owner, *args, **kwargs)
 
         key = object()
         coroutine: Any = call()
         coroutine.__qualname__ = self._method.__qualname__  # for Python's own warning
-        attempt.unstarted_calls[key] = coroutine, self._describe(owner)
+        context.unstarted_calls[key] = coroutine, self._describe(owner)
         return cast(Coroutine[Any, Any, Any], coroutine)

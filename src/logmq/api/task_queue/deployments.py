@@ -22,13 +22,13 @@ def next_delay_s(job: HeldJob[Any], reason: str, waited_s: float, wait_max_s: fl
     if not 0 <= waited_s < wait_max_s:
         return None
     if not waited_s:
-        _log.warning("%s waits up to %g s for a worker with other code: %s", job._hold, wait_max_s, reason)
+        _log.warning("%s waits up to %g s for a worker with other code: %s", job._attempt, wait_max_s, reason)
     return min(max(_DELAY_MIN_S, waited_s // 2), DELAY_MAX_S)
 
 
 def can_snooze(job: HeldJob[Any]) -> bool:
     """Whether a job's broker is new enough for that."""
-    return bool(job._hold.result_size_max)
+    return bool(job._attempt.result_size_max)
 
 
 class Waits:

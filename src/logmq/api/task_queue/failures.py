@@ -27,7 +27,7 @@ from logmq.runtime.loops import running_loop
 from logmq.wire.jobs import Outcome
 
 if TYPE_CHECKING:
-    from logmq.api.jobs.state import Hold
+    from logmq.api.jobs.attempt import Attempt
     from logmq.api.task_queue.definition import Definition
 
 _log = logger("logmq.jobs")
@@ -41,20 +41,20 @@ def interruption_of(job: HeldJob[Any]) -> BaseException | None:
     handle = job._handle
     if isinstance(handle, JobRunner) and handle.interrupts.received is not None:
         return handle.interrupts.failure()
-    if why := job._hold.given_up_because:
+    if why := job._attempt.given_up_because:
         return TimeoutError(f"the task was given up, since {why}")
     return None
 
 
 def final_failure(job: HeldJob[Any], raised: BaseException | None) -> BaseException | None:
     """At the end of an attempt, the error with which its job has failed for good, if the attempt has to report one."""
-    hold = job._hold
+    attempt = job._attempt
     interruption = interruption_of(job)
-    is_last = hold.ack is None and hold.attempt >= hold.attempts_max
+    is_last = attempt.ack is None and attempt.number >= attempt.attempts_max
     if is_last and raised is not None and interruption is None:
         _decide_last_attempt(job, raised)
 
-    if not _has_failed_for_good(hold) or job.is_cancelled or not hold.claim_failure():
+    if not _has_failed_for_good(attempt) or job.is_cancelled or not attempt.claim_failure():
         return None
     if interruption is not None:
         return interruption
@@ -72,8 +72,8 @@ def _decide_last_attempt(job: HeldJob[Any], error: BaseException) -> None:
         return is_due_to_signal(error, lambda: job.is_stopping)
 
     calls.drop_worker_frames(error)
-    if not calls.releases_last_attempt(job._hold, printable(error), is_due_to_stop):
-        job._hold.decide(Outcome.RETRY, None, reason_text(error))
+    if not calls.releases_last_attempt(job._attempt, printable(error), is_due_to_stop):
+        job._attempt.decide(Outcome.RETRY, None, reason_text(error))
 
 
 def _is_cancellation(error: BaseException) -> bool:
@@ -82,15 +82,15 @@ def _is_cancellation(error: BaseException) -> bool:
     return isinstance(error, asyncio.CancelledError) and task is not None and task.cancelling() > 0
 
 
-def _has_failed_for_good(hold: Hold) -> bool:
-    if hold.ack is None:
+def _has_failed_for_good(attempt: Attempt) -> bool:
+    if attempt.ack is None:
         return False
-    is_last = hold.policy is not None and hold.attempt >= hold.attempts_max
-    return hold.ack.outcome is Outcome.REJECT or (hold.ack.outcome is Outcome.RETRY and is_last)
+    is_last = attempt.policy is not None and attempt.number >= attempt.attempts_max
+    return attempt.ack.outcome is Outcome.REJECT or (attempt.ack.outcome is Outcome.RETRY and is_last)
 
 
 def _rejection(job: HeldJob[Any]) -> TaskFailed:
-    reason = job._hold.ack.reason
+    reason = job._attempt.ack.reason
     status: TaskStatus[None] = TaskStatus("failed", job.attempt, None, None, reason, uuid=job.uuid)
     return TaskFailed(reason or "the task has rejected its job", status)
 
@@ -125,28 +125,28 @@ class LostAttempts:
     """Reports the final failures of attempts that cannot do so themselves. It stays in the worker's main process."""
 
     def __init__(
-        self, call_of: Callable[[Hold], tuple[Definition[..., Any], TaskCall] | None], awaited: set[Hold]
+        self, call_of: Callable[[Attempt], tuple[Definition[..., Any], TaskCall] | None], awaited: set[Attempt]
     ) -> None:
         """`awaited` has the running async jobs. At their time limit they are cancelled, and report that themselves."""
         self._call_of = call_of
         self._awaited = awaited
-        self._errors: dict[Hold, Exception] = {}
+        self._errors: dict[Attempt, Exception] = {}
         self._threads: set[threading.Thread] = set()
 
-    def on_interrupted(self, hold: Hold, error: Exception) -> None:
+    def on_interrupted(self, attempt: Attempt, error: Exception) -> None:
         """See `WorkOptions.on_interrupted`."""
-        if hold.ack is None and hold not in self._awaited:
-            self._errors[hold] = error
+        if attempt.ack is None and attempt not in self._awaited:
+            self._errors[attempt] = error
 
     def on_killed(self, job: HeldJob[Any], error: Exception) -> None:
         """See `WorkOptions.on_killed`."""
-        self._errors[job._hold] = error
+        self._errors[job._attempt] = error
 
-    def on_ended(self, hold: Hold) -> None:
+    def on_ended(self, attempt: Attempt) -> None:
         """Call this when an attempt has its outcome. It does not block."""
-        error = self._errors.pop(hold, None)
-        if error is not None and _has_failed_for_good(hold) and not hold.is_cancelled and hold.claim_failure():
-            thread = threading.Thread(target=self._report, args=(hold, error), name="task-failure", daemon=True)
+        error = self._errors.pop(attempt, None)
+        if error is not None and _has_failed_for_good(attempt) and not attempt.is_cancelled and attempt.claim_failure():
+            thread = threading.Thread(target=self._report, args=(attempt, error), name="task-failure", daemon=True)
             thread.start()
             self._threads = {thread, *filter(threading.Thread.is_alive, self._threads)}
 
@@ -156,11 +156,11 @@ class LostAttempts:
         for thread in self._threads:
             thread.join(max(0, deadline_s - monotonic()))
 
-    def _report(self, hold: Hold, error: Exception) -> None:
-        if (found := self._call_of(hold)) is None:
+    def _report(self, attempt: Attempt, error: Exception) -> None:
+        if (found := self._call_of(attempt)) is None:
             return
         task, call = found
-        with observing.job_scope(hold):
+        with observing.job_scope(attempt):
             if task._options.rules.is_async:
                 asyncio.run(report_async(task, call, error))
             else:

@@ -18,7 +18,7 @@ from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.job_reports import JobInfo, JobRecord
 from logmq.api.jobs.blocking_waits import blocking_wait
 from logmq.api.task_queue.applications import group_of, queue_of
-from logmq.api.task_queue.current import must_be_awaited, running_attempt
+from logmq.api.task_queue.current import must_be_awaited, task_context
 from logmq.api.task_queue.merging import Original, merged_into
 from logmq.api.worker.databases import django
 from logmq.client.errors import ServerError, TimedOut
@@ -450,7 +450,7 @@ def _warn_once_of_deadlock(awaited_task: str) -> None:
 
 
 def _is_in_task() -> bool:
-    return running_attempt.get(None) is not None
+    return task_context.get(None) is not None
 
 
 class TaskJob(_JobOfTask[R_co]):

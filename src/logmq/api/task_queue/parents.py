@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from logmq.api.admin.queues import FoundParent, QueueAdmin
 from logmq.api.task_queue.applications import group_of
-from logmq.api.task_queue.current import Attempt, current_attempt
+from logmq.api.task_queue.current import TaskContext, current_context
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
 from logmq.client.errors import ServerError
 from logmq.records.job_headers import AFTER
@@ -21,28 +21,28 @@ J = TypeVar("J", TaskJob[Any], AsyncTaskJob[Any])
 
 def parents_of(task: TaskDefinition[..., Any]) -> list[TaskJob[Any]]:
     """See `Task.parents`."""
-    attempt = current_attempt()
-    if _needs_request(attempt):
+    context = current_context()
+    if _needs_request(context):
         runner = task._log._runner()
-        runner.call(_fetch(attempt, runner.session.admin))
-    return _jobs_of(TaskJob, task, attempt.parents or [])
+        runner.call(_fetch(context, runner.session.admin))
+    return _jobs_of(TaskJob, task, context.parents or [])
 
 
 async def parents_of_async(task: TaskDefinition[..., Any]) -> list[AsyncTaskJob[Any]]:
     """See `Task.aparents`."""
-    attempt = current_attempt()
-    if _needs_request(attempt):
-        await _fetch(attempt, task._log._session().admin)
-    return _jobs_of(AsyncTaskJob, task, attempt.parents or [])
+    context = current_context()
+    if _needs_request(context):
+        await _fetch(context, task._log._session().admin)
+    return _jobs_of(AsyncTaskJob, task, context.parents or [])
 
 
-def _needs_request(attempt: Attempt) -> bool:
-    return attempt.parents is None and AFTER in attempt.job.headers
+def _needs_request(context: TaskContext) -> bool:
+    return context.parents is None and AFTER in context.job.headers
 
 
-async def _fetch(attempt: Attempt, admin: Admin) -> None:
-    topic = attempt.job.topic
-    attempt.parents = await QueueAdmin(admin, group_of(topic), topic).parents(attempt.job.id)
+async def _fetch(context: TaskContext, admin: Admin) -> None:
+    topic = context.job.topic
+    context.parents = await QueueAdmin(admin, group_of(topic), topic).parents(context.job.id)
 
 
 def _jobs_of(kind: type[J], task: TaskDefinition[..., Any], parents: list[FoundParent]) -> list[J]:

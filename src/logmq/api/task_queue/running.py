@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from logmq.api.arguments.values import Duration, duration_ms
 from logmq.api.task_queue import failures
-from logmq.api.task_queue.current import AnyJob, Attempt, running_attempt
+from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
 from logmq.api.task_queue.deployments import Waits, can_snooze, next_delay_s
 from logmq.api.task_queue.messages import decode, task_name_in
 from logmq.api.task_queue.middleware import TaskCall, call_in
@@ -31,7 +31,7 @@ from logmq.wire.jobs import Outcome
 from logmq.wire.retries import RetryPolicy
 
 if TYPE_CHECKING:
-    from logmq.api.jobs.state import Hold
+    from logmq.api.jobs.attempt import Attempt
     from logmq.api.task_queue.definition import Definition, TaskClient, TaskDefinition
     from logmq.api.task_queue.handlers import EventHandler
 
@@ -64,37 +64,37 @@ class TaskRunner:
         self._waits = Waits()
         self._unchecked_set_up = {part for one in (*tasks.values(), *handlers) for part in _set_up_of(one._log)}
         """What the client had when the worker was planned, until this process is known to have it too."""
-        self.awaited: set[Hold] = set()
+        self.awaited: set[Attempt] = set()
         """The jobs of async tasks that are running within middleware."""
 
-    def _handler_of(self, hold: Hold) -> EventHandler | None:
-        return self._handlers.get((hold.group, hold.topic))
+    def _handler_of(self, attempt: Attempt) -> EventHandler | None:
+        return self._handlers.get((attempt.group, attempt.topic))
 
-    def rules_of(self, hold: Hold) -> JobRules:
+    def rules_of(self, attempt: Attempt) -> JobRules:
         """The rules of the task that a job calls, or of its handler."""
-        if (handler := self._handler_of(hold)) is not None:
+        if (handler := self._handler_of(attempt)) is not None:
             return handler._options.rules
-        task = self._tasks.get(task_name_in(hold.record.value) or "")
+        task = self._tasks.get(task_name_in(attempt.record.value) or "")
         return _UNKNOWN_TASK if task is None else task._options.rules
 
-    def call_of(self, hold: Hold) -> tuple[Definition[..., Any], TaskCall] | None:
+    def call_of(self, attempt: Attempt) -> tuple[Definition[..., Any], TaskCall] | None:
         """What a job calls; None if it is nothing that this worker could run."""
         task: Definition[..., Any]
         try:
-            if (handler := self._handler_of(hold)) is not None:
+            if (handler := self._handler_of(attempt)) is not None:
                 task = handler
-                args, kwargs = [handler.argument_for(hold.record)], dict[str, Any]()
+                args, kwargs = [handler.argument_for(attempt.record)], dict[str, Any]()
             else:
-                stored = decode(hold.record.value)
+                stored = decode(attempt.record.value)
                 task = known = self._tasks[stored.task]
                 args, kwargs = known._signature.arguments_of(stored)
         except (ValueError, KeyError, TypeError):
             return None
-        return task, call_in(hold.record, task, args, kwargs, is_event=handler is not None)
+        return task, call_in(attempt.record, task, args, kwargs, is_event=handler is not None)
 
     def run(self, job: AnyJob) -> Awaitable[None] | None:
         """Run the task in a job, or its handler. If that is async, return what the worker has to await."""
-        if (handler := self._handler_of(job._hold)) is not None:
+        if (handler := self._handler_of(job._attempt)) is not None:
             return self._handle_event(job, handler)
         try:
             call = decode(job.value)
@@ -119,7 +119,7 @@ class TaskRunner:
         if self._unchecked_set_up:
             self._check_set_up(handler._log)
         try:
-            event = handler.argument_for(job._hold.record)
+            event = handler.argument_for(job._attempt.record)
         except DecodeError as error:
             _fail_for_good(job, error)
             return _nothing() if handler._options.rules.is_async else None
@@ -131,12 +131,12 @@ class TaskRunner:
         is_async = task._options.rules.is_async
         if task._log._tasks.middleware or task._options.provided:
             call_in_middleware = self._await_in_middleware if is_async else self._call_in_middleware
-            call = call_in(job, task, args, kwargs, is_event=self._handler_of(job._hold) is not None)
+            call = call_in(job, task, args, kwargs, is_event=self._handler_of(job._attempt) is not None)
             return call_in_middleware(job, task, call)
         if is_async:
             return _await_task(job, task, args, kwargs)
-        with _attempt(job, task) as attempt:
-            _finish(attempt, task, task._function(*args, **kwargs))
+        with _in_context(job, task) as context:
+            _finish(context, task, task._function(*args, **kwargs))
         return None
 
     def _check_set_up(self, log: TaskClient) -> None:
@@ -151,37 +151,37 @@ class TaskRunner:
     def _call_in_middleware(self, job: AnyJob, task: Definition[..., Any], call: TaskCall) -> None:
         raised = None
         try:
-            with _attempt(job, task) as attempt, ExitStack() as stack:
+            with _in_context(job, task) as context, ExitStack() as stack:
                 for middleware in task._log._tasks.middleware:
                     if (block := middleware.running(call)) is not None:
                         stack.enter_context(block)
-                _finish(attempt, task, call._run())
+                _finish(context, task, call._run())
         except BaseException as error:
             raised = error
             raise
         finally:
-            is_abandoned = job._hold.given_up_because  # nothing waits for this thread, so `LostAttempts` reports
+            is_abandoned = job._attempt.given_up_because  # nothing waits for this thread, so `LostAttempts` reports
             if not is_abandoned and (failure := failures.final_failure(job, raised)) is not None:
                 failures.report(task, call, failure)
 
     async def _await_in_middleware(self, job: AnyJob, task: Definition[..., Any], call: TaskCall) -> None:
         raised = None
-        self.awaited.add(job._hold)
+        self.awaited.add(job._attempt)
         try:
-            with _attempt(job, task) as attempt:
+            with _in_context(job, task) as context:
                 async with AsyncExitStack() as stack:
                     for middleware in task._log._tasks.middleware:
                         if isinstance(block := middleware.arunning(call), AbstractAsyncContextManager):
                             await stack.enter_async_context(block)
                         elif block is not None:
                             stack.enter_context(block)
-                    _finish(attempt, task, await call._run())
+                    _finish(context, task, await call._run())
         except BaseException as error:
             raised = error
             raise
         finally:
             failure = failures.final_failure(job, raised)
-            self.awaited.remove(job._hold)
+            self.awaited.remove(job._attempt)
             if failure is not None and not isinstance(raised, GeneratorExit):  # the event loop has gone
                 await failures.report_async(task, call, failure)
 
@@ -203,8 +203,8 @@ def _set_up_of(log: TaskClient) -> set[str]:
 
 
 async def _await_task(job: AnyJob, task: Definition[..., Any], args: list[Any], kwargs: dict[str, Any]) -> None:
-    with _attempt(job, task) as attempt:
-        _finish(attempt, task, await task._function(*args, **kwargs))
+    with _in_context(job, task) as context:
+        _finish(context, task, await task._function(*args, **kwargs))
 
 
 async def _nothing() -> None:
@@ -212,11 +212,11 @@ async def _nothing() -> None:
 
 
 @contextmanager
-def _attempt(job: AnyJob, task: Definition[..., Any]) -> Iterator[Attempt]:
-    attempt = Attempt(job)
-    token = running_attempt.set(attempt)
+def _in_context(job: AnyJob, task: Definition[..., Any]) -> Iterator[TaskContext]:
+    context = TaskContext(job)
+    token = task_context.set(context)
     try:
-        yield attempt
+        yield context
     except Snooze as snooze:
         _snooze(job, snooze.delay)
     except Exception as error:
@@ -224,10 +224,10 @@ def _attempt(job: AnyJob, task: Definition[..., Any]) -> Iterator[Attempt]:
             _snooze(job, max(_delays_in(error), key=lambda delay: check_seconds(delay, "delay")))
             return
         if not _has_only(error, (Snooze, *task._options.retry_on)) and failures.interruption_of(job) is None:
-            job._hold.follow(RetryPolicy(attempts_max=job.attempt))  # which makes this attempt the last
+            job._attempt.follow(RetryPolicy(attempts_max=job.attempt))  # which makes this attempt the last
         raise
     finally:
-        running_attempt.reset(token)
+        task_context.reset(token)
 
 
 def _has_only(error: Exception, kinds: tuple[type[Exception], ...]) -> bool:
@@ -246,18 +246,18 @@ def _delays_in(group: ExceptionGroup[Any]) -> Iterator[Duration]:
             yield error.delay
 
 
-def _finish(attempt: Attempt, task: Definition[..., Any], value: object) -> None:
+def _finish(context: TaskContext, task: Definition[..., Any], value: object) -> None:
     """Deal with a task that has returned. A mistake in it ends the job: another attempt would repeat its effects."""
-    job = attempt.job
+    job = context.job
     if inspect.iscoroutine(value):
         value.close()
         remedy = "define it, and its decorators, with `async def`, and await what it calls"
         _fail_for_good(job, TypeError(f"task {task.name} has returned a coroutine; {remedy}"))
-    elif (forgotten := attempt.forgotten_call()) is not None:
+    elif (forgotten := context.forgotten_call()) is not None:
         _fail_for_good(job, RuntimeError(forgotten))
-    elif not task._options.keeps_result or job._hold.ack is not None:
+    elif not task._options.keeps_result or job._attempt.ack is not None:
         return
-    elif job._hold.result_size_max:
+    elif job._attempt.result_size_max:
         try:
             job.set_result(encode_returned(cast(TaskSignature, task._signature).encode_result, value))
         except (TypeError, MessageTooLarge) as error:
@@ -269,10 +269,10 @@ def _finish(attempt: Attempt, task: Definition[..., Any], value: object) -> None
 def _fail_for_good(job: AnyJob, error: Exception) -> None:
     """Fail the job, unless it has an outcome. Raises: `error`, in a worker with `raise_errors`."""
     reason = f"{type(error).__name__}: {error}"
-    if job._hold.ack is None:
+    if job._attempt.ack is None:
         _reject(job, reason)
     else:
-        _log.error("%s: %s", job._hold, reason)
+        _log.error("%s: %s", job._attempt, reason)
     if job._handle.raise_errors:
         raise error
 
@@ -286,10 +286,10 @@ def _snooze(job: AnyJob, delay: Duration, reason: str = "") -> None:
     if can_snooze(job):
         job._snooze(delay, wait=False, reason=reason)
     else:  # an older broker can only retry, which uses an attempt
-        job._hold.policy = None  # the task has not failed, so its own limit does not apply
+        job._attempt.policy = None  # the task has not failed, so its own limit does not apply
         job._decide(Outcome.RETRY, wait=False, delay=delay, reason=str(too_old("snooze a job")))
 
 
 def _reject(job: AnyJob, reason: str) -> None:
-    _log.error("rejected %s: %s", job._hold, reason)
+    _log.error("rejected %s: %s", job._attempt, reason)
     job._decide(Outcome.REJECT, wait=False, reason=reason)

@@ -43,8 +43,8 @@ from logmq.values.arguments import check_several, checked
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX
 
 if TYPE_CHECKING:
+    from logmq.api.jobs.attempt import Attempt
     from logmq.api.jobs.handles import HeldJob
-    from logmq.api.jobs.state import Hold
     from logmq.api.outbox import Relay
     from logmq.api.session.session import ClientSession
     from logmq.api.task_queue.clients import WorkerClient
@@ -228,8 +228,8 @@ class _TopicHandlers(NamedTuple):
     def run(self, job: HeldJob[Any]) -> object:
         return self.handlers[job.topic](job)
 
-    def rules_of(self, hold: Hold) -> JobRules:
-        return self.rules[hold.topic]
+    def rules_of(self, attempt: Attempt) -> JobRules:
+        return self.rules[attempt.topic]
 
 
 def _work_on_topics(handlers: Handlers, group: str, arguments: WorkArguments) -> Work:
@@ -251,14 +251,14 @@ def _work_on_topics(handlers: Handlers, group: str, arguments: WorkArguments) ->
 def _work(
     handler: Callable[[Any], object],
     options: WorkOptions,
-    rules_of: Callable[[Hold], JobRules],
+    rules_of: Callable[[Attempt], JobRules],
     all_rules: list[JobRules],
 ) -> Work:
     limits_s = {rules.time_limit_s or options.time_limit_s for rules in all_rules} or {options.time_limit_s}
     longest_s = max(limits_s)
 
-    def time_limit_of(hold: Hold) -> float:
-        return min(rules_of(hold).time_limit_s or options.time_limit_s, longest_s)  # an unknown task does not run
+    def time_limit_of(attempt: Attempt) -> float:
+        return min(rules_of(attempt).time_limit_s or options.time_limit_s, longest_s)  # an unknown task does not run
 
     own_time_limit_s = time_limit_of if len(limits_s) > 1 else None
     plan = options.plan._replace(time_limit_s=longest_s, own_time_limit_s=own_time_limit_s)
@@ -335,14 +335,14 @@ def _prepare_handler(log: WorkerClient, handler: EventHandler) -> None:
 def _with_upkeep(log: WorkerClient, work: Work, applied: Callable[[], Sequence[declared.Declarations]]) -> WorkOptions:
     """The options of a worker whose threads keep the declarations in force, relay the outboxes and write the log."""
     relays: list[Relay] = []
-    attempts = None if work.application is None else AttemptLog(log)
+    attempt_log = None if work.application is None else AttemptLog(log)
     lost = work.lost_attempts
 
     @contextmanager
     def upkeep() -> Iterator[None]:
         with ExitStack() as stack:
-            if attempts is not None:
-                stack.enter_context(attempts.writing())
+            if attempt_log is not None:
+                stack.enter_context(attempt_log.writing())
             if lost is not None:
                 stack.callback(lost.wait)
             for one in applied():
@@ -357,14 +357,14 @@ def _with_upkeep(log: WorkerClient, work: Work, applied: Callable[[], Sequence[d
         for relay in relays:
             await relay.flush()
 
-    def on_ended(hold: Hold, duration_s: float) -> None:
-        if attempts is not None:
-            attempts.add(hold, duration_s)
+    def on_ended(attempt: Attempt, duration_s: float) -> None:
+        if attempt_log is not None:
+            attempt_log.add(attempt, duration_s)
         if lost is not None:
-            lost.on_ended(hold)
+            lost.on_ended(attempt)
 
     options = work.options_in(log._runner().session)._replace(companion=upkeep, before_last_take=flush_outboxes)
-    if attempts is not None:
+    if attempt_log is not None:
         options = options._replace(on_ended=on_ended)
     if lost is not None:
         options = options._replace(on_interrupted=lost.on_interrupted, on_killed=lost.on_killed)

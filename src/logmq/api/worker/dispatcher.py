@@ -17,11 +17,11 @@ from contextvars import copy_context
 from functools import partial
 from math import inf
 
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import WorkerHandle, log_failure
 from logmq.api.jobs.locks import may_have_lost_lock
 from logmq.api.jobs.observing import job_scope
 from logmq.api.jobs.reasons import printable, reason_text
-from logmq.api.jobs.state import Hold
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.waiting import Changes
 from logmq.api.worker.options import WorkOptions, WrongHandler
@@ -57,7 +57,7 @@ class Executor(ABC):
     """Whether each job waits for the answer to its own outcome. An outage then only ends a worker that is idle."""
 
     @abstractmethod
-    def start(self, hold: Hold) -> None:
+    def start(self, attempt: Attempt) -> None:
         """Start a job and its time limit. When it has ended and has an outcome, call the dispatcher's `finish`."""
 
     def capacity(self) -> int:
@@ -68,22 +68,22 @@ class Executor(ABC):
         """Whether prefetched jobs can expect a slot. When that changes, call the dispatcher's `advance`."""
         return True
 
-    def take_held_up_s(self, hold: Hold) -> float:
+    def take_held_up_s(self, attempt: Attempt) -> float:
         """At a job's time limit: for how long other jobs have held it up since the last call. It gets as much again."""
         return 0
 
-    def interrupt(self, hold: Hold, error: Exception) -> float:
+    def interrupt(self, attempt: Attempt, error: Exception) -> float:
         """Make a job end with `error`. Returns the seconds that it has left to do so before it is abandoned."""
         return 0
 
-    def stack(self, hold: Hold) -> Stack:
+    def stack(self, attempt: Attempt) -> Stack:
         """Where a job is now."""
         return []
 
-    def cancel(self, hold: Hold) -> None:  # noqa: B027
+    def cancel(self, attempt: Attempt) -> None:  # noqa: B027
         """Ask an abandoned job to end."""
 
-    def stop_cancelled(self, hold: Hold) -> None:  # noqa: B027
+    def stop_cancelled(self, attempt: Attempt) -> None:  # noqa: B027
         """Stop a running job that a user has cancelled. By default it has to notice that itself."""
 
     async def stop_jobs(self) -> None:  # noqa: B027
@@ -116,20 +116,20 @@ class Dispatcher:
         self._surplus_timer: asyncio.TimerHandle | None = None
         self._options = options
         self._executor = executor
-        self._running: dict[Hold, asyncio.TimerHandle | None] = {}
+        self._running: dict[Attempt, asyncio.TimerHandle | None] = {}
         """The jobs that have a slot, each with the timer of its time limit."""
         self._prefetched = PrefetchedJobs(options.prefetch)
         self._results = UnconfirmedResults()
         self._is_advance_due = False
-        self._rules: dict[Hold, JobRules] = {}
+        self._rules: dict[Attempt, JobRules] = {}
         """Their rules, if the worker has several kinds of job."""
-        self._started_s: dict[Hold, float] = {}
-        self._interrupted: set[Hold] = set()
+        self._started_s: dict[Attempt, float] = {}
+        self._interrupted: set[Attempt] = set()
         """The running jobs that have been told to end."""
-        self._abandoned: set[Hold] = set()
+        self._abandoned: set[Attempt] = set()
         """The jobs that were given up, but whose handlers have not returned."""
         self._stuck_timer: asyncio.TimerHandle | None = None
-        self._suspect: Hold | None = None
+        self._suspect: Attempt | None = None
         """The job that runs alone, or waits until it can."""
         self._suspect_timer: asyncio.TimerHandle | None = None
         self._idle_since_s: float | None = None
@@ -171,8 +171,8 @@ class Dispatcher:
         finally:
             self._stop_workers()
             self._end_stuck_timer()
-            for hold in list(self._running):
-                self._abandon(hold, Outcome.RETURN, "", "its worker has stopped")
+            for attempt in list(self._running):
+                self._abandon(attempt, Outcome.RETURN, "", "its worker has stopped")
             try:
                 await self._with_each(lambda worker: worker.close(is_hurried=not self._executor.handles_outages))
             finally:
@@ -187,8 +187,8 @@ class Dispatcher:
         calls = list(map(call, self._workers))
         return calls[0] if len(calls) == 1 else asyncio.gather(*calls)
 
-    def _submit(self, hold: Hold) -> None:
-        self._by_group[hold.group].submit(hold)
+    def _submit(self, attempt: Attempt) -> None:
+        self._by_group[attempt.group].submit(attempt)
 
     def interrupt(self, *, is_passed_on: bool = False) -> None:
         """Stop gracefully, or at once after the second direct signal. For any thread, and for signal handlers."""
@@ -222,7 +222,7 @@ class Dispatcher:
             count += self._prefetched.wanted_count
         if options.count_max is not None:
             count = min(count, options.count_max - self._started_count)
-        return max(0, count - len(self._prefetched.holds))
+        return max(0, count - len(self._prefetched.attempts))
 
     def _free_count_of(self, group: str) -> int:
         """How many more jobs one of several groups may ask for."""
@@ -238,7 +238,7 @@ class Dispatcher:
 
     @property
     def _has_jobs(self) -> bool:
-        return bool(self._running or self._prefetched.holds)
+        return bool(self._running or self._prefetched.attempts)
 
     async def _poll(self) -> None:
         """Keep the free slots filled. Returns after `timeout`, once the broker has confirmed that no job is ready."""
@@ -276,10 +276,10 @@ class Dispatcher:
             return False
         await self._with_each(JobWorker.flush)
         for worker in self._workers:
-            holds = await worker.take(worker.plan.topics, max(1, self._free_count()), 0)
-            worker.state.add_to_buffer(holds)
+            attempts = await worker.take(worker.plan.topics, max(1, self._free_count()), 0)
+            worker.state.add_to_buffer(attempts)
             self.advance()
-            if holds:
+            if attempts:
                 return False
         return True
 
@@ -322,9 +322,9 @@ class Dispatcher:
             return
         for worker in self._workers:
             state = worker.state
-            while state.buffer and (hold := state.next_in_buffer()) is not None:
-                self._accept(hold)
-        if self._prefetched.holds:
+            while state.buffer and (attempt := state.next_in_buffer()) is not None:
+                self._accept(attempt)
+        if self._prefetched.attempts:
             self._start_prefetched()
         if self._suspect is not None and not (self._running or self._expects_answers()):
             self._start_suspect(self._suspect)
@@ -333,15 +333,15 @@ class Dispatcher:
             worker.capacity_changed()
         self._watch_idleness()
 
-    def _accept(self, hold: Hold) -> None:
-        if self._suspect is not None or may_have_lost_lock(hold):  # it was on its way, or has lain unread
-            self._submit(hold.decide(Outcome.RETURN))
-        elif hold.is_suspect:
-            self._isolate(hold)
-        elif hold.is_waiting:
-            self._prefetched.add(hold)
+    def _accept(self, attempt: Attempt) -> None:
+        if self._suspect is not None or may_have_lost_lock(attempt):  # it was on its way, or has lain unread
+            self._submit(attempt.decide(Outcome.RETURN))
+        elif attempt.is_suspect:
+            self._isolate(attempt)
+        elif attempt.is_waiting:
+            self._prefetched.add(attempt)
         else:
-            self._start(hold)
+            self._start(attempt)
 
     def _expects_answers(self) -> bool:
         return any(worker.expects_jobs or worker.state.pending for worker in self._workers)
@@ -356,24 +356,24 @@ class Dispatcher:
         if self._results.are_too_large():
             return
 
-        holds: list[Hold] = []
+        attempts: list[Attempt] = []
         free_count = self._free_slot_count()
-        while self._prefetched.holds and len(holds) < free_count:
-            hold = self._prefetched.pop()
-            if hold.is_cancelled or may_have_lost_lock(hold):
-                self._submit(hold.decide(Outcome.RETURN))
+        while self._prefetched.attempts and len(attempts) < free_count:
+            attempt = self._prefetched.pop()
+            if attempt.is_cancelled or may_have_lost_lock(attempt):
+                self._submit(attempt.decide(Outcome.RETURN))
             else:
-                holds.append(hold)
+                attempts.append(attempt)
 
-        self._note_started(holds)
-        for hold in holds:
-            self._start(hold)
+        self._note_started(attempts)
+        for attempt in attempts:
+            self._start(attempt)
         if self._options.other_groups:
-            self._watch_surplus(has_moved=bool(holds))
+            self._watch_surplus(has_moved=bool(attempts))
 
-    def _note_started(self, holds: list[Hold]) -> None:
+    def _note_started(self, attempts: list[Attempt]) -> None:
         for group, worker in self._by_group.items():
-            if own := [hold for hold in holds if hold.group == group]:
+            if own := [attempt for attempt in attempts if attempt.group == group]:
                 worker.note_started(own)
                 self._turns.note_served(group)
 
@@ -382,18 +382,18 @@ class Dispatcher:
         if has_moved and self._surplus_timer is not None:
             self._surplus_timer.cancel()
             self._surplus_timer = None
-        if self._surplus_timer is None and len(self._prefetched.holds) > self._options.prefetch:
+        if self._surplus_timer is None and len(self._prefetched.attempts) > self._options.prefetch:
             self._surplus_timer = asyncio.get_running_loop().call_later(SURPLUS_WAIT_S, self._return_surplus)
 
     def _return_surplus(self) -> None:
         self._surplus_timer = None
-        for hold in self._prefetched.surplus:
-            self._prefetched.discard(hold)
-            self._turns.passed_over[hold.group] = None
-            self._submit(hold.decide(Outcome.RETURN))
+        for attempt in self._prefetched.surplus:
+            self._prefetched.discard(attempt)
+            self._turns.passed_over[attempt.group] = None
+            self._submit(attempt.decide(Outcome.RETURN))
 
     def _return_prefetched(self) -> None:
-        while self._prefetched.holds:
+        while self._prefetched.attempts:
             self._submit(self._prefetched.pop().decide(Outcome.RETURN))
 
     def _advance_soon(self) -> None:
@@ -408,22 +408,22 @@ class Dispatcher:
 
     # -- suspects ----------------------------------------------------------------------------------------------------
 
-    def _isolate(self, hold: Hold) -> None:
+    def _isolate(self, attempt: Attempt) -> None:
         """Take no more jobs. This one starts when the broker has confirmed the outcomes of all others."""
-        self._suspect = hold
+        self._suspect = attempt
         self._return_prefetched()
-        if hold.attempt < hold.attempts_max:
-            self._suspect_timer = asyncio.get_running_loop().call_later(_ALONE_S, self._admit_others, hold)
+        if attempt.number < attempt.attempts_max:
+            self._suspect_timer = asyncio.get_running_loop().call_later(_ALONE_S, self._admit_others, attempt)
 
-    def _start_suspect(self, hold: Hold) -> None:
-        if not (hold.is_cancelled or may_have_lost_lock(hold)):
-            if hold.is_waiting:
-                self._note_started([hold])
-            self._start(hold)
+    def _start_suspect(self, attempt: Attempt) -> None:
+        if not (attempt.is_cancelled or may_have_lost_lock(attempt)):
+            if attempt.is_waiting:
+                self._note_started([attempt])
+            self._start(attempt)
         else:  # it was cancelled while it waited, or another worker may have it
             self._end_isolation()
 
-    def _admit_others(self, suspect: Hold) -> None:
+    def _admit_others(self, suspect: Attempt) -> None:
         if suspect not in self._running:
             self._start_suspect(suspect)
         self._end_isolation()
@@ -439,93 +439,95 @@ class Dispatcher:
 
     # -- running -----------------------------------------------------------------------------------------------------
 
-    def _start(self, hold: Hold) -> None:
+    def _start(self, attempt: Attempt) -> None:
         self._started_count += 1
         self._idle_since_s = None
-        self._running[hold] = None
+        self._running[attempt] = None
         if self._options.on_ended is not None:
-            self._started_s[hold] = monotonic()
+            self._started_s[attempt] = monotonic()
         if self._options.rules_of is not None:
-            rules = self._rules[hold] = self._options.rules_of(hold)
-            hold.follow(rules.retry_policy)
-            hold.handler = rules.handler
-        self._executor.start(hold)
+            rules = self._rules[attempt] = self._options.rules_of(attempt)
+            attempt.follow(rules.retry_policy)
+            attempt.handler = rules.handler
+        self._executor.start(attempt)
 
-    def rules_of(self, hold: Hold) -> JobRules:
+    def rules_of(self, attempt: Attempt) -> JobRules:
         """The rules of a running job."""
-        return self._rules.get(hold, _NO_RULES)
+        return self._rules.get(attempt, _NO_RULES)
 
-    def _time_limit_s(self, hold: Hold) -> float:
-        return self.rules_of(hold).time_limit_s or self._options.time_limit_s
+    def _time_limit_s(self, attempt: Attempt) -> float:
+        return self.rules_of(attempt).time_limit_s or self._options.time_limit_s
 
-    def start_time_limit(self, hold: Hold) -> None:
+    def start_time_limit(self, attempt: Attempt) -> None:
         """Count a job's time from now. The executor chooses the moment, so that its preparations need not count."""
-        if (limit_s := self._time_limit_s(hold)) != inf and hold not in self._interrupted:
-            self._set_timer(hold, limit_s, self._time_out)
+        if (limit_s := self._time_limit_s(attempt)) != inf and attempt not in self._interrupted:
+            self._set_timer(attempt, limit_s, self._time_out)
 
-    def suspend_time_limit(self, hold: Hold) -> None:
+    def suspend_time_limit(self, attempt: Attempt) -> None:
         """Let a job run without a limit, until `start_time_limit` is called again."""
-        if hold not in self._interrupted:
-            self._set_timer(hold, inf, self._time_out)
+        if attempt not in self._interrupted:
+            self._set_timer(attempt, inf, self._time_out)
 
-    def _set_timer(self, hold: Hold, delay_s: float, on_expiry: Callable[[Hold], None]) -> None:
-        hold.deadline_s = monotonic() + delay_s
-        if (timer := self._running.get(hold)) is not None:
+    def _set_timer(self, attempt: Attempt, delay_s: float, on_expiry: Callable[[Attempt], None]) -> None:
+        attempt.deadline_s = monotonic() + delay_s
+        if (timer := self._running.get(attempt)) is not None:
             timer.cancel()
-        if delay_s != inf and hold in self._running:
+        if delay_s != inf and attempt in self._running:
             loop = asyncio.get_running_loop()
-            self._running[hold] = loop.call_later(delay_s, on_expiry, hold, context=self.context.copy())
+            self._running[attempt] = loop.call_later(delay_s, on_expiry, attempt, context=self.context.copy())
 
-    def decide(self, hold: Hold, error: BaseException | None) -> None:
+    def decide(self, attempt: Attempt, error: BaseException | None) -> None:
         """Set the outcome of a job whose handler has returned or raised, unless it has one. For any thread."""
         if error is not None:
             drop_worker_frames(error)
-        if hold.given_up_because:
+        if attempt.given_up_because:
             if not isinstance(error, asyncio.CancelledError):
-                self._log_late_end(hold, error)
+                self._log_late_end(attempt, error)
         elif error is None:
-            hold.decide(Outcome.DONE)
-        elif hold.is_cancelled and isinstance(error, asyncio.CancelledError):
-            hold.decide(Outcome.RETURN)  # which finishes a cancelled job
+            attempt.decide(Outcome.DONE)
+        elif attempt.is_cancelled and isinstance(error, asyncio.CancelledError):
+            attempt.decide(Outcome.RETURN)  # which finishes a cancelled job
         elif isinstance(error, WrongHandler | KeyboardInterrupt):
-            hold.decide(Outcome.RETURN)
+            attempt.decide(Outcome.RETURN)
             self.fail(error)
         else:
-            self._decide_failure(hold, error)
+            self._decide_failure(attempt, error)
 
-    def _log_late_end(self, hold: Hold, error: BaseException | None) -> None:
+    def _log_late_end(self, attempt: Attempt, error: BaseException | None) -> None:
         shown = None if error is None else printable(error)
         with reporting():
-            _log.warning("%s ended after %s, so its outcome is ignored", hold, hold.given_up_because, exc_info=shown)
+            _log.warning(
+                "%s ended after %s, so its outcome is ignored", attempt, attempt.given_up_because, exc_info=shown
+            )
 
-    def _decide_failure(self, hold: Hold, error: BaseException) -> None:
+    def _decide_failure(self, attempt: Attempt, error: BaseException) -> None:
         shown = printable(error)
-        is_released = releases_last_attempt(hold, shown, self.is_due_to_signal)
-        hold.decide(Outcome.RETRY, None, reason_text(shown))
+        is_released = releases_last_attempt(attempt, shown, self.is_due_to_signal)
+        attempt.decide(Outcome.RETRY, None, reason_text(shown))
 
         is_ordinary = isinstance(error, Exception | asyncio.CancelledError)
         stops_worker = self._options.raise_errors or not is_ordinary
         will_be_raised = stops_worker and self.fail(error)
         if not (will_be_raised or is_released):
             with reporting():
-                log_failure(hold, shown)
+                log_failure(attempt, shown)
 
     def is_due_to_signal(self, error: BaseException) -> bool:
         """Whether a job has failed because all processes of its worker were told to stop. For any thread."""
         return is_due_to_signal(error, lambda: self.was_signalled)
 
-    def finish(self, hold: Hold) -> None:
+    def finish(self, attempt: Attempt) -> None:
         """Send the outcome of a job whose handler has ended, and free its slot."""
-        if hold in self._running:
-            self._free_slot(hold)
-            self._submit(hold)
+        if attempt in self._running:
+            self._free_slot(attempt)
+            self._submit(attempt)
             if self._options.prefetch:
-                self._results.add(hold)
-        elif hold in self._abandoned:
-            self._abandoned.remove(hold)
+                self._results.add(attempt)
+        elif attempt in self._abandoned:
+            self._abandoned.remove(attempt)
             self._end_stuck_timer()
             self._start_stuck_timer()
-        if self._prefetched.holds:
+        if self._prefetched.attempts:
             self._advance_soon()
         elif self._running:  # all else that `advance` does waits for the last job
             for worker in self._workers:
@@ -541,56 +543,56 @@ class Dispatcher:
                 self._handles[0].call_soon(self._may_end.notify)
         return self.error is error
 
-    def _free_slot(self, hold: Hold) -> None:
-        if hold is self._suspect:
+    def _free_slot(self, attempt: Attempt) -> None:
+        if attempt is self._suspect:
             self._end_isolation()
-        if self._prefetched.holds and monotonic() > (hold.deadline_s or inf):
+        if self._prefetched.attempts and monotonic() > (attempt.deadline_s or inf):
             self._return_prefetched()  # the job may have frozen the worker for so long that their locks have expired
-        self._rules.pop(hold, None)
-        self._interrupted.discard(hold)
+        self._rules.pop(attempt, None)
+        self._interrupted.discard(attempt)
         if (on_ended := self._options.on_ended) is not None:
-            on_ended(hold, monotonic() - self._started_s.pop(hold))
-        if (timer := self._running.pop(hold)) is not None:
+            on_ended(attempt, monotonic() - self._started_s.pop(attempt))
+        if (timer := self._running.pop(attempt)) is not None:
             timer.cancel()
 
     # -- interrupting ------------------------------------------------------------------------------------------------
 
-    def _on_cancelled(self, hold: Hold) -> None:
-        if hold in self._running and hold not in self._interrupted and hold.ack is None:
-            _log.info("%s was cancelled, and is asked to stop", hold)
-            self._executor.stop_cancelled(hold)
-        elif hold.is_waiting and self._prefetched.discard(hold):
-            self._submit(hold.decide(Outcome.RETURN))  # which finishes a cancelled job
+    def _on_cancelled(self, attempt: Attempt) -> None:
+        if attempt in self._running and attempt not in self._interrupted and attempt.ack is None:
+            _log.info("%s was cancelled, and is asked to stop", attempt)
+            self._executor.stop_cancelled(attempt)
+        elif attempt.is_waiting and self._prefetched.discard(attempt):
+            self._submit(attempt.decide(Outcome.RETURN))  # which finishes a cancelled job
 
-    def _time_out(self, hold: Hold) -> None:
-        if (held_up_s := self._executor.take_held_up_s(hold)) > 0:
-            self._set_timer(hold, held_up_s, self._time_out)
+    def _time_out(self, attempt: Attempt) -> None:
+        if (held_up_s := self._executor.take_held_up_s(attempt)) > 0:
+            self._set_timer(attempt, held_up_s, self._time_out)
             return
-        why = f"exceeded the time limit of {self._time_limit_s(hold):g} s"
-        self.interrupt_job(hold, TimeoutError, why)
+        why = f"exceeded the time limit of {self._time_limit_s(attempt):g} s"
+        self.interrupt_job(attempt, TimeoutError, why)
 
-    def interrupt_job(self, hold: Hold, kind: type[Exception], why: str) -> None:
+    def interrupt_job(self, attempt: Attempt, kind: type[Exception], why: str) -> None:
         """Make a running job fail with an error of this kind. It is abandoned if it goes on."""
-        if hold not in self._running or hold in self._interrupted:
+        if attempt not in self._running or attempt in self._interrupted:
             return
-        self._interrupted.add(hold)
+        self._interrupted.add(attempt)
         abandon = partial(self._abandon_interrupted, kind=kind, why=why)
         error = kind(f"the {self._options.job_noun} {why}")
         if self._options.on_interrupted is not None:
-            self._options.on_interrupted(hold, error)
-        if left_s := self._executor.interrupt(hold, error):
-            self._set_timer(hold, left_s, abandon)
+            self._options.on_interrupted(attempt, error)
+        if left_s := self._executor.interrupt(attempt, error):
+            self._set_timer(attempt, left_s, abandon)
         else:
-            abandon(hold)
+            abandon(attempt)
 
-    def _abandon_interrupted(self, hold: Hold, kind: type[Exception], why: str) -> None:
-        error = with_stack(kind(f"the job {why}"), self._executor.stack(hold))
-        self._abandon(hold, Outcome.RETRY, reason_text(error), f"it had {why}")
-        if hold.given_up_because:
-            with job_scope(hold), reporting():
-                log_failure(hold, error)
+    def _abandon_interrupted(self, attempt: Attempt, kind: type[Exception], why: str) -> None:
+        error = with_stack(kind(f"the job {why}"), self._executor.stack(attempt))
+        self._abandon(attempt, Outcome.RETRY, reason_text(error), f"it had {why}")
+        if attempt.given_up_because:
+            with job_scope(attempt), reporting():
+                log_failure(attempt, error)
             if self._options.raise_errors:
-                self.fail(kind(f"{hold} {why}"))
+                self.fail(kind(f"{attempt} {why}"))
         if self._is_stuck() and self._stuck_timer is None:
             _log.error("%d jobs are stuck past their time limit; taking no more until one ends", len(self._abandoned))
             self._start_stuck_timer()
@@ -610,13 +612,13 @@ class Dispatcher:
             self._stuck_timer.cancel()
             self._stuck_timer = None
 
-    def _abandon(self, hold: Hold, outcome: Outcome, reason: str, why: str) -> None:
+    def _abandon(self, attempt: Attempt, outcome: Outcome, reason: str, why: str) -> None:
         """Give a job its outcome without waiting for its handler."""
-        hold.give_up(outcome, None, reason, why)
-        self._free_slot(hold)
-        self._abandoned.add(hold)
-        self._submit(hold)
-        self._executor.cancel(hold)
+        attempt.give_up(outcome, None, reason, why)
+        self._free_slot(attempt)
+        self._abandoned.add(attempt)
+        self._submit(attempt)
+        self._executor.cancel(attempt)
 
     # -- stopping ----------------------------------------------------------------------------------------------------
 
@@ -640,7 +642,7 @@ class Dispatcher:
 
     def _is_busy(self) -> bool:
         """A job that was given up because the client was closed is not worth waiting for."""
-        if any(not hold.given_up_because for hold in self._running):
+        if any(not attempt.given_up_because for attempt in self._running):
             return True
         expects_answers = not (self._executor.handles_outages or isinstance(self.error, TimedOut))
         return expects_answers and any(worker.state.pending for worker in self._workers)

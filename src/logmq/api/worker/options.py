@@ -13,8 +13,9 @@ from typing import Any, NamedTuple, TypedDict
 from msgspec.structs import replace
 
 from logmq.api.arguments.values import Duration, ValueCodec
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import codecs_of, job_count, work_plan
-from logmq.api.jobs.state import Hold, WorkPlan
+from logmq.api.jobs.state import WorkPlan
 from logmq.api.session.handles import GRACE_PERIOD_S, StopEvent, TopicHandle
 from logmq.api.worker.contexts import Kept, Lifespan
 from logmq.api.worker.rules import JobRules
@@ -78,15 +79,15 @@ class WorkOptions(NamedTuple):
     """What the error of an interrupted job calls it."""
     is_stop_patient: bool = False
     """Whether `stop` waits for the running jobs without a limit. The grace period then begins only with a signal."""
-    rules_of: Callable[[Hold], JobRules] | None = None
+    rules_of: Callable[[Attempt], JobRules] | None = None
     """Set if there are several kinds of job. The handler then returns an awaitable for those that are async."""
     companion: Callable[[], AbstractContextManager[object]] = nullcontext
     """A block around a blocking executor, in the worker's own process. Children inherit nothing from it."""
     before_last_take: Callable[[], Awaitable[None]] | None = None
     """Awaited when `timeout` is about to end the worker, which then still runs the jobs that this has sent."""
-    on_ended: Callable[[Hold, float], None] | None = None
+    on_ended: Callable[[Attempt, float], None] | None = None
     """Called on the event loop when an attempt has its outcome, with its duration in seconds."""
-    on_interrupted: Callable[[Hold, Exception], None] | None = None
+    on_interrupted: Callable[[Attempt, Exception], None] | None = None
     """Called on the event loop before a running job is made to fail with this error, as at its time limit."""
     prepare_child: Callable[[], object] | None = None
     """What each child process calls first."""

@@ -6,7 +6,7 @@ import asyncio
 from collections import deque
 from itertools import islice
 
-from logmq.api.jobs.state import Hold
+from logmq.api.jobs.attempt import Attempt
 from logmq.limits import JOB_RESULTS_UNCONFIRMED_SIZE, JOBS_PREFETCHED_SIZE
 
 _REFRESH_S = 20.0
@@ -17,7 +17,7 @@ class PrefetchedJobs:
     """They wait in the order of their arrival, for as long as the worker's event loop runs. Not thread-safe."""
 
     def __init__(self, count_max: int) -> None:
-        self.holds: deque[Hold] = deque()
+        self.attempts: deque[Attempt] = deque()
         """Only the methods here change it."""
         self._count_max = count_max
         self._size = 0
@@ -28,39 +28,39 @@ class PrefetchedJobs:
         """How many jobs the worker should have besides the running ones. It asks for none while they are large."""
         return self._count_max if self._size < JOBS_PREFETCHED_SIZE else 0
 
-    def add(self, hold: Hold) -> None:
+    def add(self, attempt: Attempt) -> None:
         """Put a job at the end of the line."""
-        self.holds.append(hold)
-        self._size += _size_of(hold)
+        self.attempts.append(attempt)
+        self._size += _size_of(attempt)
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(_REFRESH_S, self._refresh)
 
-    def pop(self) -> Hold:
+    def pop(self) -> Attempt:
         """Remove the job that has waited longest."""
-        hold = self.holds.popleft()
-        self._size -= _size_of(hold)
-        return hold
+        attempt = self.attempts.popleft()
+        self._size -= _size_of(attempt)
+        return attempt
 
     @property
-    def surplus(self) -> list[Hold]:
+    def surplus(self) -> list[Attempt]:
         """The jobs beyond those that the worker may take in advance."""
-        return list(islice(self.holds, self._count_max, None))
+        return list(islice(self.attempts, self._count_max, None))
 
-    def discard(self, hold: Hold) -> bool:
+    def discard(self, attempt: Attempt) -> bool:
         """Remove a job. Returns whether it was waiting."""
         try:
-            self.holds.remove(hold)
+            self.attempts.remove(attempt)
         except ValueError:
             return False
-        self._size -= _size_of(hold)
+        self._size -= _size_of(attempt)
         return True
 
     def _refresh(self) -> None:
         """Give each job its time to start again. If the event loop is blocked, that runs out, and its lock expires."""
         self._timer = None
-        for hold in self.holds:
-            hold.deadline_s = None
-        if self.holds:
+        for attempt in self.attempts:
+            attempt.deadline_s = None
+        if self.attempts:
             self._timer = asyncio.get_running_loop().call_later(_REFRESH_S, self._refresh)
 
 
@@ -68,16 +68,16 @@ class UnconfirmedResults:
     """Keeps prefetched jobs from producing results faster than the broker stores them. Not thread-safe."""
 
     def __init__(self) -> None:
-        self._results: deque[tuple[Hold, int]] = deque()
+        self._results: deque[tuple[Attempt, int]] = deque()
         """Each job with the size of its result, in the order in which they are sent."""
         self._size = 0
 
-    def add(self, hold: Hold) -> None:
+    def add(self, attempt: Attempt) -> None:
         """Count the result of a job that has ended, if it has one."""
-        if hold.result is not None:
+        if attempt.result is not None:
             self._forget_confirmed()
-            self._results.append((hold, len(hold.result)))
-            self._size += len(hold.result)
+            self._results.append((attempt, len(attempt.result)))
+            self._size += len(attempt.result)
 
     def are_too_large(self) -> bool:
         """Whether further jobs have to wait for the broker's answers."""
@@ -89,6 +89,6 @@ class UnconfirmedResults:
             self._size -= self._results.popleft()[1]
 
 
-def _size_of(hold: Hold) -> int:
-    record = hold.record
+def _size_of(attempt: Attempt) -> int:
+    record = attempt.record
     return len(record.value or b"") + len(record.raw_key or b"")

@@ -18,7 +18,7 @@ class JobRules(NamedTuple):
     attempts_max: int = JOB_ATTEMPTS_MAX
     backoff_ms: int | None = None
     handler: str = ""
-    """See `Hold.handler`."""
+    """See `Attempt.handler`."""
 
     @property
     def retry_policy(self) -> RetryPolicy:

@@ -13,8 +13,8 @@ from types import FrameType
 from typing import Any, TypeVar
 
 from logmq.api.jobs import observing
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import HeldJob
-from logmq.api.jobs.state import Hold
 from logmq.api.worker.databases import django
 from logmq.api.worker.options import wrong_handler
 from logmq.diagnostics.log_relay import logger
@@ -55,14 +55,16 @@ def awaitable_of(handler: Callable[[J], object], job: J) -> Awaitable[object]:
     return result
 
 
-def releases_last_attempt(hold: Hold, error: BaseException, is_due_to_signal: Callable[[BaseException], bool]) -> bool:
+def releases_last_attempt(
+    attempt: Attempt, error: BaseException, is_due_to_signal: Callable[[BaseException], bool]
+) -> bool:
     """Release a job whose last attempt has failed because of the worker's stop. Returns whether it did."""
-    if hold.ack is not None or hold.attempt < hold.attempts_max or not is_due_to_signal(error):
+    if attempt.ack is not None or attempt.number < attempt.attempts_max or not is_due_to_signal(error):
         return False
-    hold.decide(Outcome.RETURN)
+    attempt.decide(Outcome.RETURN)
     message = "%s failed because its worker was being stopped, so the attempt does not count"
     with reporting():
-        _log.warning(message, hold, exc_info=error)
+        _log.warning(message, attempt, exc_info=error)
     return True
 
 

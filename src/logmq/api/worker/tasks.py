@@ -7,7 +7,7 @@ from contextvars import copy_context
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from logmq.api.jobs.asynchronous import AsyncJob, TaskHandle
-from logmq.api.jobs.state import Hold
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.worker.contexts import Kept, living_async
 from logmq.api.worker.dispatcher import Dispatcher, Executor
 from logmq.api.worker.options import WorkOptions, WrongHandler, check_handler
@@ -71,23 +71,23 @@ class TaskExecutor(Executor):
         if (error := self._dispatcher.error) is not None:
             raise_logged(error, self._options.plan.group)
 
-    def start(self, hold: Hold) -> None:
+    def start(self, attempt: Attempt) -> None:
         """Call the handler in a new task."""
-        self._dispatcher.start_time_limit(hold)
-        self._tasks.start(hold, self._dispatcher.context)
+        self._dispatcher.start_time_limit(attempt)
+        self._tasks.start(attempt, self._dispatcher.context)
 
-    def stack(self, hold: Hold) -> Stack:
+    def stack(self, attempt: Attempt) -> Stack:
         """The frames of the coroutines that the job's task awaits."""
-        return self._tasks.stack(hold) or []
+        return self._tasks.stack(attempt) or []
 
-    def cancel(self, hold: Hold) -> None:
+    def cancel(self, attempt: Attempt) -> None:
         """Cancel the job's task."""
-        self._tasks.cancel(hold)
+        self._tasks.cancel(attempt)
 
-    def stop_cancelled(self, hold: Hold) -> None:
+    def stop_cancelled(self, attempt: Attempt) -> None:
         """Cancel the job's task. The job keeps its slot until that has ended."""
-        self.cancel(hold)
+        self.cancel(attempt)
 
-    def _give_back(self, hold: Hold) -> None:
-        hold.decide(Outcome.RETURN)
-        self._tasks.abandon_calls(hold)
+    def _give_back(self, attempt: Attempt) -> None:
+        attempt.decide(Outcome.RETURN)
+        self._tasks.abandon_calls(attempt)

@@ -18,7 +18,7 @@ from logmq.api.arguments.settings import TIMEOUT_S
 from logmq.api.async_client import AsyncClient
 from logmq.api.async_topic import AsyncTopic
 from logmq.api.jobs.asynchronous import AsyncJob
-from logmq.api.jobs.state import Hold
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.worker.dispatcher import Dispatcher, Executor
 from logmq.api.worker.first_process import run_under_init
 from logmq.api.worker.options import WorkOptions, work_options
@@ -197,7 +197,7 @@ class CommandExecutor(Executor):
         (self._handle,) = task_handles(topic._session, options).values()
         self._dispatcher = Dispatcher([self._handle], options, self)
         self._tasks = Tasks()
-        self._stops: dict[Hold, asyncio.Future[None]] = {}
+        self._stops: dict[Attempt, asyncio.Future[None]] = {}
         """For each running job, the future that stops its command."""
 
     async def run(self) -> ExitCode:
@@ -210,29 +210,29 @@ class CommandExecutor(Executor):
             raise self._dispatcher.error
         return ExitCode.INTERRUPTED if self._dispatcher.is_aborted else ExitCode.OK
 
-    def start(self, hold: Hold) -> None:
+    def start(self, attempt: Attempt) -> None:
         """Run the command in a new task."""
-        self._stops[hold] = asyncio.get_running_loop().create_future()
-        self._tasks.start(self._work_on(hold))
+        self._stops[attempt] = asyncio.get_running_loop().create_future()
+        self._tasks.start(self._work_on(attempt))
 
-    def interrupt(self, hold: Hold, error: Exception) -> float:
+    def interrupt(self, attempt: Attempt, error: Exception) -> float:
         """Stop the job's command, and have the dispatcher wait for that."""
-        self.cancel(hold)
+        self.cancel(attempt)
         return inf
 
-    def cancel(self, hold: Hold) -> None:
+    def cancel(self, attempt: Attempt) -> None:
         """Stop the job's command."""
-        if not self._stops[hold].done():
-            self._stops[hold].set_result(None)
+        if not self._stops[attempt].done():
+            self._stops[attempt].set_result(None)
 
-    def stop_cancelled(self, hold: Hold) -> None:
+    def stop_cancelled(self, attempt: Attempt) -> None:
         """Stop the job's command."""
-        self.cancel(hold)
+        self.cancel(attempt)
 
     async def stop_jobs(self) -> None:
         """Stop all commands, and wait until they have ended."""
-        for hold in self._stops:
-            self.cancel(hold)
+        for attempt in self._stops:
+            self.cancel(attempt)
         await self._tasks.wait()
 
     def announce_stop(self, running_count: int) -> None:
@@ -252,25 +252,25 @@ class CommandExecutor(Executor):
         while True:
             await asyncio.sleep(_WATCH_INTERVAL_S)
             self._check_output()
-            for hold in self._stops:
-                if hold.error is not None:
-                    self.cancel(hold)
+            for attempt in self._stops:
+                if attempt.error is not None:
+                    self.cancel(attempt)
 
     def _check_output(self) -> None:
         if not self._dispatcher.is_stopping() and is_output_closed():
             self._dispatcher.fail(BrokenPipeError())
 
-    async def _work_on(self, hold: Hold) -> None:
-        job = self._handle.job(AsyncJob, hold, self._options.codecs[hold.topic])
+    async def _work_on(self, attempt: Attempt) -> None:
+        job = self._handle.job(AsyncJob, attempt, self._options.codecs[attempt.topic])
         try:
             self._check_output()
             if job is not None and not self._dispatcher.is_stopping():
-                on_start = partial(self._dispatcher.start_time_limit, hold)  # starting many commands takes a while
-                await self._attempts.run(job, self._dispatcher, self._stops[hold], on_start, lambda: hold.error)
+                on_start = partial(self._dispatcher.start_time_limit, attempt)  # starting many commands takes a while
+                await self._attempts.run(job, self._dispatcher, self._stops[attempt], on_start, lambda: attempt.error)
         except (LockLost, JobFinished, UnknownJob, TimedOut) as error:
             say(str(error))
         except Exception as error:
             self._dispatcher.fail(error)
         finally:
-            del self._stops[hold]
-            self._dispatcher.finish(hold.decide(Outcome.RETURN))  # unless it has an outcome
+            del self._stops[attempt]
+            self._dispatcher.finish(attempt.decide(Outcome.RETURN))  # unless it has an outcome

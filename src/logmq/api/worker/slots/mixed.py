@@ -13,9 +13,9 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.blocking_waits import job_loop
 from logmq.api.jobs.handles import WorkerHandle
-from logmq.api.jobs.state import Hold
 from logmq.api.worker.awaiting import await_executor
 from logmq.api.worker.contexts import adopt_variables, living_async
 from logmq.api.worker.options import WorkOptions
@@ -58,13 +58,13 @@ def _adopting(context: Context) -> Iterator[None]:
 class _OtherLoopHandle(WorkerHandle):
     """A worker, for use by the tasks of another event loop than its own."""
 
-    def submit(self, hold: Hold) -> None:
-        self.call_soon(partial(self.worker.submit, hold))
+    def submit(self, attempt: Attempt) -> None:
+        self.call_soon(partial(self.worker.submit, attempt))
 
     acknowledge = submit
 
-    async def confirm(self, hold: Hold) -> None:
-        await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self.worker.confirm(hold), self.worker._loop))
+    async def confirm(self, attempt: Attempt) -> None:
+        await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self.worker.confirm(attempt), self.worker._loop))
 
 
 class MixedExecutor(ThreadExecutor):
@@ -86,9 +86,9 @@ class MixedExecutor(ThreadExecutor):
         }
         self.tasks = JobTasks(handler, options, handles, self._dispatcher, self._on_task_ended)
         self.tasks.pool = pool
-        self._async_holds: set[Hold] = set()
+        self._async_attempts: set[Attempt] = set()
         """Only the client's event loop changes this."""
-        self._due_cancellations: set[Hold] = set()
+        self._due_cancellations: set[Attempt] = set()
         """The jobs whose tasks the program's event loop has yet to cancel."""
         self._program_calls: deque[Callable[[], None]] = deque()
         self._is_wake_due = False
@@ -97,14 +97,14 @@ class MixedExecutor(ThreadExecutor):
 
     # -- the client's event loop -------------------------------------------------------------------------------------
 
-    def start(self, hold: Hold) -> None:
+    def start(self, attempt: Attempt) -> None:
         """Start a task or use a thread, whichever the job needs."""
-        if not self._dispatcher.rules_of(hold).is_async:
-            super().start(hold)
+        if not self._dispatcher.rules_of(attempt).is_async:
+            super().start(attempt)
             return
-        self._async_holds.add(hold)
-        self._dispatcher.start_time_limit(hold)
-        self._call_in_program(partial(self.tasks.start, hold, self._task_context))
+        self._async_attempts.add(attempt)
+        self._dispatcher.start_time_limit(attempt)
+        self._call_in_program(partial(self.tasks.start, attempt, self._task_context))
 
     def _call_in_program(self, call: Callable[[], None]) -> None:
         """The calls of one turn are passed on together. Waking the program's loop for each would switch threads."""
@@ -119,44 +119,44 @@ class MixedExecutor(ThreadExecutor):
             self._program_loop.call_soon_threadsafe(self._make_calls)
 
     def _needed_count(self) -> int:
-        return super()._needed_count() - len(self._async_holds)
+        return super()._needed_count() - len(self._async_attempts)
 
-    def stack(self, hold: Hold) -> Stack:
+    def stack(self, attempt: Attempt) -> Stack:
         """The frames of the job's coroutines, or of its thread."""
-        stack = self.tasks.stack(hold)
-        return super().stack(hold) if stack is None else stack
+        stack = self.tasks.stack(attempt)
+        return super().stack(attempt) if stack is None else stack
 
-    def cancel(self, hold: Hold) -> None:
+    def cancel(self, attempt: Attempt) -> None:
         """Cancel the job's task, if it has one."""
-        if hold in self._async_holds:
-            self._due_cancellations.add(hold)
-            self._call_in_program(partial(self._cancel_task, hold))
+        if attempt in self._async_attempts:
+            self._due_cancellations.add(attempt)
+            self._call_in_program(partial(self._cancel_task, attempt))
 
-    def stop_cancelled(self, hold: Hold) -> None:
+    def stop_cancelled(self, attempt: Attempt) -> None:
         """Cancel the job's task. A thread has to notice `is_cancelled` itself."""
-        self.cancel(hold)
+        self.cancel(attempt)
 
-    def _finish(self, hold: Hold) -> None:
-        self._async_holds.remove(hold)
-        self._dispatcher.finish(hold)
+    def _finish(self, attempt: Attempt) -> None:
+        self._async_attempts.remove(attempt)
+        self._dispatcher.finish(attempt)
 
     # -- any thread --------------------------------------------------------------------------------------------------
 
-    def calling_job(self) -> Hold | None:
+    def calling_job(self) -> Attempt | None:
         """The job whose code is calling this on the program's event loop; None on other threads."""
         with suppress(RuntimeError):  # this thread has no loop
             if asyncio.get_running_loop() is self._program_loop:
-                return cast("Hold | None", to_thread.calling_job.get(None))
+                return cast("Attempt | None", to_thread.calling_job.get(None))
         return None
 
-    def is_cancellation_due(self, hold: Hold) -> bool:
+    def is_cancellation_due(self, attempt: Attempt) -> bool:
         """Whether the program's event loop will cancel a job as soon as it can."""
-        return hold in self._due_cancellations
+        return attempt in self._due_cancellations
 
     def has_job(self, uuid: str) -> bool:
         """Whether a job needs the program's event loop in order to end."""
-        unfinished = [hold for hold in self._async_holds.copy() if not hold.is_submitted]
-        return any(hold.log_fields().get("job") == uuid for hold in unfinished)
+        unfinished = [attempt for attempt in self._async_attempts.copy() if not attempt.is_submitted]
+        return any(attempt.log_fields().get("job") == uuid for attempt in unfinished)
 
     # -- the program's event loop ------------------------------------------------------------------------------------
 
@@ -166,17 +166,17 @@ class MixedExecutor(ThreadExecutor):
         if self._program_calls:
             self._program_loop.call_soon(self._make_calls)
 
-    def note_cancelled(self, hold: Hold) -> None:
+    def note_cancelled(self, attempt: Attempt) -> None:
         """Spare the job's own task a second cancellation, which would interrupt its clean-up."""
-        if self.tasks.is_current(hold):
-            self._due_cancellations.discard(hold)
-            self.tasks.abandon_calls(hold)
+        if self.tasks.is_current(attempt):
+            self._due_cancellations.discard(attempt)
+            self.tasks.abandon_calls(attempt)
 
-    def _cancel_task(self, hold: Hold) -> None:
-        if hold in self._due_cancellations:
-            self._due_cancellations.remove(hold)
-            self.tasks.cancel(hold)
+    def _cancel_task(self, attempt: Attempt) -> None:
+        if attempt in self._due_cancellations:
+            self._due_cancellations.remove(attempt)
+            self.tasks.cancel(attempt)
 
-    def _on_task_ended(self, hold: Hold) -> None:
+    def _on_task_ended(self, attempt: Attempt) -> None:
         with suppress(ClientClosed):
-            self._runner.call_soon(partial(self._finish, hold))
+            self._runner.call_soon(partial(self._finish, attempt))

@@ -15,9 +15,9 @@ from functools import partial
 from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.observing import job_scope
-from logmq.api.jobs.state import Hold
 from logmq.api.worker import runner as calls
 from logmq.api.worker.blocking import BlockingExecutor
 from logmq.api.worker.contexts import JobContexts, Variables, living
@@ -57,10 +57,10 @@ class ThreadExecutor(BlockingExecutor):
         self._thread_count = 0
         self._lost_count = 0
         """How many of those have ended before the worker."""
-        self._handoff = Handoff[Hold](self._runner.new_signal)
-        self._callers: dict[Hold, tuple[int, FrameType]] = {}
+        self._handoff = Handoff[Attempt](self._runner.new_signal)
+        self._callers: dict[Attempt, tuple[int, FrameType]] = {}
         """For each running job, its thread and the frame that has called the handler."""
-        self._timeout_hooks: dict[Hold, TimeoutHooks] = {}
+        self._timeout_hooks: dict[Attempt, TimeoutHooks] = {}
         self._timeout_calls: deque[Callable[[], None]] = deque()
         """The calls of their handlers that wait for a thread."""
 
@@ -106,51 +106,51 @@ class ThreadExecutor(BlockingExecutor):
     def _end(self) -> None:
         self._handoff.close()
 
-    def start(self, hold: Hold) -> None:
+    def start(self, attempt: Attempt) -> None:
         """Leave a job to an idle thread, or to the next one that is started."""
-        self._dispatcher.start_time_limit(hold)
-        self._quick_jobs.note_start(hold)
-        self._handoff.put(hold)
+        self._dispatcher.start_time_limit(attempt)
+        self._quick_jobs.note_start(attempt)
+        self._handoff.put(attempt)
         if self._needed_count() > self._thread_count:
             self._changes.notify()
 
-    def stack(self, hold: Hold) -> Stack:
+    def stack(self, attempt: Attempt) -> Stack:
         """The frames of the job's thread. There are none for a greenlet."""
-        thread, caller = self._callers.get(hold, (0, None))
+        thread, caller = self._callers.get(attempt, (0, None))
         return thread_stack(thread, caller)
 
-    def take_held_up_s(self, hold: Hold) -> float:
+    def take_held_up_s(self, attempt: Attempt) -> float:
         """Ask the job, if it has hooks."""
-        hooks = self._timeout_hooks.get(hold)
+        hooks = self._timeout_hooks.get(attempt)
         return 0 if hooks is None else hooks.take_held_up_s()
 
-    def interrupt(self, hold: Hold, error: Exception) -> float:
+    def interrupt(self, attempt: Attempt, error: Exception) -> float:
         """Call the job's timeout handler, if it has one. Python has no safe way to stop a thread."""
-        if hooks := self._timeout_hooks.get(hold):
-            self._timeout_calls.append(partial(hooks.handle, error, self.stack(hold)))
+        if hooks := self._timeout_hooks.get(attempt):
+            self._timeout_calls.append(partial(hooks.handle, error, self.stack(attempt)))
             self._changes.notify()
         return self._options.clean_up_s
 
-    def _on_ended(self, hold: Hold) -> None:
-        self._timeout_hooks.pop(hold, None)
-        self._quick_jobs.note_end(hold)
-        self._dispatcher.finish(hold)
+    def _on_ended(self, attempt: Attempt) -> None:
+        self._timeout_hooks.pop(attempt, None)
+        self._quick_jobs.note_end(attempt)
+        self._dispatcher.finish(attempt)
 
     # -- the threads of the jobs -------------------------------------------------------------------------------------
 
     def on_timeout(self, job: Job[Any], hooks: TimeoutHooks) -> None:
         """Give a job its hooks, and restart its time limit."""
-        with self.untimed(job._hold):
-            self._timeout_hooks[job._hold] = hooks
+        with self.untimed(job._attempt):
+            self._timeout_hooks[job._attempt] = hooks
 
     @contextmanager
-    def untimed(self, hold: Hold) -> Iterator[None]:
+    def untimed(self, attempt: Attempt) -> Iterator[None]:
         """A block in which a job has no time limit. The limit starts again at its end."""
-        self._runner.call_soon(partial(self._dispatcher.suspend_time_limit, hold))
+        self._runner.call_soon(partial(self._dispatcher.suspend_time_limit, attempt))
         try:
             yield
         finally:
-            self._runner.call_soon(partial(self._dispatcher.start_time_limit, hold))
+            self._runner.call_soon(partial(self._dispatcher.start_time_limit, attempt))
 
     def is_due_to_signal(self, error: BaseException) -> bool:
         """Whether a job has failed because all processes of its worker were told to stop."""
@@ -158,32 +158,34 @@ class ThreadExecutor(BlockingExecutor):
 
     def has_given_up(self, job: Job[Any]) -> bool:
         """Whether the worker has released or retried a running job, so that another attempt may have started."""
-        return bool(job._hold.given_up_because)
+        return bool(job._attempt.given_up_because)
 
     def _serve(self) -> None:
         contexts = JobContexts(self._options.kept, self._variables)
         with suppress(ClientClosed):
-            while (hold := self._next()) is not None:
-                if not hold.given_up_because:
-                    contexts.run(partial(self._call, hold))
-                self._runner.call_soon(partial(self._on_ended, hold))
+            while (attempt := self._next()) is not None:
+                if not attempt.given_up_because:
+                    contexts.run(partial(self._call, attempt))
+                self._runner.call_soon(partial(self._on_ended, attempt))
 
-    def _next(self) -> Hold | None:
+    def _next(self) -> Attempt | None:
         try:
             return self._handoff.take()
         except BaseException:  # as from a `gevent.Timeout` that an earlier job has left running
             self._runner.call_soon(self._replace_thread)
             raise
 
-    def _call(self, hold: Hold) -> None:
-        self._callers[hold] = threading.get_ident(), sys._getframe()
-        with job_scope(hold):
+    def _call(self, attempt: Attempt) -> None:
+        self._callers[attempt] = threading.get_ident(), sys._getframe()
+        with job_scope(attempt):
             try:
-                if (job := self._handles[hold.group].job(Job, hold, self._options.codecs[hold.topic])) is not None:
+                if (
+                    job := self._handles[attempt.group].job(Job, attempt, self._options.codecs[attempt.topic])
+                ) is not None:
                     calls.call_handler(self._handler, job, self._django)
             except BaseException as error:
-                self._dispatcher.decide(hold, error)
+                self._dispatcher.decide(attempt, error)
             else:
-                self._dispatcher.decide(hold, None)
+                self._dispatcher.decide(attempt, None)
             finally:
-                del self._callers[hold]
+                del self._callers[attempt]

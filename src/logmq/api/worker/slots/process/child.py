@@ -20,10 +20,10 @@ from typing import Any, NamedTuple
 from logmq.api.arguments.values import ValueCodec
 from logmq.api.jobs import observing
 from logmq.api.jobs.asynchronous import AsyncJob
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.handles import JobHandle, log_failure
 from logmq.api.jobs.reasons import printable, reason_text
-from logmq.api.jobs.state import Hold
 from logmq.api.worker import runner as calls
 from logmq.api.worker.contexts import JobContexts, Kept, Lifespan, LifespanTask, Variables, adopt_variables, living
 from logmq.api.worker.databases import django
@@ -45,8 +45,8 @@ from logmq.api.worker.slots.process.messages import (
     Starting,
     Status,
     Timed,
+    attempt_of,
     framed,
-    hold_of,
     read_message,
 )
 from logmq.api.worker.stacks import Stack, task_stack
@@ -67,7 +67,7 @@ class ChildPlan(NamedTuple):
     handler: Callable[[Any], Any]
     is_async: bool
     """Whether any job needs an event loop."""
-    rules_of: Callable[[Hold], JobRules] | None
+    rules_of: Callable[[Attempt], JobRules] | None
     group: str
     value_types: dict[str, Any]
     limits: ProcessLimits
@@ -143,16 +143,16 @@ class ProcessJob(Job[Any], eq=False):
     """A job in a worker process."""
 
     def _confirm(self) -> None:
-        if self._hold.error is not None:
-            raise self._hold.error
+        if self._attempt.error is not None:
+            raise self._attempt.error
 
 
 class AsyncProcessJob(AsyncJob[Any], eq=False):
     """A job of an asynchronous handler in a worker process."""
 
     async def _confirm(self) -> None:
-        if self._hold.error is not None:
-            raise self._hold.error
+        if self._attempt.error is not None:
+            raise self._attempt.error
 
 
 class JobRunner(JobHandle):
@@ -167,7 +167,7 @@ class JobRunner(JobHandle):
         self._mark_name = ends.mark_name
         self._input = ends.channel.makefile("rb")
         self._pid = os.getpid()
-        self._current: Hold | None = None
+        self._current: Attempt | None = None
         self._was_signalled = False
         """Whether SIGTERM has reached this process during the running job."""
         self._acknowledging = threading.Lock()
@@ -222,20 +222,20 @@ class JobRunner(JobHandle):
         for job_count in count(1):
             if (message := read_message(self._input)) is None:
                 return
-            has_older_parent = isinstance(message, Hold)
-            hold = message if has_older_parent else hold_of(message)
-            hold.group = hold.group or self._plan.group
+            has_older_parent = isinstance(message, Attempt)
+            attempt = message if has_older_parent else attempt_of(message)
+            attempt.group = attempt.group or self._plan.group
             os.environ[self._mark_name] = mark_value(job_count)
-            ended = contexts.run(partial(self._call, hold))
+            ended = contexts.run(partial(self._call, attempt))
             retiring = self._retiring(job_count)
             self._end_job()
             if ended is not None:
                 self._report_failure(ended)
                 self._send(framed(retiring or Ready()))
             elif retiring is not None or has_older_parent:
-                self._send(framed(Ended(hold.ack)) + framed(retiring or Ready()))
+                self._send(framed(Ended(attempt.ack)) + framed(retiring or Ready()))
             else:
-                self._send(framed((hold.result,)))
+                self._send(framed((attempt.result,)))
             if retiring is not None:
                 return
 
@@ -251,15 +251,15 @@ class JobRunner(JobHandle):
 
     # -- a job -------------------------------------------------------------------------------------------------------
 
-    def _call(self, hold: Hold) -> Ended | None:
+    def _call(self, attempt: Attempt) -> Ended | None:
         """Run a job. Returns None if it has succeeded."""
-        self._current = hold
+        self._current = attempt
         self._was_signalled = False
-        is_async = self._is_async(hold)
+        is_async = self._is_async(attempt)
         kind: Any = AsyncProcessJob if is_async else ProcessJob
-        with observing.job_scope(hold):
+        with observing.job_scope(attempt):
             try:
-                job = self.job(kind, hold, self._codecs[hold.topic])
+                job = self.job(kind, attempt, self._codecs[attempt.topic])
                 if job is not None and is_async:
                     self._call_async(job)
                 elif job is not None:
@@ -267,24 +267,24 @@ class JobRunner(JobHandle):
             except BaseException as error:
                 if os.getpid() != self._pid:  # the job has forked, and this is the exit of its own child
                     raise
-                return self._failed(hold, error)
-            if hold.ack is not None and hold.ack.outcome is not Outcome.DONE:
+                return self._failed(attempt, error)
+            if attempt.ack is not None and attempt.ack.outcome is not Outcome.DONE:
                 return Ended()  # the handler may have reported a failure to Sentry
-            hold.decide(Outcome.DONE)
+            attempt.decide(Outcome.DONE)
             return None
 
-    def _is_async(self, hold: Hold) -> bool:
+    def _is_async(self, attempt: Attempt) -> bool:
         plan = self._plan
-        return plan.is_async and (plan.rules_of is None or plan.rules_of(hold).is_async)
+        return plan.is_async and (plan.rules_of is None or plan.rules_of(attempt).is_async)
 
     def _call_handler(self, job: ProcessJob) -> None:
         with self.interrupts:
             calls.result_of(self._plan.handler, job)
-        self._check_interruption(job._hold)
+        self._check_interruption(job._attempt)
 
-    def _check_interruption(self, hold: Hold) -> None:
+    def _check_interruption(self, attempt: Attempt) -> None:
         """A job that swallows its interruption is not done, unless it says so."""
-        if self.interrupts.received is not None and hold.ack is None:
+        if self.interrupts.received is not None and attempt.ack is None:
             raise self.interrupts.failure()
 
     def _call_async(self, job: AsyncProcessJob) -> None:
@@ -308,26 +308,26 @@ class JobRunner(JobHandle):
         with self.interrupts:
             self.interrupts.react = partial(_cancel, task)
             await calls.awaitable_of(self._plan.handler, job)
-        self._check_interruption(job._hold)
+        self._check_interruption(job._attempt)
 
-    def _failed(self, hold: Hold, error: BaseException) -> Ended:
+    def _failed(self, attempt: Attempt, error: BaseException) -> Ended:
         calls.drop_worker_frames(error)
         if isinstance(error, WrongHandler):
-            return Ended(hold.decide(Outcome.RETURN).ack, Failure.of(error))
+            return Ended(attempt.decide(Outcome.RETURN).ack, Failure.of(error))
         if isinstance(error, JobInterrupted):
-            return Ended(hold.decide(Outcome.RETURN).ack)
+            return Ended(attempt.decide(Outcome.RETURN).ack)
 
         error = printable(error)
-        if self.interrupts.received is None and calls.releases_last_attempt(hold, error, self.is_due_to_signal):
-            return Ended(hold.ack)
-        hold.decide(Outcome.RETRY, None, reason_text(error))
+        if self.interrupts.received is None and calls.releases_last_attempt(attempt, error, self.is_due_to_signal):
+            return Ended(attempt.ack)
+        attempt.decide(Outcome.RETRY, None, reason_text(error))
         if self.raise_errors:
-            return Ended(hold.ack, Failure.of(error))
+            return Ended(attempt.ack, Failure.of(error))
         with calls.reporting():
-            log_failure(hold, error)
+            log_failure(attempt, error)
         if self._plan.parent_reports_failures and not observing.reports_failures():
-            return Ended(hold.ack, Failure.of(error))
-        return Ended(hold.ack)
+            return Ended(attempt.ack, Failure.of(error))
+        return Ended(attempt.ack)
 
     def _end_job(self) -> None:
         with self._acknowledging:
@@ -358,29 +358,29 @@ class JobRunner(JobHandle):
         """Whether the running job has failed because all processes of its worker were told to stop."""
         return is_due_to_signal(error, lambda: self._was_signalled)
 
-    def is_cancelled(self, hold: Hold) -> bool:
+    def is_cancelled(self, attempt: Attempt) -> bool:
         """Ask the parent."""
-        return self._status(hold).is_cancelled
+        return self._status(attempt).is_cancelled
 
-    def is_stopping(self, hold: Hold) -> bool:
+    def is_stopping(self, attempt: Attempt) -> bool:
         """Ask the parent."""
-        return self._status(hold).is_stopping
+        return self._status(attempt).is_stopping
 
-    def _status(self, hold: Hold) -> Status:
+    def _status(self, attempt: Attempt) -> Status:
         with self.interrupts.deferred(), self._acknowledging:
-            if hold is not self._current or os.getpid() != self._pid:
+            if attempt is not self._current or os.getpid() != self._pid:
                 return Status(is_cancelled=False, is_stopping=False)
             self._send(framed(AskStatus()))
             return read_message(self._input) or Status(is_cancelled=False, is_stopping=True)  # the parent is gone
 
-    def set_progress(self, hold: Hold, progress: bytes) -> None:
+    def set_progress(self, attempt: Attempt, progress: bytes) -> None:
         """Pass it on to the parent."""
         with self.interrupts.deferred(), self._acknowledging:
-            if hold is self._current:
+            if attempt is self._current:
                 self._send(framed(Progress(progress)))
 
     @contextmanager
-    def untimed(self, _: Hold) -> Iterator[None]:
+    def untimed(self, _: Attempt) -> Iterator[None]:
         """A block in which the running job has no time limit. The limit starts again at its end."""
         self._send(framed(Timed(is_on=False)))
         try:
@@ -388,16 +388,16 @@ class JobRunner(JobHandle):
         finally:
             self._send(framed(Timed(is_on=True)))
 
-    def submit(self, hold: Hold) -> None:
+    def submit(self, attempt: Attempt) -> None:
         """If the caller wants the broker's answer, this already waits for it."""
-        assert hold.ack is not None
+        assert attempt.ack is not None
         with self.interrupts.deferred(), self._acknowledging:
-            if hold is not self._current:
+            if attempt is not self._current:
                 return
-            self._send(framed(Acknowledge(hold.ack, hold.is_awaited)))
-            if hold.is_awaited:
-                hold.error = read_message(self._input)
-                hold.is_answered = True
+            self._send(framed(Acknowledge(attempt.ack, attempt.is_awaited)))
+            if attempt.is_awaited:
+                attempt.error = read_message(self._input)
+                attempt.is_answered = True
 
     acknowledge = submit
 

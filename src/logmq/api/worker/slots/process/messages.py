@@ -35,7 +35,7 @@ from typing import Any, BinaryIO, cast
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from logmq.api.jobs.state import Hold
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.record import Record
 from logmq.wire.jobs import Ack
 from logmq.wire.retries import RetryPolicy
@@ -128,18 +128,18 @@ class Ended(Struct):
     failure: Failure | None = None
 
 
-def fields_of(hold: Hold) -> tuple[Any, ...]:
+def fields_of(attempt: Attempt) -> tuple[Any, ...]:
     """A job as it is sent to a child."""
-    policy = hold.policy and tuple(hold.policy)
-    return astuple(replace(hold, record=astuple(hold.record), policy=policy, stopwatch=None))
+    policy = attempt.policy and tuple(attempt.policy)
+    return astuple(replace(attempt, record=astuple(attempt.record), policy=policy, stopwatch=None))
 
 
-def hold_of(fields: tuple[Any, ...]) -> Hold:
+def attempt_of(fields: tuple[Any, ...]) -> Attempt:
     """The reverse of `fields_of`."""
-    hold: Any = Hold(*fields)
-    hold.record = Record(*hold.record)
-    hold.policy = hold.policy and RetryPolicy(*hold.policy)
-    return cast(Hold, hold)
+    attempt: Any = Attempt(*fields)
+    attempt.record = Record(*attempt.record)
+    attempt.policy = attempt.policy and RetryPolicy(*attempt.policy)
+    return cast(Attempt, attempt)
 
 
 def framed(message: object) -> bytes:

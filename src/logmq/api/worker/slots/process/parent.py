@@ -22,9 +22,9 @@ from math import inf
 from typing import TYPE_CHECKING, Any, cast
 
 from logmq.api.jobs import observing
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.handles import log_failure
-from logmq.api.jobs.state import Hold
 from logmq.api.session.runner import SessionThread
 from logmq.api.worker import runner as calls
 from logmq.api.worker.awaiting import await_executor
@@ -89,7 +89,7 @@ class _Child(asyncio.Protocol):
         self.reads_tuples = False
         self.start_timeout: TimeoutError | None = None
         self.start_failure: Failure | None = None
-        self.hold: Hold | None = None
+        self.attempt: Attempt | None = None
         self.job_began_s = 0.0
         self.interruption: Interruption | None = None
         self.has_job_ended = False
@@ -143,7 +143,7 @@ class _Child(asyncio.Protocol):
 
     def kill(self) -> None:
         """Kill it and its process group. If it has a job, all programs of that job end too. For any thread."""
-        self.process.kill(with_job=self.hold is not None)
+        self.process.kill(with_job=self.attempt is not None)
 
     def how_it_ended(self) -> str:
         code = self.process.exit_code or 0
@@ -214,7 +214,7 @@ class ProcessExecutor(BlockingExecutor):
         self._retries = StartRetries()
         self._pid = os.getpid()
         self._idle: list[_Child] = []
-        self._busy: dict[Hold, _Child] = {}
+        self._busy: dict[Attempt, _Child] = {}
         self._confirming = Tasks()
         self._channels = Tasks()
         self._signal_relay = Tasks()
@@ -325,24 +325,24 @@ class ProcessExecutor(BlockingExecutor):
 
     def _remove(self, child: _Child) -> None:
         child.process.kill(with_job=False)  # its process group, which may share the channel
-        hold = self._runner.call(self._unfinished_job(child))
-        if hold is not None:
+        attempt = self._runner.call(self._unfinished_job(child))
+        if attempt is not None:
             child.process.kill(with_job=True)
         self._children.remove(child)
         try:
-            if hold is None:
+            if attempt is None:
                 self._note_idle_exit(child)
-            elif not self._is_settled(child, hold):
-                self._fail_job(child, hold)
+            elif not self._is_settled(child, attempt):
+                self._fail_job(child, attempt)
         finally:
             child.process.close()
-            if hold is not None:
-                self._runner.call_soon(partial(self._dispatcher.finish, hold.decide(Outcome.RETURN)))
+            if attempt is not None:
+                self._runner.call_soon(partial(self._dispatcher.finish, attempt.decide(Outcome.RETURN)))
 
-    def _is_settled(self, child: _Child, hold: Hold) -> bool:
+    def _is_settled(self, child: _Child, attempt: Attempt) -> bool:
         """Whether the end of a job's process is no failure that has to be reported."""
         is_released = child.interruption is not None and child.interruption.error is None
-        return child.has_job_ended or is_released or bool(hold.given_up_because) or self._dispatcher.is_aborted
+        return child.has_job_ended or is_released or bool(attempt.given_up_because) or self._dispatcher.is_aborted
 
     def _note_idle_exit(self, child: _Child) -> None:
         if self._dispatcher.is_stopping():
@@ -356,22 +356,22 @@ class ProcessExecutor(BlockingExecutor):
         elif child.process.exit_code:
             _log.warning("%s %s while it had no job", child, child.how_it_ended())
 
-    def _fail_job(self, child: _Child, hold: Hold) -> None:
+    def _fail_job(self, child: _Child, attempt: Attempt) -> None:
         error = child.job_error()
         was_stopped = self.was_signalled and child.process.exit_code in STOPPED_CODES
-        with observing.job_scope(hold):
-            observing.killed(hold, hold.group, error, monotonic() - child.job_began_s)
+        with observing.job_scope(attempt):
+            observing.killed(attempt, attempt.group, error, monotonic() - child.job_began_s)
             try:
-                if (on_killed := self._options.on_killed) is not None and hold.ack is None:
-                    job = self._handles[hold.group].job(Job, hold, self._options.codecs[hold.topic])
+                if (on_killed := self._options.on_killed) is not None and attempt.ack is None:
+                    job = self._handles[attempt.group].job(Job, attempt, self._options.codecs[attempt.topic])
                     if job is not None:
                         on_killed(job, error)
-                    if hold.ack is not None:
+                    if attempt.ack is not None:
                         return
             except Exception:
-                _log.exception("cannot record the failure of %s", hold)
-            if not calls.releases_last_attempt(hold, error, lambda _: was_stopped):
-                self._dispatcher.decide(hold, error)
+                _log.exception("cannot record the failure of %s", attempt)
+            if not calls.releases_last_attempt(attempt, error, lambda _: was_stopped):
+                self._dispatcher.decide(attempt, error)
 
     # -- the event loop ----------------------------------------------------------------------------------------------
 
@@ -398,18 +398,18 @@ class ProcessExecutor(BlockingExecutor):
         await asyncio.get_running_loop().connect_accepted_socket(lambda: child, child.process.channel)
         self._channels.start(child.disconnect_with_loop())
 
-    async def _unfinished_job(self, child: _Child) -> Hold | None:
+    async def _unfinished_job(self, child: _Child) -> Attempt | None:
         """The job that a dead child was running, once its last messages have been read."""
         await child.drain()
         self._expect_end(child, 0)
         return self._take_job(child)
 
-    def _take_job(self, child: _Child) -> Hold | None:
-        if (hold := child.hold) is not None:
-            child.hold = None
-            del self._busy[hold]
-            self._quick_jobs.note_end(hold)
-        return hold
+    def _take_job(self, child: _Child) -> Attempt | None:
+        if (attempt := child.attempt) is not None:
+            child.attempt = None
+            del self._busy[attempt]
+            self._quick_jobs.note_end(attempt)
+        return attempt
 
     def _expect_end(self, child: _Child, within_s: float) -> None:
         child.kill_at_s = min(child.kill_at_s, monotonic() + within_s)
@@ -430,28 +430,28 @@ class ProcessExecutor(BlockingExecutor):
         """Whether any child has started and is not about to end."""
         return bool(self._idle) or any(child.has_started and child.kill_at_s == inf for child in self._children)
 
-    def start(self, hold: Hold) -> None:
+    def start(self, attempt: Attempt) -> None:
         """Send a job to an idle child. If the one for which it was taken has died since, it is given back."""
         if not self._idle:
-            asyncio.get_running_loop().call_soon(self._dispatcher.finish, hold.decide(Outcome.RETURN))
+            asyncio.get_running_loop().call_soon(self._dispatcher.finish, attempt.decide(Outcome.RETURN))
             return
-        child = self._busy[hold] = self._idle.pop()
-        child.hold = hold
+        child = self._busy[attempt] = self._idle.pop()
+        child.attempt = attempt
         child.job_began_s = monotonic()
-        self._quick_jobs.note_start(hold)
+        self._quick_jobs.note_start(attempt)
         child.process.begin_job()
-        child.send(fields_of(hold) if child.reads_tuples else hold)
-        self._dispatcher.start_time_limit(hold)
+        child.send(fields_of(attempt) if child.reads_tuples else attempt)
+        self._dispatcher.start_time_limit(attempt)
 
-    def interrupt(self, hold: Hold, error: Exception) -> float:
+    def interrupt(self, attempt: Attempt, error: Exception) -> float:
         """Raise an exception in the job. Its outcome is sent when its process has ended, so attempts do not overlap."""
-        if (child := self._busy.get(hold)) is not None:
+        if (child := self._busy.get(attempt)) is not None:
             self._interrupt(child, Interruption(error), _CLEAN_UP_S)
         return _UNKILLABLE_S
 
-    def stop_cancelled(self, hold: Hold) -> None:
+    def stop_cancelled(self, attempt: Attempt) -> None:
         """Raise an exception in the job, and kill its process if it goes on."""
-        if (child := self._busy.get(hold)) is not None:
+        if (child := self._busy.get(attempt)) is not None:
             self._interrupt(child, Interruption(None, "the job was cancelled"), _CLEAN_UP_S)
 
     async def stop_jobs(self) -> None:
@@ -466,9 +466,9 @@ class ProcessExecutor(BlockingExecutor):
             child.interruption = interruption
             self._expect_end(child, clean_up_s if child.process.interrupt(interruption) else 0)
 
-    def cancel(self, hold: Hold) -> None:
+    def cancel(self, attempt: Attempt) -> None:
         """Kill the job's process."""
-        if (child := self._busy.get(hold)) is not None:
+        if (child := self._busy.get(attempt)) is not None:
             child.kill()
             self._expect_end(child, 0)
 
@@ -484,10 +484,10 @@ class ProcessExecutor(BlockingExecutor):
                 self._on_acknowledge(child, message)
             case Timed():
                 self._on_timed(child, message)
-            case Progress() if child.hold is not None:
-                child.hold.progress = message.json
-            case AskStatus() if child.hold is not None:
-                child.send(Status(child.hold.is_cancelled, self._dispatcher.is_stopping()))
+            case Progress() if child.attempt is not None:
+                child.attempt.progress = message.json
+            case AskStatus() if child.attempt is not None:
+                child.send(Status(child.attempt.is_cancelled, self._dispatcher.is_stopping()))
             case Logged():
                 buffers.deliver(message, self._log_handlers)
             case Retiring():
@@ -508,11 +508,11 @@ class ProcessExecutor(BlockingExecutor):
         self._dispatcher.advance()
 
     def _on_timed(self, child: _Child, message: Timed) -> None:
-        assert child.hold is not None
+        assert child.attempt is not None
         if message.is_on:
-            self._dispatcher.start_time_limit(child.hold)
+            self._dispatcher.start_time_limit(child.attempt)
         else:
-            self._dispatcher.suspend_time_limit(child.hold)
+            self._dispatcher.suspend_time_limit(child.attempt)
 
     def _on_ready(self, child: _Child) -> None:
         child.ready_by_s = inf
@@ -526,18 +526,18 @@ class ProcessExecutor(BlockingExecutor):
             child.send(None)
 
     def _on_succeeded(self, child: _Child, result: bytes | None) -> None:
-        assert child.hold is not None
-        child.hold.result = result
+        assert child.attempt is not None
+        child.attempt.result = result
         self._on_ended(child, Ended())
         self._on_ready(child)
 
     def _on_ended(self, child: _Child, ended: Ended) -> None:
-        hold = child.hold
-        assert hold is not None
-        hold.ack = hold.ack or ended.ack
-        hold.decide(Outcome.DONE)
+        attempt = child.attempt
+        assert attempt is not None
+        attempt.ack = attempt.ack or ended.ack
+        attempt.decide(Outcome.DONE)
         if ended.failure is not None:
-            self._report(hold, ended.failure.error())
+            self._report(attempt, ended.failure.error())
         if child.interruption is not None:
             child.has_job_ended = True
             child.kill_at_s = monotonic() + _CLEAN_UP_S  # for its tear-down
@@ -545,28 +545,28 @@ class ProcessExecutor(BlockingExecutor):
         child.ready_by_s = monotonic() + _EXIT_S
         child.process.end_job()
         self._take_job(child)
-        self._dispatcher.finish(hold)
+        self._dispatcher.finish(attempt)
 
-    def _report(self, hold: Hold, error: BaseException) -> None:
-        with observing.job_scope(hold), calls.reporting():
+    def _report(self, attempt: Attempt, error: BaseException) -> None:
+        with observing.job_scope(attempt), calls.reporting():
             if not (self._options.raise_errors or isinstance(error, WrongHandler)):
                 observing.failed(error)  # the child has logged it
             elif not self._dispatcher.fail(error):
-                log_failure(hold, error)
+                log_failure(attempt, error)
 
     def _on_acknowledge(self, child: _Child, message: Acknowledge) -> None:
-        hold = child.hold
-        assert hold is not None
-        hold.ack = hold.ack or message.ack
-        hold.is_awaited = message.is_awaited
+        attempt = child.attempt
+        assert attempt is not None
+        attempt.ack = attempt.ack or message.ack
+        attempt.is_awaited = message.is_awaited
         if message.is_awaited or child.interruption is None:  # otherwise the outcome waits for the end of the process
-            self._handles[hold.group].worker.submit(hold)
+            self._handles[attempt.group].worker.submit(attempt)
         if message.is_awaited:
-            self._confirming.start(self._confirm(child, hold))
+            self._confirming.start(self._confirm(child, attempt))
 
-    async def _confirm(self, child: _Child, hold: Hold) -> None:
+    async def _confirm(self, child: _Child, attempt: Attempt) -> None:
         try:
-            await self._handles[hold.group].worker.confirm(hold)
+            await self._handles[attempt.group].worker.confirm(attempt)
         except LogMQError as error:
             child.send(error)
         else:

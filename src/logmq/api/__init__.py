@@ -6,7 +6,7 @@ loop; `Client` and `Broker` run it on a thread. docs/adr/0012-one-python-api.md 
 Three packages deal with background jobs, each on top of the next:
 
     task_queue/        what a job means: `@mq.task`, its arguments, its options and its result
-    work/              how jobs are run: a handler on threads, in asyncio tasks or in processes
+    worker/            how jobs are run: a handler on threads, in asyncio tasks or in processes
     jobs/              how jobs are got: taking them from a queue, their locks and their outcomes
 
 Each of the following groups imports only from those below it, even for annotations.
@@ -27,11 +27,12 @@ Each of the following groups imports only from those below it, even for annotati
 
     tables/            live tables of compacted topics
 
-    work/              the worker, which needs only a session or its thread
+    work.py            finds the worker's classes by the names that they have in pickles
+    worker/            the worker, which needs only a session or its thread
 
     jobs/              `Job` and `Queue`, and the workers of a session
     session/           what a client has open, and the thread of the blocking classes
-    hooks.py           where tracing and error reporting observe sends, reads and jobs
+    hooks.py           where tracing observes sends and reads
 
     admin/             topics, groups, queues and key lookup, over HTTP; the broker's features
 
@@ -47,7 +48,7 @@ Each of the following groups imports only from those below it, even for annotati
     waiting.py         waiting for changes
 
 Users' pickles contain the module names of record.py, job_reports.py, buffer.py and the public classes in task_queue/,
-so these must not move. A running worker also tells its child processes the names of modules in work/ and task_queue/.
+so these must not move. A running worker also tells its child processes names in task_queue/, and those of work.py.
 
 This package imports nothing of the broker; what both sides agree on is in `logmq.wire`. The package `logmq.client` is
 something else: the low-level client of the text protocol and HTTP, which has no retries or consumer groups.

@@ -306,8 +306,8 @@ class AsyncTopic(TopicHandle[T]):
         Once the running jobs have finished, it raises the errors of `jobs`, and `RuntimeError` if too many tasks stay
         stuck or children cannot start. Without `processes`, a handler's `SystemExit` retries its job and is raised too.
         """
+        from logmq.api.worker.entry import work_on_loop  # noqa: PLC0415
         from logmq.api.worker.options import work_options  # noqa: PLC0415 - most programs only send and read
-        from logmq.api.worker.tasks import TaskExecutor  # noqa: PLC0415
 
         options = work_options(
             [self],
@@ -330,12 +330,7 @@ class AsyncTopic(TopicHandle[T]):
             abandon_pools=abandon_pools,
             release=release,
         )
-        if processes is None:
-            await TaskExecutor(handler, options, self._session).run()
-        else:
-            from logmq.api.worker.slots.process.parent import work_in_processes  # noqa: PLC0415
-
-            await work_in_processes(handler, options, self._session)
+        await work_on_loop(handler, options, self._session)
 
     def jobs(
         self,

@@ -1,4 +1,4 @@
-"""Where tracing and error reporting observe the client: when it sends, when it receives, and when it runs a job.
+"""Where tracing observes the client when it sends and when it receives. `jobs/hooks.py` is for running jobs.
 
 Hooks apply to all clients of a process, and are called in the program's own thread or task. They may add headers to a
 message, but cannot otherwise change its delivery. Without any, a message costs one test of `for_messages`.
@@ -10,14 +10,9 @@ import weakref
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias, TypeVar
 
 from logmq.api.record import Receipt, Record
-
-if TYPE_CHECKING:
-    from logmq.api.jobs.attempt import Attempt
-    from logmq.api.jobs.handles import HeldJob
-    from logmq.api.session.handles import TopicHandle
 
 R = TypeVar("R", Receipt, int)
 
@@ -25,14 +20,23 @@ Received: TypeAlias = Record[Any] | list[Record[Any]]
 """A message, a job or a batch."""
 
 
+class SentTopic(Protocol):
+    """The handle of the topic to which a call sends."""
+
+    @property
+    def name(self) -> str:
+        """The topic's name."""
+
+    @property
+    def _is_internal(self) -> bool: ...
+
+
 class SendCall:
     """One call that sends messages. A hook may replace its `headers`, and finds its `result` at the end."""
 
     __slots__ = ("headers", "is_deferred", "result", "topic", "value")
 
-    def __init__(
-        self, topic: TopicHandle[Any], headers: Any, value: object = None, *, is_deferred: bool = False
-    ) -> None:
+    def __init__(self, topic: SentTopic, headers: Any, value: object = None, *, is_deferred: bool = False) -> None:
         self.topic = topic
         self.headers = headers
         self.value = value
@@ -58,55 +62,20 @@ class MessageHooks(Protocol):
     def loop_body_begins(self, item: Received, group: str | None) -> Callable[[], None] | None:
         """A loop has taken an item. Returns what to call, on any thread, when it asks for the next or ends."""
 
-    def block_begins(self, job: HeldJob[Any]) -> None:
+    def block_begins(self, job: Any) -> None:
         """The program enters `with job:`."""
 
-    def block_ending(self, job: HeldJob[Any], error: BaseException | None) -> AbstractContextManager[object]:
+    def block_ending(self, job: Any, error: BaseException | None) -> AbstractContextManager[object]:
         """A block in which the end of `with job:` decides the job's outcome."""
 
 
-class JobHooks:
-    """Observes the jobs that `work` runs, and the failures of all jobs. By default each hook does nothing."""
-
-    def scope(self, attempt: Attempt) -> AbstractContextManager[object] | None:
-        """A block around an attempt, including the report of its failure."""
-        return None
-
-    def running(self, job: HeldJob[Any]) -> AbstractContextManager[object] | None:
-        """A block around the call of the handler."""
-        return None
-
-    def failed(self, error: BaseException, tags: dict[str, str]) -> None:
-        """An attempt has failed with this error."""
-
-    def killed(self, attempt: Attempt, group: str, error: Exception, duration_s: float) -> None:
-        """In the parent: a job's process has crashed or was killed, so its `running` block has never ended."""
-
-    def reports_failures(self) -> bool:
-        """Whether `failed` has an effect in this process. If not in a child, the parent is told of its failures."""
-        return False
-
-    def flush(self) -> None:
-        """Send what is buffered, since this worker process may soon be killed. For any thread."""
-
-
 for_messages: MessageHooks | None = None
-for_jobs: tuple[JobHooks, ...] = ()
-"""Those that `install` has added. jobs/observing.py calls them."""
 
 
-def install(messages: MessageHooks, jobs: JobHooks) -> None:
-    """Call these hooks from now on, instead of any earlier ones."""
-    global for_messages, for_jobs  # noqa: PLW0603 - they apply to the whole process
+def install(messages: MessageHooks | None) -> None:
+    """Call these hooks from now on, or none. Blocks and loops that have begun still call the earlier ones."""
+    global for_messages  # noqa: PLW0603 - they apply to the whole process
     for_messages = messages
-    for_jobs = (jobs,)
-
-
-def uninstall() -> None:
-    """Undo `install`. Blocks and loops that have begun still call their hooks."""
-    global for_messages, for_jobs  # noqa: PLW0603
-    for_messages = None
-    for_jobs = ()
 
 
 def sending(call: SendCall) -> AbstractContextManager[SendCall]:

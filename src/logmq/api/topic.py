@@ -301,8 +301,8 @@ class Topic(TopicHandle[T]):
         running jobs have finished, it raises the errors of `jobs`, and `RuntimeError` if too many threads stay stuck or
         children cannot start. `SystemExit` from a handler on a thread retries its job, and is raised too.
         """
+        from logmq.api.worker.entry import work  # noqa: PLC0415
         from logmq.api.worker.options import work_options  # noqa: PLC0415 - most programs only send and read
-        from logmq.api.worker.slots.threads import ThreadExecutor  # noqa: PLC0415
 
         options = work_options(
             [self],
@@ -325,12 +325,7 @@ class Topic(TopicHandle[T]):
             abandon_pools=abandon_pools,
             release=release,
         )
-        if processes is None:
-            ThreadExecutor(handler, options, self._runner).run()
-        else:
-            from logmq.api.worker.slots.process.parent import ProcessExecutor  # noqa: PLC0415
-
-            ProcessExecutor(handler, options, self._runner).run()
+        work(handler, options, self._runner)
 
     def jobs(
         self,

@@ -43,6 +43,12 @@ class Changes:
             await self.wait()
 
 
+def resolve(future: asyncio.Future[None]) -> None:
+    """End the wait for a future, unless that has been done."""
+    if not future.done():
+        future.set_result(None)
+
+
 def abandonable(task: asyncio.Task[T]) -> asyncio.Task[T]:
     """Mark a task that may still be pending after a bare `loop.close()`, which asyncio would otherwise log."""
     with suppress(AttributeError):

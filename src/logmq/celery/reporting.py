@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 import logmq
-from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.attempt import CONCLUDED, Attempt
 from logmq.api.kafka.retry import is_in_doubt, is_transient
 from logmq.celery.following import start_thread
 from logmq.diagnostics.log_relay import logger
@@ -77,7 +77,7 @@ class RunReporter:
         with self._lock:
             for _ in range(len(self._ended)):
                 attempt, run = self._ended.popleft()
-                if attempt.ack is None or not attempt.is_answered:
+                if attempt.ack is None or attempt.state is not CONCLUDED:
                     self._ended.append((attempt, run))
                 elif attempt.ack.outcome is Outcome.DONE and attempt.error is None:
                     self._acknowledged.append(run)

@@ -6,13 +6,14 @@ import asyncio
 import errno
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Literal, Protocol, TypeAlias
+from typing import Any, Literal, TypeAlias
 
 import click
 import msgspec
 
 from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.worker.signals import STOPPED_CODES
+from logmq.api.worker.slots.contract import SlotOwner
 from logmq.cli.job_command import JobCommand, Result, environment_of
 from logmq.cli.standard_output import is_output_closed
 from logmq.errors import InvalidJobRequest, MessageTooLarge, StartupError
@@ -26,23 +27,6 @@ REJECT_CODE = 65
 """EX_DATAERR of sysexits.h: the input is wrong, so another attempt would not help."""
 _NOT_RUNNABLE_CODES = (126, 127)
 """With these, shells and `env` report a program that is not executable or does not exist."""
-
-
-class Worker(Protocol):
-    """What hands out the jobs."""
-
-    @property
-    def is_aborted(self) -> bool:
-        """Whether a second signal has told it to stop the commands."""
-        ...
-
-    def is_stopping(self) -> bool:
-        """Whether it takes no more jobs."""
-        ...
-
-    def fail(self, error: BaseException) -> object:
-        """Stop, and end with this error."""
-        ...
 
 
 class JobAttempts:
@@ -67,12 +51,11 @@ class JobAttempts:
     async def run(
         self,
         job: AsyncJob[Any],
-        worker: Worker,
+        worker: SlotOwner,
         stop: asyncio.Future[None],
         on_start: Callable[[], None],
-        lock_error: Callable[[], Exception | None],
     ) -> None:
-        """Run the command until it exits or `stop` is done. `lock_error` tells why the job is no longer held, if so.
+        """Run the command until it exits or `stop` is done.
 
         Raises: StartupError, and what the job's methods raise.
         """
@@ -91,12 +74,12 @@ class JobAttempts:
             worker.fail(StartupError(f"stopped, because {result} means that the command cannot find or run a program"))
         if job.is_cancelled:  # giving it back finishes it
             say(f"job {job.id} was cancelled")
-        elif result.was_stopped and lock_error() is not None:
-            say(f"job {job.id} was stopped: {lock_error()}")
+        elif result.was_stopped and (lock_error := job._attempt.error) is not None:
+            say(f"job {job.id} was stopped: {lock_error}")
         else:
             await self._acknowledge(job, worker, result, monotonic() - began_s)
 
-    async def _acknowledge(self, job: AsyncJob[Any], worker: Worker, result: Result, took_s: float) -> None:
+    async def _acknowledge(self, job: AsyncJob[Any], worker: SlotOwner, result: Result, took_s: float) -> None:
         if result.was_stopped:
             how = f"timed out after {self._time_limit_s:g}s"
             was_interrupted = worker.is_aborted

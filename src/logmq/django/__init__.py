@@ -1,7 +1,7 @@
 """LogMQ in a Django project: a client for `@mq.task`, and a backend for `django.tasks`. docs/django.md is the manual.
 
 The worker, its flags, schedules and reloading are those of api/task_queue/. Any worker looks after Django's
-connections: see api/work/django/. Here is the rest of what is Django's:
+connections: see api/worker/databases/. Here is the rest of what is Django's:
 
 client.py          `mq`, which the setting `LOGMQ` configures
 management/        the command `logmq_worker`, for either
@@ -17,9 +17,8 @@ messages.py        the JSON of a task and of its result
 store.py           the topics that hold them
 job_keys.py        what earlier releases need there in order to find the job of a task
 worker.py          plans its worker
-attempt.py         one attempt at a task, in the worker
+attempt.py         stores the result of an attempt, and sends Django's signals
 environment.py     logging and the project's set-up in the worker
-event_loop.py      the event loop of its async tasks
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""One attempt at a task, in the worker: calls it, stores its result, and sends Django's signals.
+"""The worker's handler for `django.tasks`: finds a job's task, stores its result, and sends Django's signals.
 
 The result is stored before the job is acknowledged. A worker that dies in between leaves a job whose result is
 SUCCESSFUL, which is then not run again.
@@ -6,21 +6,17 @@ SUCCESSFUL, which is then not run again.
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
-import sys
 import threading
 import traceback
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
-from itertools import dropwhile
 from math import inf
-from types import FrameType
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, TypeVar
 
-from asgiref.sync import async_to_sync, iscoroutinefunction
+from asgiref.sync import iscoroutinefunction
 from django.db import connections
 from django.tasks import TaskContext, task_backends
 from django.tasks.exceptions import InvalidTask
@@ -35,17 +31,14 @@ from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.task_queue.deployments import can_snooze, next_delay_s
 from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.worker.databases.django.connections import ending_its_transactions
-from logmq.api.worker.runner import reporting
-from logmq.api.worker.slots.process.child import JobRunner
-from logmq.api.worker.slots.process.interrupts import JobInterrupted, Reaction
-from logmq.api.worker.slots.threads import ThreadExecutor, TimeoutHooks
-from logmq.api.worker.stacks import Stack, task_stack, thread_stack, with_stack
+from logmq.api.worker.runner import host_of, reporting
+from logmq.api.worker.shared_loop.call import SharedLoopCall
+from logmq.api.worker.shared_loop.loops import Caller, LoopOptions
+from logmq.api.worker.signals import is_due_to_signal
 from logmq.diagnostics.log_relay import logger
 from logmq.django.backend import TaskBackend, django_time
-from logmq.django.event_loop import Caller, LoopOptions, Router
 from logmq.django.lookup import check_arguments, import_task
 from logmq.django.messages import Call, Failure, Result, decode
-from logmq.runtime.threads import gevent_monkey
 from logmq.wire.retries import RetryPolicy, retry_after
 
 T = TypeVar("T")
@@ -59,10 +52,6 @@ _ERRORS_MAX = 10
 """A result keeps the ends of its last tracebacks only, so that it stays within the size limit of a message."""
 _UNSTORABLE = (logmq.MessageTooLarge, TypeError, ValueError, RecursionError)
 """What storing a result raises if its return value is too large, or cannot be JSON."""
-_CANCEL_CHECK_S = 0.1
-"""How often the event loop of an async task checks whether to cancel it."""
-_BRIDGE_PACKAGES = ("asgiref", "threading")
-"""An async task's thread waits in these, and runs the functions of `sync_to_async` from there."""
 
 
 @dataclass
@@ -92,13 +81,14 @@ class TaskRunner:
         translation.deactivate()  # as in a request, whatever an earlier task has left on this thread
         timezone.deactivate()
         if not _leave_to_other_workers(backend, job, call):
-            _Attempt(backend, self, job, replace(earlier, call=call)).run()
+            adapter = _Adapter(backend, self, job, replace(earlier, call=call))
+            SharedLoopCall(job, Caller(call.task, self.loop_options), adapter).run()
 
     def untimed(self, job: logmq.Job[bytes]) -> AbstractContextManager[None]:
         """A block that waits for the broker, so that an outage does not make a task exceed its time limit."""
         if self.time_limit_s == inf:
             return nullcontext()
-        return _host_of(job).untimed(job._attempt)
+        return host_of(job).untimed(job._attempt)
 
     def on_killed(self, job: logmq.Job[bytes], error: BaseException) -> None:
         """In the parent, store that a task's process has crashed or had to be killed."""
@@ -108,15 +98,9 @@ class TaskRunner:
             result = backend._store.load(call.id)
             # Unless it has started, the import of its module may be what crashed, and would crash the parent too.
             if result is not None and result.status == "RUNNING":
-                _Attempt(backend, self, job, result).fail_in_parent(error)
+                _Adapter(backend, self, job, result).fail_in_parent(error)
         finally:
             connections.close_all()
-
-
-def _host_of(job: logmq.Job[bytes]) -> ThreadExecutor | JobRunner:
-    """What runs a job in this process."""
-    handle = job._handle
-    return handle if isinstance(handle, JobRunner) else cast(ThreadExecutor, handle.executor)
 
 
 def _leave_to_other_workers(backend: TaskBackend, job: logmq.Job[bytes], call: Call) -> bool:
@@ -168,29 +152,12 @@ def _despite_outages(call: Callable[[], T]) -> T:
             return call()
 
 
-def _package_of(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__")).partition(".")[0]
-
-
-class _AsyncCall(NamedTuple):
-    """An async task that has started."""
-
-    task: asyncio.Task[Any]
-    thread_id: int
-    frame: FrameType
-
-    def blocking_stack(self) -> Stack:
-        """Where it is if it occupies the event loop; empty otherwise."""
-        return thread_stack(self.thread_id, self.frame)
-
-
-class _Attempt:
-    """Ends either on the task's thread, or on another one when the worker's time limit is reached."""
+class _Adapter:
+    """Keeps the result of one attempt up to date. It is the `Adapter` of a `SharedLoopCall`."""
 
     def __init__(self, backend: TaskBackend, runner: TaskRunner, job: logmq.Job[bytes], result: Result) -> None:
         self._backend = backend
         self._runner = runner
-        self._host = _host_of(job)
         self._job = job
         self._result = result
         self._task = backend._task_of(result.call)
@@ -198,51 +165,56 @@ class _Attempt:
         """Only for the task's own failures. Those of the worker, as when it cannot store a result, have the group's."""
         self._is_in_parent = False
         self._thread_id = threading.get_ident()
-        self._caller = Caller(result.call.task, runner.loop_options)
-        self._calling_frame: FrameType | None = None
-        self._async_call: _AsyncCall | None = None
-        self._is_over = False
-        self._ending = threading.Lock()
-        """Guards `_is_over`. A timeout holds it until the job has its outcome, or the job could count as done."""
 
-    def run(self) -> None:
-        if gevent_monkey() is not None:  # all greenlets would see a running loop, and Django would refuse their queries
-            self._run()
-        else:
-            Router.of_this_process().call(self._caller, self._run)
+    def prepare(self) -> None:
+        now = timezone.now()
+        result = self._result
+        result.status = "RUNNING"
+        result.started_at = result.started_at or now
+        result.last_attempted_at = now
+        result.finished_at = None
+        result.worker_ids.append(self._runner.worker_id)
+        result.job_id = self._job.id
+        self._save(result)
+        if result.call.run_after is not None:
+            self._ask_broker(partial(self._backend._store.forget_deferred, result.call.id))
 
-    def _run(self) -> None:
-        host = self._host
+    def call(self, call: SharedLoopCall) -> object:
+        with ending_its_transactions():  # before a success is stored
+            task_result = self._backend._task_result(self._result, self._task)
+            task_started.send(type(self._backend), task_result=task_result)
+            context = [TaskContext(task_result=task_result)] if self._task.takes_context else []
+            is_async = iscoroutinefunction(self._task.func)
+            function = self._task.acall if is_async else self._task.call
+            value = call.invoke(partial(function, *context, *task_result.args, **task_result.kwargs), is_async=is_async)
+            return encode_returned(normalize_json, value)
+
+    def on_returned(self, value: Any) -> None:
+        result = replace(self._result, status="SUCCESSFUL", finished_at=timezone.now(), return_value=value)
         try:
-            self._start()
-            if isinstance(host, ThreadExecutor):
-                host.on_timeout(self._job, TimeoutHooks(self._caller.take_held_up_s, self._time_out))
-            else:
-                host.interrupts.react = self._react
-            with ending_its_transactions():  # before a success is stored
-                value = self._call()
-        except KeyboardInterrupt:
-            raise
-        except BaseException as error:  # as in Django's own backend, SystemExit only fails the task
-            if isinstance(host, JobRunner) and host.interrupts.received is not None:
-                self._end_interrupted(host.interrupts.failure())
-            elif self._may_end(was_cancelled=isinstance(error, asyncio.CancelledError)):
-                self._fail_with(error, may_release=True)
+            self._save(result)
+        except _UNSTORABLE as error:
+            self._fail_with(error)
         else:
-            if self._may_end():
-                self._succeed(value)
+            self._announce(result)
 
-    def _react(self, own_stack: Stack) -> Reaction:
-        """In a child process, cancel an async task at an interruption. Other code gets the exception."""
-        stack = self._stack(own_stack)
-        if (call := self._async_call) is None or call.task.done():
-            return Reaction(stack, is_cancelled=False)
-        call.task.get_loop().call_soon_threadsafe(call.task.cancel)
-        return Reaction(stack, is_cancelled=not (call.blocking_stack() or self._own_calls(own_stack)))
+    def on_raised(self, error: BaseException) -> None:
+        self._fail_with(error, may_release=True)
 
-    def _end_interrupted(self, failure: BaseException) -> None:
-        if not isinstance(failure, JobInterrupted):  # otherwise the job is released
-            self._fail_from_outside(failure, is_reported=True)
+    def on_interrupted(self, error: BaseException) -> None:
+        self._fail_from_outside(error, is_reported=True)
+
+    def on_timed_out(self, error: Exception, *, was_held_up: bool) -> None:
+        if was_held_up:
+            self._policy = RetryPolicy(self._job.max_attempts)
+        try:
+            with suppress(logmq.JobFinished, logmq.ClientClosed):  # the worker has stopped, or has retried the job
+                self._fail_from_outside(error)
+        finally:
+            connections.close_all()  # those that receivers have opened on this thread
+
+    def report_late_end(self) -> None:
+        _log.warning("task %s ended after its time limit, so its outcome is ignored", self._result.call.id)
 
     def fail_in_parent(self, error: BaseException) -> None:
         self._is_in_parent = True
@@ -258,77 +230,12 @@ class _Attempt:
         except BaseException:
             self._fail_with(error.with_traceback(stack), is_reported=is_reported)
 
-    def _is_given_up(self) -> bool:
-        """Whether its job was released, retried or cancelled. A child process is interrupted instead."""
-        if not isinstance(self._host, ThreadExecutor):
-            return False
-        return self._host.has_given_up(self._job) or self._job.is_cancelled
-
-    def _start(self) -> None:
-        now = timezone.now()
-        result = self._result
-        result.status = "RUNNING"
-        result.started_at = result.started_at or now
-        result.last_attempted_at = now
-        result.finished_at = None
-        result.worker_ids.append(self._runner.worker_id)
-        result.job_id = self._job.id
-        self._save(result)
-        if result.call.run_after is not None:
-            self._ask_broker(partial(self._backend._store.forget_deferred, result.call.id))
-
-    def _call(self) -> Any:
-        task_result = self._backend._task_result(self._result, self._task)
-        task_started.send(type(self._backend), task_result=task_result)
-        context = [TaskContext(task_result=task_result)] if self._task.takes_context else []
-        args = [*context, *task_result.args]
-        kwargs = task_result.kwargs
-        self._calling_frame = sys._getframe()
-        if iscoroutinefunction(self._task.func):
-            value = async_to_sync(self._call_async)(partial(self._task.acall, *args, **kwargs))
-        else:
-            value = self._task.call(*args, **kwargs)
-        return encode_returned(normalize_json, value)
-
-    async def _call_async(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Cancel the call at the time limit, or when its job is released or cancelled."""
-
-        def cancel_if_over() -> None:
-            if self._is_over or self._is_given_up():
-                task.cancel()
-            elif not task.done():
-                task.get_loop().call_later(_CANCEL_CHECK_S, cancel_if_over)
-
-        if self._is_over:  # another task has blocked the event loop for all of this one's time
-            raise asyncio.CancelledError
-        task = cast("asyncio.Task[Any]", asyncio.current_task())
-        self._async_call = _AsyncCall(task, threading.get_ident(), sys._getframe())
-        task.get_loop().call_later(_CANCEL_CHECK_S, cancel_if_over)
-        return await call()
-
-    def _may_end(self, *, was_cancelled: bool = False) -> bool:
-        with self._ending:
-            has_timed_out = self._is_over
-            self._is_over = True
-        if has_timed_out and not was_cancelled:
-            _log.warning("task %s ended after its time limit, so its outcome is ignored", self._result.call.id)
-        return not has_timed_out
-
-    def _succeed(self, value: Any) -> None:
-        result = replace(self._result, status="SUCCESSFUL", finished_at=timezone.now(), return_value=value)
-        try:
-            self._save(result)
-        except _UNSTORABLE as error:
-            self._fail_with(error)
-        else:
-            self._announce(result)
-
     def _fail_with(self, error: BaseException, *, may_release: bool = False, is_reported: bool = False) -> None:
         """Call this while the exception is being handled: Django logs it from its signal.
 
         `is_reported` makes an event in Sentry even if the task is retried.
         """
-        if self._is_given_up():
+        if self._job._attempt.is_unwanted and not self._is_in_parent:
             return
         if (shown := printable(error)) is not error:
             self._fail_from_outside(shown, is_reported=is_reported)
@@ -336,7 +243,7 @@ class _Attempt:
         job = self._job
         result = self._result
         is_last = retry_after(job.attempt, self._policy) is None
-        if is_last and may_release and self._host.is_due_to_signal(error):
+        if is_last and may_release and is_due_to_signal(error, lambda: host_of(job).was_signalled):
             self._release(error)
             return
         result.errors = [*result.errors, _failure_of(error)][-_ERRORS_MAX:]
@@ -368,33 +275,6 @@ class _Attempt:
         call = self._result.call
         message = "task %s (%s) failed because its worker was being stopped, so it runs again"
         _log.warning(message, call.id, call.task, exc_info=error)
-
-    def _stack(self, own_stack: Stack) -> Stack:
-        """Where the task is, given the stack of its thread. For an async task, that only runs `sync_to_async`."""
-        if (call := self._async_call) is None:
-            return self._own_calls(own_stack)
-        return call.blocking_stack() or [*task_stack(call.task), *self._own_calls(own_stack)]
-
-    def _own_calls(self, own_stack: Stack) -> Stack:
-        """The task's code in the stack of its thread."""
-        from_call = list(dropwhile(lambda place: place.frame is not self._calling_frame, own_stack))
-        return list(dropwhile(lambda place: _package_of(place.frame) in _BRIDGE_PACKAGES, from_call[1:]))
-
-    def _time_out(self, error: Exception, own_stack: Stack) -> None:
-        stack = self._stack(own_stack)
-        loop = self._caller.loop
-        with self._ending, observing.job_scope(self._job._attempt):
-            if self._is_over:
-                return
-            self._is_over = True
-            if loop is not None and loop.replace_if_blocked() and loop.is_blocked_for(self._caller):
-                error = type(error)(f"{error} while another one blocked the event loop")
-                self._policy = RetryPolicy(self._job.max_attempts)
-            try:
-                with suppress(logmq.JobFinished, logmq.ClientClosed):  # the worker has stopped, or has retried the job
-                    self._fail_from_outside(with_stack(error, stack))
-            finally:
-                connections.close_all()  # those that receivers have opened on this thread
 
     def _save(self, result: Result) -> None:
         self._ask_broker(partial(self._backend._store.save, result))

@@ -14,9 +14,9 @@ from django.utils.log import AdminEmailHandler
 from django.utils.module_loading import import_string
 
 from logmq.api.worker.contexts import LifespanTask, living
+from logmq.api.worker.shared_loop.loops import Router
 from logmq.diagnostics.log_format import escape_record
 from logmq.diagnostics.log_relay import logger as relayed_logger
-from logmq.django.event_loop import Router
 
 _log = relayed_logger("logmq.django")
 

@@ -13,11 +13,11 @@ from django.utils.module_loading import import_string
 from logmq.api.task_queue.command import flag_name, work_arguments
 from logmq.api.task_queue.worker import Work, task_work_options
 from logmq.api.worker.contexts import Lifespan
+from logmq.api.worker.shared_loop.loops import LoopOptions
 from logmq.django.attempt import CLEAN_UP_S, TaskRunner
 from logmq.django.backend import TaskBackend
 from logmq.django.declared import Declarations
 from logmq.django.environment import project_lifespan, set_up_django
-from logmq.django.event_loop import LoopOptions
 from logmq.errors import LogMQError
 
 if TYPE_CHECKING:

@@ -9,9 +9,10 @@ from typing import Any
 from opentelemetry import trace
 from opentelemetry.instrumentation.utils import is_instrumentation_enabled
 
-from logmq.api.hooks import JobHooks, Received, SendCall
+from logmq.api.hooks import Received, SendCall
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import HeldJob
+from logmq.api.jobs.hooks import JobHooks
 from logmq.opentelemetry.processing import Processing, record_killed_job
 from logmq.opentelemetry.sending import producing
 

@@ -10,6 +10,7 @@ from opentelemetry.instrumentation.instrumentor import BaseInstrumentor  # type:
 
 import logmq
 from logmq.api import hooks
+from logmq.api.jobs import observing
 from logmq.opentelemetry.hooks import JobTracing, MessageTracing
 
 
@@ -27,7 +28,9 @@ class LogMQInstrumentor(BaseInstrumentor):  # type: ignore[misc]
 
     def _instrument(self, tracer_provider: trace.TracerProvider | None = None, **_: Any) -> None:
         tracer = trace.get_tracer("logmq", logmq.__version__, tracer_provider)
-        hooks.install(MessageTracing(tracer), JobTracing(tracer, tracer_provider))
+        hooks.install(MessageTracing(tracer))
+        observing.install(JobTracing(tracer, tracer_provider))
 
     def _uninstrument(self, **_: Any) -> None:
-        hooks.uninstall()
+        hooks.install(None)
+        observing.install()

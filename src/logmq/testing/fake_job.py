@@ -119,7 +119,7 @@ class _Handle(JobHandle):
         self._fake = fake
 
     def submit(self, attempt: Attempt) -> None:
-        attempt.is_answered = True
+        attempt.conclude(None)
 
     acknowledge = submit
 

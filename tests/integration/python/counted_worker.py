@@ -18,8 +18,8 @@ from tests.support.steps import Steps
 import logmq
 from logmq.api.kafka.link import KafkaLink
 from logmq.api.session.runner import SessionThread, _ThreadSignal
-from logmq.api.worker.dispatcher import Dispatcher
-from logmq.api.worker.slots.process.child import JobRunner
+from logmq.api.worker.machine import Machine
+from logmq.api.worker.slots.process.child import Child
 from logmq.api.worker.slots.process.orphans import Guard
 from logmq.api.worker.slots.process.parent import _Child
 
@@ -32,7 +32,7 @@ STEPS = {
     asyncio.BaseEventLoop.call_soon_threadsafe: "thread hops",
     asyncio.create_task: "tasks",
     _Child.send: "pipe writes",
-    JobRunner._send: "pipe writes",
+    Child._send: "pipe writes",
     Guard._tell: "pipe writes",
 }
 
@@ -43,7 +43,7 @@ mq = logmq.Client(ADDRESS, application=KIND)
 
 
 def profile(frame, event, called) -> None:
-    if event == "call" and frame.f_code is Dispatcher._start.__code__:
+    if event == "call" and frame.f_code is Machine._start.__code__:
         at_starts.append(steps.counts.copy())
         if len(at_starts) == JOB_COUNT:
             stop.set()

@@ -15,7 +15,7 @@ from tests.integration.python.test_work import Gate, working
 from tests.support.waiting import until
 
 import logmq
-from logmq.api.jobs import stream
+from logmq.api.worker.sources import stream
 from logmq.protocols.kafka.api import OWN_APIS
 from logmq.testing import Broker
 from logmq.wire.job_messages import STREAM_JOBS

@@ -127,8 +127,8 @@ def test_no_child_inherits_what_the_relay_of_an_outbox_opens(broker: Broker, nam
 
 
 EARLIER_RELEASES = {
-    "parent": "processes.READS_TUPLES = None; del processes.ProcessExecutor._on_succeeded",
-    "child": "child.READS_TUPLES = 'nothing'; del child.hold_of",
+    "parent": "processes.READS_TUPLES = None; del processes.ProcessSlots._on_succeeded",
+    "child": "child.READS_TUPLES = 'nothing'; del processes.ProcessSlots._on_succeeded",
 }
 
 

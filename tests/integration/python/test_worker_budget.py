@@ -38,7 +38,7 @@ BUDGETS = {
         "worker: tasks": 0,
         "worker: pipe writes": 3,
         "worker: encodings": 6,
-        "worker: calls": 150,
+        "worker: calls": 134,
         "child: pipe writes": 1,
         "child: encodings": 4,
         "child: calls": 63,

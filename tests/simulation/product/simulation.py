@@ -34,7 +34,7 @@ from tests.simulation.product.repeatability import repeatable
 import logmq
 from logmq.api.session.runner import SessionThread
 from logmq.api.task_queue.worker import plan_work
-from logmq.api.worker.tasks import TaskExecutor
+from logmq.api.worker.entry import work_on_loop
 from logmq.config import Config
 from logmq.runtime.sources import RANDOM, on_this_thread
 
@@ -96,7 +96,7 @@ class Simulation:
         return client
 
     async def work(self, mq: logmq.AsyncClient, queues: Iterable[str] | None = None, **options: Any) -> None:
-        """`mq.work`, with its dispatcher on this event loop, and without the threads for schedules and outboxes."""
+        """`mq.work`, with its driver on this event loop, and without the threads for schedules and outboxes."""
         work = plan_work(mq._tasks, None, None, queues, {"name": current_party().name, **options})
         for handler in work.event_handlers:
             await handler.prepare(mq._session())
@@ -107,7 +107,7 @@ class Simulation:
             if (running := work.handler(job)) is not None:
                 await running
 
-        await TaskExecutor(run_task, work.options_in(mq._session()), mq._session).run()
+        await work_on_loop(run_task, work.options_in(mq._session()), mq._session)
 
     async def http(self, method: str, target: str, body: Any = None) -> Response:
         """Make a request to any of the brokers, on a connection of its own. Raises: ConnectionError."""
@@ -165,7 +165,7 @@ def simulate(
             await simulation.party("test").start(main(simulation))
 
     RANDOM.seed(random.random())
-    deaf_workers = patch("logmq.api.worker.tasks.listening_for_signals", nullcontext)  # Ctrl-C is for the test
+    deaf_workers = patch("logmq.api.worker.entry.listening_for_signals", nullcontext)  # Ctrl-C is for the test
     no_threads = patch.object(
         SessionThread, "__init__", on_this_thread(_refuse_thread, otherwise=SessionThread.__init__)
     )

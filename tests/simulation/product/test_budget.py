@@ -134,7 +134,7 @@ async def test_two_slots_that_expect_each_other_share_their_commits(simulation: 
 
     async def handle(job: logmq.AsyncJob[bytes]) -> None:
         worker = job._handle.worker
-        worker.expects_outcome = lambda: any(hold.ack is None for hold in worker.state.held)
+        job._handle.host.expects_outcome = lambda: any(hold.ack is None for hold in worker.state.held)
         await asyncio.sleep(0.0015 if job.offset == 1 else 0.0002)
 
     topic = simulation.client().topic("t")

@@ -10,9 +10,9 @@ from tests.simulation.product.brokers import PORT
 from tests.simulation.product.simulation import Simulation, on_a_cluster, on_one_broker
 
 import logmq
-from logmq.api.jobs.stream import JobStream
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
+from logmq.api.worker.sources.stream import JobStream
 from logmq.client.address import Address
 from logmq.wire.job_messages import JobsRequest
 from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest

@@ -5,18 +5,21 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from types import SimpleNamespace
 from typing import Any
 
 from tests.simulation.network import End, Socket
 from tests.support.security import no_security
 from tests.unit.broker.queues.rig import SingleRig
 
-from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.attempt import SUBMITTED, Attempt
+from logmq.api.jobs.handles import WorkerHandle
 from logmq.api.jobs.locks import LockKeeper
-from logmq.api.jobs.state import WorkPlan
 from logmq.api.jobs.worker import JobWorker
+from logmq.api.jobs.worker_state import WorkPlan
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
+from logmq.api.worker.sources.kafka import KafkaSource
 from logmq.client.address import Address
 from logmq.protocols.kafka.connection import KafkaConnection
 from logmq.protocols.kafka.context import KafkaContext
@@ -111,19 +114,42 @@ async def connected(rig: SingleRig) -> AsyncIterator[Network]:
     yield network
 
 
+class _Handle(WorkerHandle):
+    def submit(self, attempt: Attempt) -> None:
+        self.worker.submit(attempt)
+
+    acknowledge = submit
+
+    def __del__(self) -> None:
+        """The loop has ended by then."""
+
+
+def source_of(worker: JobWorker) -> KafkaSource:
+    return KafkaSource(_Handle(worker, asyncio.get_running_loop().call_soon, raise_errors=False))
+
+
 def supply(worker: JobWorker, concurrency: int, start: Callable[[Attempt], object]) -> asyncio.Task[None]:
     """Keep the slots of a worker filled from a stream, as `work` does."""
+    source = source_of(worker)
     running: set[Attempt] = set()
 
-    def free_count() -> int:
-        running.difference_update([attempt for attempt in running if attempt.is_submitted])
-        return concurrency - len(running)
+    def step() -> None:
+        running.difference_update([attempt for attempt in running if attempt.state >= SUBMITTED])
+        source.set_credit(concurrency - len(running))
 
-    def advance() -> None:
-        while (attempt := worker.state.next_in_buffer()) is not None:
+    def on_delivered(attempts: list[Attempt]) -> None:
+        for attempt in attempts:
             running.add(attempt)
             start(attempt)
-        worker.capacity_changed()
+        step()
 
-    worker.on_change = advance
-    return asyncio.ensure_future(worker.supply(free_count, is_endless=True))
+    def submit(attempt: Attempt) -> None:
+        JobWorker.submit(worker, attempt)
+        step()
+
+    worker.submit = submit
+    source.attach(
+        SimpleNamespace(on_delivered=on_delivered, on_cancelled=id, on_closed=bool, step=step, expects_outcome=bool)
+    )
+    step()
+    return asyncio.ensure_future(source.supply(outlasts_outages=True))

@@ -11,8 +11,8 @@ from tests.simulation.queues.test_prefetch import LOCK_S, freeze, running
 from tests.simulation.queues.workers import Worker
 from tests.unit.broker.queues.rig import SingleRig, on_one_broker
 
-from logmq.api.jobs import absence, stream
 from logmq.api.worker import prefetched
+from logmq.api.worker.sources import absence, stream
 
 Patch = pytest.MonkeyPatch
 
@@ -52,7 +52,7 @@ async def test_a_worker_that_lets_a_lock_expire_gets_no_jobs_until_it_is_heard_f
         await asyncio.sleep(0.5)
         network.on_request = lambda _: False
         network.cluster.watchdog.watch = lambda _: None
-        worker.dispatcher.suspend_time_limit(worker.started[0])
+        worker.driver.on_timed(worker.started[0], is_timed=False)
         await asyncio.sleep(6.5)
         assert (worker.offsets, await running(rig)) == ([0], [])
 

@@ -9,7 +9,7 @@ from tests.simulation.queues.connections import connected, supply
 from tests.unit.broker.queues.rig import GROUP, TOPIC, SingleRig, on_one_broker
 
 from logmq.api.jobs.attempt import Attempt
-from logmq.api.jobs.state import WorkPlan
+from logmq.api.jobs.worker_state import WorkPlan
 from logmq.protocols.kafka.handlers import jobs as handlers
 from logmq.wire.jobs import JobId, JobState, Outcome
 
@@ -42,7 +42,7 @@ async def test_the_own_time_limit_of_a_job_frees_it_from_a_frozen_worker(rig: Si
             supply(worker, 3, freeze)
         else:
             for attempt in await worker.take([TOPIC], 3, 0):
-                attempt.deadline_s = rig.clock.monotonic() + worker.plan.time_limit_of(attempt)
+                attempt.renewed_until_s = rig.clock.monotonic() + worker.plan.time_limit_of(attempt)
             await asyncio.sleep(LOCK_S / 2 if way == "renewed" else 0)
             freeze()
 

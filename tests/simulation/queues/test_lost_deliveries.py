@@ -9,8 +9,8 @@ from tests.simulation.queues.connections import Network, connected, supply
 from tests.unit.broker.queues.rig import GROUP, TOPIC, SingleRig, on_one_broker
 
 from logmq.api.jobs.attempt import Attempt
-from logmq.api.jobs.state import WorkPlan
 from logmq.api.jobs.worker import JobWorker
+from logmq.api.jobs.worker_state import WorkPlan
 from logmq.wire.job_messages import STREAM_JOBS, TAKE_JOBS
 from logmq.wire.jobs import Outcome
 

@@ -14,11 +14,11 @@ from tests.simulation.queues.connections import Network, connected, supply
 from tests.simulation.seeds import more_at_length
 from tests.unit.broker.queues.rig import GROUP, TOPIC, SingleRig, on_one_broker
 
-from logmq.api.jobs import state
-from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs import worker_state as state
+from logmq.api.jobs.attempt import CONCLUDED, Attempt
 from logmq.api.jobs.direct import DirectTaskWorker
-from logmq.api.jobs.state import WorkerState, WorkPlan
 from logmq.api.jobs.worker import JobWorker
+from logmq.api.jobs.worker_state import WorkerState, WorkPlan
 from logmq.broker.queues.core import queue
 from logmq.broker.queues.operations import workers
 from logmq.errors import InvalidJobRequest
@@ -67,7 +67,7 @@ async def finish_all(worker: JobWorker, way: str, results: list[bytes | None]) -
 
     direct = DirectTaskWorker(worker, asyncio.get_running_loop().call_soon)
     for attempt, result in zip(attempts, results, strict=True):
-        attempt.deadline_s = asyncio.get_running_loop().time() + worker.plan.time_limit_s
+        attempt.renewed_until_s = asyncio.get_running_loop().time() + worker.plan.time_limit_s
         if way == "direct":
             await direct.acknowledge(done(attempt, result))
         else:
@@ -231,7 +231,7 @@ async def campaign(rig: SingleRig, random: Random) -> None:
         await asyncio.sleep(40)
 
         assert await rig.counts() == (0, 0, 0, 0)
-        assert all(attempt.is_answered for attempt in attempts)
+        assert all(attempt.state is CONCLUDED for attempt in attempts)
         confirmed = [attempt for attempt in attempts if attempt.ack.outcome is Outcome.DONE and attempt.error is None]
         results = {attempt.record.offset: attempt.result for attempt in confirmed}
         assert {job.id.offset: job.result for job in await reports(rig, count)} == results

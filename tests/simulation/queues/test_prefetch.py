@@ -10,7 +10,7 @@ from tests.simulation.queues.workers import Worker
 from tests.unit.broker.queues.rig import GROUP, TOPIC, SingleRig, on_one_broker
 
 from logmq.api.jobs.attempt import Attempt
-from logmq.api.worker import prefetched
+from logmq.api.worker import machine, prefetched
 from logmq.wire.jobs import JobId, JobState
 
 LOCK_S = 3
@@ -97,13 +97,13 @@ async def test_the_broker_counts_a_time_limit_from_the_start_of_the_job(
 async def test_a_worker_whose_event_loop_is_blocked_loses_its_prefetched_jobs(
     rig: SingleRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Another thread goes on renewing locks, but the dispatcher's timers do not run. The jobs do not start later."""
+    """Another thread goes on renewing locks, but the driver's timers do not run. The jobs do not start later."""
 
     def block(attempt: Attempt) -> None:
-        worker.dispatcher.suspend_time_limit(attempt)
-        attempt.deadline_s = rig.clock.monotonic() + 10
+        worker.driver.on_timed(attempt, is_timed=False)
+        attempt.renewed_until_s = rig.clock.monotonic() + 10
 
-    monkeypatch.setattr(prefetched, "_REFRESH_S", 3600)
+    monkeypatch.setattr(machine, "_REFRESH_S", 3600)
     await rig.create()
     await rig.configure(share_delivery_count_limit=1)
     await rig.send(b"100", b"0")

@@ -1,4 +1,4 @@
-"""The dispatcher of `work` in virtual time, with jobs that only take time."""
+"""The driver of `work` in virtual time, with jobs that only take time."""
 
 from __future__ import annotations
 
@@ -6,31 +6,22 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from tests.simulation.queues.connections import Network
+from tests.simulation.queues.connections import Network, source_of
 from tests.unit.broker.queues.rig import GROUP, TOPIC
 
 from logmq.api.jobs.attempt import Attempt
-from logmq.api.jobs.handles import WorkerHandle
-from logmq.api.worker.dispatcher import Dispatcher, Executor
+from logmq.api.worker.driver import Driver
 from logmq.api.worker.options import work_options
 from logmq.api.worker.rules import JobRules
+from logmq.api.worker.slots.contract import Slots
 from logmq.wire.jobs import Outcome
 
 
-class _Handle(WorkerHandle):
-    def submit(self, attempt: Attempt) -> None:
-        self.worker.submit(attempt)
-
-    acknowledge = submit
-
-    def __del__(self) -> None:
-        """The loop has ended by then."""
-
-
-class Worker(Executor):
+class Worker(Slots):
     """A job's value is its duration in seconds. A space and its own time limit may follow."""
 
     def __init__(self, network: Network, group: str = GROUP, **arguments: Any) -> None:
+        super().__init__()
         self.started: list[Attempt] = []
         self.on_start: Callable[[Attempt], object] = id
         self._stop = asyncio.Event()
@@ -40,29 +31,31 @@ class Worker(Executor):
         self._loop = asyncio.get_running_loop()
         self._timers: dict[Attempt, asyncio.TimerHandle] = {}
         self.job_worker = network.worker(plan)
-        self.dispatcher = Dispatcher(
-            [_Handle(self.job_worker, self._loop.call_soon, raise_errors=False)], options, self
-        )
-        self._running = asyncio.ensure_future(self.dispatcher.run())
+        self.driver = Driver(options, [source_of(self.job_worker)], lambda _: self)
+        self._running = asyncio.ensure_future(self.driver.run())
 
     @property
     def offsets(self) -> list[int]:
         return [attempt.record.offset for attempt in self.started]
 
-    def start(self, attempt: Attempt) -> None:
+    def start(self, attempt: Attempt, rules: JobRules) -> None:
         self.started.append(attempt)
-        self.dispatcher.start_time_limit(attempt)
         self._timers[attempt] = self._loop.call_later(float(attempt.record.value.split()[0]), self._end, attempt)
         self.on_start(attempt)
 
+    def interrupt(self, *_: object) -> None:
+        """The job goes on, as on a thread."""
+
+    abandon = interrupt
+
     def _end(self, attempt: Attempt) -> None:
         del self._timers[attempt]
-        self.dispatcher.finish(attempt.decide(Outcome.DONE))
+        self.driver.on_ended(attempt.decide(Outcome.DONE))
 
     async def stop(self) -> None:
         self._stop.set()
         await self._running
-        assert self.dispatcher.error is None
+        assert self.driver.error is None
 
 
 def _own_limit_s(attempt: Attempt) -> float | None:

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 from tests.support.clocks import MovedClock
 
-from logmq.django import event_loop
-from logmq.django.event_loop import Caller, LoopOptions, SharedLoop
+from logmq.api.worker.shared_loop import loops as event_loop
+from logmq.api.worker.shared_loop.loops import Caller, LoopOptions, SharedLoop
 
 
 @pytest.fixture

@@ -12,10 +12,11 @@ from logmq.api import hooks
 from logmq.api.admin.queues import JobReference, QueueAdmin
 from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds
 from logmq.api.job_reports import GivenState, JobInfo, JobRecord, QueueInfo, QueueSettings, SettingChanges
-from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.attempt import CONCLUDED, Attempt
 from logmq.api.jobs.direct import DirectTaskWorker
 from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
-from logmq.api.jobs.state import WorkPlan
+from logmq.api.jobs.worker_state import WorkPlan
+from logmq.api.jobs.workers import workers_of
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.session import ClientSession
 from logmq.client.errors import ClientClosed
@@ -34,7 +35,7 @@ class TaskHandle(WorkerHandle):
         self._client = session  # which keeps the client open
         self._loop = asyncio.get_running_loop()
         call_soon = partial(_call_soon, self._loop)
-        super().__init__(session().workers.new(plan, shares_loop=True), call_soon, raise_errors=raise_errors)
+        super().__init__(workers_of(session()).new(plan, shares_loop=True), call_soon, raise_errors=raise_errors)
         self.direct = DirectTaskWorker(self.worker, call_soon)
 
     def submit(self, attempt: Attempt) -> None:
@@ -56,7 +57,7 @@ class TaskHandle(WorkerHandle):
         """Send a job's outcome, and wait for the answer. Raises: as `JobWorker.confirm`."""
         if running_loop() is self._loop:
             await self.direct.acknowledge(attempt)
-        if not attempt.is_answered or attempt.error is not None:
+        if attempt.state is not CONCLUDED or attempt.error is not None:
             await self.worker.confirm(attempt)
 
 

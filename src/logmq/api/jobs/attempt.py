@@ -1,8 +1,17 @@
-"""One attempt at a job."""
+"""One attempt at a job, from its delivery until the broker has answered its outcome.
+
+    WAITING --end_wait--> RUNNING --submit--> SUBMITTED --conclude--> CONCLUDED
+
+It starts as RUNNING unless it was taken in advance. It may skip a state, but never goes back. Its outcome, `ack`, is
+chosen once, by whoever is first: the program, with `decide`, or the worker, with `give_up`.
+
+Several threads use an attempt without a lock. Each change is safe because the interpreter does not switch threads
+between reading and setting an attribute.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from enum import IntEnum
 from math import inf
 from typing import Any
 
@@ -11,15 +20,32 @@ from msgspec.structs import replace
 
 from logmq.api.record import Record
 from logmq.errors import LogMQError
+from logmq.runtime.clock import monotonic
 from logmq.runtime.sources import RANDOM
 from logmq.wire.job_records import identity_in
 from logmq.wire.jobs import Ack, Outcome
 from logmq.wire.retries import RetryPolicy, retry_after
 
 
-class Attempt(Struct, eq=False):
-    """One attempt at a job. The program's thread sets `ack` and `is_awaited`, and `WorkerState` notes its fate."""
+class State(IntEnum):
+    """How far an attempt has come. Its lock is renewed until it is concluded."""
 
+    WAITING = 0
+    """It waits for a slot, so its time limit has not begun."""
+    RUNNING = 1
+    SUBMITTED = 2
+    """Its outcome is sent in the background, and repeated if necessary."""
+    CONCLUDED = 3
+    """The broker has stored its outcome, or `error` says why not."""
+
+
+WAITING, RUNNING, SUBMITTED, CONCLUDED = State
+
+
+class Attempt(Struct, eq=False):
+    """See the module's docstring. The first attempt at a job has the `number` 1."""
+
+    # What the broker has delivered; see `Taken`.
     topic: str
     partition: int
     token: int
@@ -29,44 +55,43 @@ class Attempt(Struct, eq=False):
     is_plain: bool
     record: Record[Any]
     is_suspect: bool = False
-    """Whether the job may be what has killed its earlier workers."""
     result_size_max: int = 0
-    """See `Taken.result_size_max`."""
-    is_waiting: bool = False
-    """Whether the job waits for a slot, so that its time limit has not begun."""
+    group: str = ""
+
+    # The run.
+    state: State = RUNNING
+    policy: RetryPolicy | None = None
+    """That of the job's task. Without one, a failure is left to the broker, which knows only the group's."""
+    handler: str = ""
+    """The name of the declared handler that runs it, if it is an event."""
+    waited_until_s: float | None = None
+    """When it got a slot, if it had to wait. The broker cannot know that, so its outcome says how long it has run."""
     result: bytes | None = None
     progress: bytes | None = None
     """These two are JSON that the program has set."""
     is_cancelled: bool = False
-    deadline_s: float | None = None
-    """The monotonic time from which its lock is no longer renewed; None until its time limit starts."""
+
+    # The lock; see locks.py. The times are monotonic.
+    locked_until_s: float = inf
+    """Until when the broker has confirmed it."""
+    renewed_until_s: float | None = None
+    """From when it is no longer renewed. With None, the next renewal starts to count the time limit."""
+    error: LogMQError | None = None
+    """Why the broker has refused to renew it, or has refused the outcome or the result."""
+
+    # The outcome. Only worker_state.py changes the last three.
     ack: Ack | None = None
-    is_awaited: bool = False
-    """Whether the program waits for the answer to `ack`. Otherwise a refusal is logged."""
     given_up_because: str = ""
     """Why the worker has decided the outcome instead of the program, if it has."""
-    is_submitted: bool = False
+    awaited_since_s: float | None = None
+    """Set while the program waits for the answer. Otherwise a refusal is logged."""
+    is_failure_claimed: bool = False
     send_count: int = 0
     """How many requests with `ack` may have reached the broker, including those under way."""
     is_in_doubt: bool = False
     """Whether the broker may have applied `ack` without the worker learning of it."""
-    waited_s: float = 0.0
-    """How much of the program's timeout a failed attempt on its own thread has used up."""
-    is_answered: bool = False
-    error: LogMQError | None = None
-    """Why the broker refused `ack` or the result, or refused to renew the lock."""
     result_error: LogMQError | None = None
     """Why `ack` is a failure in place of the result that the program has set."""
-    policy: RetryPolicy | None = None
-    """That of the job's task. Without one, a failure is left to the broker, which knows only the group's."""
-    locked_until_s: float = inf
-    """The monotonic time until which the broker has confirmed its lock. See `locks.py`."""
-    is_failure_claimed: bool = False
-    group: str = ""
-    handler: str = ""
-    """The name of the declared handler that runs it, if it is an event."""
-    stopwatch: Callable[[], int] | None = None
-    """For a job that has waited for a slot, returns the milliseconds since its start."""
 
     def __str__(self) -> str:
         if self.handler:
@@ -83,9 +108,63 @@ class Attempt(Struct, eq=False):
         task, uuid = identity_in(self.record.value) if ".queue." in self.topic else (None, None)
         return {} if task is None else {"task": task, "job": uuid or f"{self.partition}-{self.record.offset}"}
 
-    def follow(self, policy: RetryPolicy) -> None:
+    @property
+    def is_last(self) -> bool:
+        """Whether the job fails for good if this attempt fails."""
+        return self.number >= self.attempts_max
+
+    @property
+    def is_unwanted(self) -> bool:
+        """Whether it was cancelled or given up, so that its end no longer matters."""
+        return self.is_cancelled or bool(self.given_up_because)
+
+    # -- the lock ----------------------------------------------------------------------------------------------------
+
+    def renew_until(self, deadline_s: float | None) -> None:
+        """Set `renewed_until_s`."""
+        self.renewed_until_s = deadline_s
+
+    def lose_lock(self, refusal: LogMQError) -> None:
+        """Note that the broker has refused to renew the lock."""
+        self.error = refusal
+
+    def may_start(self, now_s: float) -> bool:
+        """False if it was cancelled, or if another worker may have the job by now."""
+        return self.error is None and now_s <= self.locked_until_s and not self.is_cancelled
+
+    # -- the states --------------------------------------------------------------------------------------------------
+
+    def end_wait(self, now_s: float) -> None:
+        """Note that it has got a slot."""
+        self.state = RUNNING
+        self.waited_until_s = now_s
+        self.renewed_until_s = None
+
+    def submit(self) -> bool:
+        """Note that the outcome is to be sent in the background. Returns False if that was known."""
+        if self.state >= SUBMITTED:
+            return False
+        self.state = SUBMITTED
+        self.renewed_until_s = None  # the job has ended, and its outcome may take longer than its time limit
+        if self.waited_until_s is not None:
+            self.note_duration()
+        return True
+
+    def conclude(self, error: LogMQError | None) -> None:
+        """Note the final answer to the outcome."""
+        self.error = error or self.result_error
+        self.state = CONCLUDED  # after the error, since another thread may be watching
+
+    # -- the outcome -------------------------------------------------------------------------------------------------
+
+    def set_awaited(self, is_awaited: bool) -> None:
+        """Note whether the program waits for the answer. Its timeout counts from now."""
+        self.awaited_since_s = monotonic() if is_awaited else None
+
+    def follow(self, policy: RetryPolicy, handler: str = "") -> None:
         """Let a task's policy decide what follows if this attempt fails."""
         self.policy = policy
+        self.handler = handler or self.handler
         own_max = max(policy.attempts_max, self.number)  # a job whose workers have died may be past its own limit
         self.attempts_max = min(self.attempts_max, own_max)
 
@@ -96,7 +175,7 @@ class Attempt(Struct, eq=False):
         return self
 
     def claim_outcome(self, ack: Ack) -> bool:
-        """Set the outcome, and return True, unless another thread was first. It needs no lock, as `claim_failure`."""
+        """Set the outcome, and return True, unless another thread was first."""
         self.ack = self.ack or ack
         return self.ack is ack
 
@@ -125,15 +204,19 @@ class Attempt(Struct, eq=False):
         return self
 
     def note_duration(self) -> None:
-        """Stop the `stopwatch`, and add its time to the outcome."""
-        stopwatch, self.stopwatch = self.stopwatch, None
-        if stopwatch is not None and self.ack is not None:
-            self.ack = replace(self.ack, ran_ms=[stopwatch()])
+        """Add the time since `waited_until_s` to the outcome, once."""
+        started_s, self.waited_until_s = self.waited_until_s, None
+        if started_s is not None and self.ack is not None:
+            self.ack = replace(self.ack, ran_ms=[round((monotonic() - started_s) * 1000)])
 
     def claim_failure(self) -> bool:
-        """True only for the first caller. Both the attempt and its worker may be about to tell the middleware.
-
-        It needs no lock, since the interpreter does not switch threads between reading and setting an attribute.
-        """
+        """True only for the first caller. Both the attempt and its worker may be about to tell the middleware."""
         was_claimed, self.is_failure_claimed = self.is_failure_claimed, True
         return not was_claimed
+
+
+def note_locked(attempts: list[Attempt], age_s: float = 0) -> None:
+    """Note that the broker has taken or renewed the locks of these jobs, at most `age_s` ago."""
+    locked_s = monotonic() - age_s
+    for attempt in attempts:
+        attempt.locked_until_s = locked_s + attempt.lock_ms / 1000

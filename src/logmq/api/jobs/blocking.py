@@ -10,12 +10,13 @@ from logmq.api import hooks
 from logmq.api.admin.queues import JobReference, QueueAdmin
 from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds
 from logmq.api.job_reports import GivenState, JobInfo, JobRecord, QueueInfo, QueueSettings, SettingChanges
-from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.attempt import CONCLUDED, Attempt
 from logmq.api.jobs.blocking_waits import blocking_wait
 from logmq.api.jobs.direct import DirectThreadWorker
 from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
-from logmq.api.jobs.state import WorkPlan
 from logmq.api.jobs.worker import JobWorker
+from logmq.api.jobs.worker_state import WorkPlan
+from logmq.api.jobs.workers import workers_of
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.runner import SessionThread
 from logmq.client.errors import ClientClosed
@@ -37,7 +38,7 @@ class ThreadHandle(WorkerHandle):
         self._client = runner  # which keeps the client open
 
         async def new_worker() -> JobWorker:
-            return self.runner.session.workers.new(plan, shares_loop=False)
+            return workers_of(self.runner.session).new(plan, shares_loop=False)
 
         super().__init__(self.runner.call(new_worker()), self.runner.call_soon, raise_errors=raise_errors)
         self.direct = DirectThreadWorker(self.worker, self.call_soon)
@@ -113,7 +114,7 @@ class Job(HeldJob[T_co], eq=False):
         return self._suppresses(error)
 
     def _confirm(self) -> None:
-        if not self._attempt.is_answered or self._attempt.error is not None:
+        if self._attempt.state is not CONCLUDED or self._attempt.error is not None:
             self._handle.runner.call(self._handle.worker.confirm(self._attempt))
 
 

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
 
+from logmq.api.jobs.worker import JobWorker
 from logmq.api.kafka.job_links import JobLinks
 from logmq.errors import LogMQError
 from logmq.wire.job_messages import CancellationQuery, JobsRequest
 from logmq.wire.jobs import CancelledJob
-
-if TYPE_CHECKING:
-    from logmq.api.jobs.worker import JobWorker
 
 _WAIT_MS = 30_000
 _RETRY_S = 5.0

@@ -13,12 +13,11 @@ from contextlib import suppress
 from functools import partial
 from threading import get_ident
 
-from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.attempt import CONCLUDED, SUBMITTED, Attempt
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.kafka.direct_link import DirectLink
 from logmq.client.errors import ClientClosed
 from logmq.errors import LogMQError
-from logmq.runtime.clock import monotonic
 from logmq.wire.job_messages import JobsRequest, JobsResponse
 
 _TAKES_AFTER_NOTHING = 16
@@ -58,7 +57,7 @@ class DirectWorker(ABC):
     async def acknowledge(self, attempt: Attempt) -> None:
         """Send a job's outcome and note the answer, or else `submit` it. Raises: ClientClosed."""
         # Only the caller that takes jobs may prefetch here. Otherwise it could be waiting, and not notice the buffer.
-        is_possible = not attempt.is_submitted and (not self._worker.plan.prefetch or self._taker == self._caller())
+        is_possible = attempt.state < SUBMITTED and (not self._worker.plan.prefetch or self._taker == self._caller())
         try:
             if is_possible and self._acquire(ack_count=1):
                 try:
@@ -66,22 +65,19 @@ class DirectWorker(ABC):
                 finally:
                     self._release()
         except BaseException:  # an interruption does not change the outcome
-            attempt.is_awaited = False
+            attempt.set_awaited(False)
             with suppress(ClientClosed):
                 self.submit(attempt)
             raise
-        if not attempt.is_answered:
+        if attempt.state is not CONCLUDED:
             self.submit(attempt)
 
     async def _acknowledge(self, attempt: Attempt) -> None:
-        began_s = monotonic()
         count = self._worker.plan.prefetch
         if count and not self._worker.may_take:
             count = 0
-        try:
+        with suppress(LogMQError):  # the worker tries again
             await self._exchange([attempt], count)
-        except LogMQError:
-            attempt.waited_s = monotonic() - began_s
 
     async def _exchange(self, outcomes: list[Attempt], count: int) -> None:
         """Send outcomes, and take up to `count` jobs into the buffer. Raises: LogMQError."""
@@ -145,7 +141,7 @@ class DirectThreadWorker(DirectWorker):
 
     def _acquire(self, ack_count: int) -> bool:
         earlier = self._last_submitted
-        if not self._state.is_idle or (earlier is not None and not earlier.is_answered):
+        if not self._state.is_idle or (earlier is not None and earlier.state is not CONCLUDED):
             return False
         twin = self._links.reached.get(self._worker.plan.group)
         if (link := self._links.direct.acquire(twin, keeps_locks=len(self._state.held) > ack_count)) is None:

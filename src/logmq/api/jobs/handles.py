@@ -14,10 +14,10 @@ import msgspec
 from logmq.api import hooks
 from logmq.api.arguments.values import Duration, ValueCodec, duration_ms, group_name, wait_seconds
 from logmq.api.jobs import observing
-from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.attempt import CONCLUDED, Attempt
 from logmq.api.jobs.reasons import printable, reason_text
-from logmq.api.jobs.state import UNSTORABLE, WorkPlan
 from logmq.api.jobs.worker import JobWorker
+from logmq.api.jobs.worker_state import UNSTORABLE, WorkPlan
 from logmq.api.kafka.link import process_name
 from logmq.api.record import Record, UndecodableMessage
 from logmq.api.session.handles import JobOptions, TopicHandle
@@ -105,6 +105,8 @@ class JobHandle(ABC):
     """Makes the jobs that the program sees, and passes their outcomes on."""
 
     raise_errors: bool
+    host: object = None
+    """What runs its jobs, if that is `work`. See `worker/runner.py`."""
 
     @abstractmethod
     def submit(self, attempt: Attempt) -> None:
@@ -281,11 +283,11 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         ack = attempt.ack_for(outcome, delay_ms, text)
         if not attempt.claim_outcome(ack):
             # The same outcome may be repeated, as after a timeout, until the broker has accepted it.
-            is_accepted = attempt.is_answered and attempt.error is None
+            is_accepted = attempt.state is CONCLUDED and attempt.error is None
             if attempt.ack.outcome is not ack.outcome or is_accepted:
                 raise _already_decided(attempt)
 
-        attempt.is_awaited = wait
+        attempt.set_awaited(wait)
         if wait:
             self._handle.acknowledge(attempt)
         else:

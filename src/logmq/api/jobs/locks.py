@@ -19,11 +19,11 @@ from bisect import bisect_right
 from collections.abc import Sequence, Sized
 from contextlib import closing
 from itertools import accumulate
-from typing import TYPE_CHECKING
 
-from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.attempt import WAITING, Attempt, note_locked
 from logmq.api.jobs.progress import report_progress
-from logmq.api.jobs.state import WorkerState, keep_ms
+from logmq.api.jobs.worker import JobWorker
+from logmq.api.jobs.worker_state import WorkerState, keep_ms
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.api.kafka.retry import is_transient
@@ -36,12 +36,9 @@ from logmq.runtime.clock import monotonic
 from logmq.wire.job_messages import JobsRequest
 from logmq.wire.jobs import Ack, Outcome
 
-if TYPE_CHECKING:
-    from logmq.api.jobs.worker import JobWorker
-
 _log = logger("logmq.jobs")
 
-_RENEWALS_PER_LOCK = 3
+RENEWALS_PER_LOCK = 3
 _RETRY_S = 0.25
 _HEDGE_MIN_S = 0.5
 _START_S = 60.0
@@ -61,7 +58,7 @@ class LockKeeper:
         if (task := self._renewing.pop(worker, None)) is not None:
             task.cancel()
         if lock_s:
-            first_s = lock_s / _RENEWALS_PER_LOCK if task is None else 0  # restarting must not postpone older locks
+            first_s = lock_s / RENEWALS_PER_LOCK if task is None else 0  # restarting must not postpone older locks
             self._renewing[worker] = self._tasks.start(self._keep(worker, first_s, lock_s))
 
     async def close(self) -> None:
@@ -76,7 +73,7 @@ class LockKeeper:
             reporting.cancel()
 
     async def _renew_forever(self, worker: JobWorker, pause_s: float, lock_s: float) -> None:
-        interval_s = lock_s / _RENEWALS_PER_LOCK
+        interval_s = lock_s / RENEWALS_PER_LOCK
         problem = ""
         with closing(JobLinks(self._cluster)) as links:
             links.held_tokens = worker.state.held_tokens
@@ -98,12 +95,13 @@ class LockKeeper:
         now_s = monotonic()
         for attempt in list(worker.state.held):
             limit_s = worker.plan.time_limit_of(attempt)
-            if (deadline_s := attempt.deadline_s) is None:
-                deadline_s = attempt.deadline_s = now_s + _START_S + limit_s
+            if (deadline_s := attempt.renewed_until_s) is None:
+                deadline_s = now_s + _START_S + limit_s
+                attempt.renew_until(deadline_s)
             if attempt.error is None and now_s < deadline_s:
                 # A job with an outcome may be finished by now, and the renewal of its whole part would be refused.
                 apart = -1 if attempt.ack is None else attempt.record.offset
-                key = (limit_s, attempt.is_waiting, attempt.topic, attempt.partition, attempt.token, apart)
+                key = (limit_s, attempt.state is WAITING, attempt.topic, attempt.partition, attempt.token, apart)
                 by_lock.setdefault(key, []).append(attempt)
         parts = [by_lock[key] for key in sorted(by_lock)]  # an older broker applies the last limit to the whole lock
         while parts:
@@ -123,7 +121,7 @@ class LockKeeper:
             response = await links.ask_hedged(request, timeout_s, hedge_s=max(interval_s / 2, _HEDGE_MIN_S))
         except (NotAuthorized, NotAuthenticated) as denial:  # the locks will expire
             for attempt in [attempt for part in parts for attempt in part if attempt.ack is None]:
-                attempt.error = denial
+                attempt.lose_lock(denial)
             raise
         again = []
         for part, refusal in zip(parts, response.refusals, strict=True):
@@ -136,21 +134,9 @@ class LockKeeper:
             if len(part) > 1:
                 again += [[attempt] for attempt in part if attempt in worker.state.held]
             elif part[0].ack is None:
-                part[0].error = error
+                part[0].lose_lock(error)
                 _log.warning("cannot renew a lock: %s", error)
         return again
-
-
-def note_locked(attempts: list[Attempt], age_s: float = 0) -> None:
-    """Note that the broker has taken or renewed the locks of these jobs, at most `age_s` ago."""
-    locked_s = monotonic() - age_s
-    for attempt in attempts:
-        attempt.locked_until_s = locked_s + attempt.lock_ms / 1000
-
-
-def may_have_lost_lock(attempt: Attempt) -> bool:
-    """Whether a job's lock is lost, or was last confirmed more than the lock time ago. Another worker may have it."""
-    return attempt.error is not None or monotonic() > attempt.locked_until_s
 
 
 def count_for_one_request(locks: Sequence[Sized]) -> int:
@@ -162,8 +148,8 @@ def count_for_one_request(locks: Sequence[Sized]) -> int:
 def _extension(part: list[Attempt], state: WorkerState) -> Ack:
     first = part[0]
     offsets = [one.record.offset for one in part]
-    deadlines_s = [one.deadline_s for one in part]
-    if first.is_waiting or None in deadlines_s:  # one may have started or ended since the part was put together
+    deadlines_s = [one.renewed_until_s for one in part]
+    if first.state is WAITING or None in deadlines_s:  # one may have started or ended since the part was put together
         left_s = state.plan.time_limit_of(first)
     else:
         left_s = max([one or 0 for one in deadlines_s]) - monotonic()

@@ -4,35 +4,40 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from logmq.api import hooks
+from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.hooks import JobHooks
 from logmq.api.jobs.sentry import SentryHooks
-
-if TYPE_CHECKING:
-    from logmq.api.jobs.attempt import Attempt
-    from logmq.api.jobs.handles import HeldJob
+from logmq.api.record import Record
 
 _SENTRY = SentryHooks()
 _NO_BLOCK = nullcontext()
+_installed: tuple[JobHooks, ...] = ()
 
 
-def _all() -> tuple[hooks.JobHooks, ...]:
-    return (_SENTRY, *hooks.for_jobs)
+def install(*hooks: JobHooks) -> None:
+    """Call these hooks from now on, instead of any that were installed earlier."""
+    global _installed  # noqa: PLW0603 - they apply to the whole process
+    _installed = hooks
+
+
+def _all() -> tuple[JobHooks, ...]:
+    return (_SENTRY, *_installed)
 
 
 def job_scope(attempt: Attempt) -> AbstractContextManager[object]:
     """The block around an attempt, including the report of its failure."""
-    if not hooks.for_jobs:
+    if not _installed:
         return _SENTRY.scope(attempt) or _NO_BLOCK
     return _as_one([block for one in _all() if (block := one.scope(attempt)) is not None])
 
 
-def running(job: HeldJob[Any]) -> AbstractContextManager[object]:
+def running(job: Record[Any]) -> AbstractContextManager[object]:
     """The block around the call of a handler."""
-    if not hooks.for_jobs:
+    if not _installed:
         return _NO_BLOCK
-    return _as_one([block for one in hooks.for_jobs if (block := one.running(job)) is not None])
+    return _as_one([block for one in _installed if (block := one.running(job)) is not None])
 
 
 def failed(error: BaseException, **tags: str) -> None:

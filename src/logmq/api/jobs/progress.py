@@ -9,20 +9,17 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING
 
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.cancellations import CancellationWatch
-from logmq.api.jobs.state import ACKS_MAX
+from logmq.api.jobs.worker import JobWorker
+from logmq.api.jobs.worker_state import ACKS_MAX
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.errors import LogMQError, WrongJobState
 from logmq.runtime.background import Tasks
 from logmq.wire.job_messages import JobsRequest
 from logmq.wire.jobs import Ack, Outcome
-
-if TYPE_CHECKING:
-    from logmq.api.jobs.worker import JobWorker
 
 INTERVAL_S = 0.4
 _JOBS_PER_INTERVAL = 2_000

@@ -15,7 +15,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from logmq.api.hooks import JobHooks
+from logmq.api.jobs.hooks import JobHooks
 
 if TYPE_CHECKING:
     from logmq.api.jobs.attempt import Attempt

@@ -1,45 +1,39 @@
 """Takes jobs and sends their outcomes on the event loop: the waiting and retrying around a `WorkerState`.
 
 Acknowledgements that arrive while a request is under way become the next request, and are repeated until the broker
-has answered them. While the worker has a stream (stream.py), that makes the first attempt.
+has answered them. While the worker has a stream, that makes the first attempt.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from secrets import randbits
-from typing import Any, TypeVar
+from typing import Any
 
-from logmq.api.jobs.attempt import Attempt
-from logmq.api.jobs.locks import note_locked
-from logmq.api.jobs.state import UNSTORABLE, WorkerState, WorkPlan
-from logmq.api.jobs.stream import JobStream
+from logmq.api.jobs.attempt import CONCLUDED, Attempt, note_locked
+from logmq.api.jobs.topics import WorkerTopics
+from logmq.api.jobs.worker_state import UNSTORABLE, WorkerState, WorkPlan
 from logmq.api.kafka.cluster import ClusterClient
-from logmq.api.kafka.job_links import JobLinks, UnknownRequest
-from logmq.api.kafka.link import KafkaLink
+from logmq.api.kafka.job_links import JobLinks
 from logmq.api.kafka.retry import Retry, is_transient
-from logmq.api.waiting import Changes
+from logmq.api.waiting import Changes, resolve
 from logmq.client.errors import ClientError, TimedOut
 from logmq.diagnostics.log_relay import logger
-from logmq.errors import InvalidJobRequest, LogMQError, NotAuthorized, Unavailable, UnknownTopic
+from logmq.errors import LogMQError, NotAuthorized
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import monotonic
-from logmq.wire.job_messages import JobsRequest, JobsResponse
+from logmq.wire.job_messages import JobsRequest
 from logmq.wire.jobs import Outcome, RunReport, TakeRequest
-
-T = TypeVar("T")
 
 _log = logger("logmq.jobs")
 
-_POLL_S = 10.0
+POLL_S = 10.0
 """The longest wait in one request, so that a broker that has gone silent is noticed."""
-_POLL_MIN_S = 0.05
+POLL_MIN_S = 0.05
 """Only a group's coordinator lets a worker wait. One that keeps reaching other brokers asks no more often than this."""
-_OUTAGE_CHECK_S = 0.5
-"""How often a supply that may time out makes sure that the outcomes are answered, while it asks for no jobs."""
 _GOODBYE_S = 3.0
 """How long closing waits for the broker if no finished work is at stake. After that, the locks simply expire."""
 _NEVER = float("inf")
@@ -74,33 +68,20 @@ class JobWorker:
         """Called when the broker has answered, and when the worker stops."""
         self.on_cancelled: Callable[[Attempt], None] | None = None
         """Called when a job that the program has got is cancelled."""
-        self.expects_outcome: Callable[[], bool] = bool
-        """Whether another job is about to end. Outcomes then wait a moment for it, to share a request and its sync."""
-        self.on_reconnect: Callable[[], Awaitable[None]] | None = None
-        """Awaited before jobs are taken after a lost connection. The broker may have lost the group's settings."""
+        self.topics = WorkerTopics(cluster, links)
         self._cluster = cluster
         self.links = links
         links.held_tokens = self.state.held_tokens
         self._on_end = on_end
         self._keep_locks = keep_locks
-        self._loop = asyncio.get_running_loop()
+        self.loop = asyncio.get_running_loop()
         self._tasks = Tasks()
-        self._changes = Changes()
-        self._known_topics: set[str] = set()
-        self._loss_count = links.loss_count
-        """That of the links when the topics were last known to exist."""
-        self._has_connected = False
+        self.changes = Changes()
         self._has_ended = False
         self._is_interrupted = False
         self._is_prefetching = False
-        self._stream: JobStream | None = None
-        self._streamless_at: int | None = None
-        """The links' `loss_count` when the broker was found to be too old for streams."""
-        self._streams_when_busy = False
-        """Whether a lost stream is started again while no slot is free, so that the broker knows the worker."""
-        self._supply_poll: asyncio.Future[None] | None = None
-        """Ends the long poll that takes the place of a stream."""
-        self._capacity: Callable[[], int] = int
+        self._update_stream: Callable[[], None] | None = None
+        """Set while a stream makes the first attempt at sending each outcome."""
         self._polls: set[asyncio.Future[None]] = set()
         """For each pending take, the future that ends it."""
         self._sending: asyncio.Task[None] | None = None
@@ -118,22 +99,22 @@ class JobWorker:
 
         Raises: TimedOut, unless it waits without a limit and has reached the broker before; final errors.
         """
-        return await self._until_interrupted(partial(self._poll, topics, count, wait_s))
+        return await self.until_interrupted(partial(self._poll, topics, count, wait_s))
 
-    async def _until_interrupted(
+    async def until_interrupted(
         self, run: Callable[[asyncio.Future[None]], Coroutine[Any, Any, list[Attempt]]]
     ) -> list[Attempt]:
         """Run a poll in a task that outlives a cancellation. It gets the future that ends it."""
         if self.state.is_stopped or self._is_interrupted:
             self._is_interrupted = False
             return []
-        stop: asyncio.Future[None] = self._loop.create_future()
+        stop: asyncio.Future[None] = self.loop.create_future()
         self._polls.add(stop)
         poll = self._tasks.start(run(stop))
         try:
             attempts: list[Attempt] = await asyncio.shield(poll)
         except BaseException:
-            _resolve(stop)
+            resolve(stop)
             poll.add_done_callback(lambda _: self._end_poll(stop, _result_or_nothing(poll)))
             raise
         if self.state.is_stopped:
@@ -144,7 +125,7 @@ class JobWorker:
 
     async def refill(self, wait_s: float | None) -> bool:
         """Wait until there are jobs in `buffer`; False if there are none. Raises: as `take`."""
-        await self._changes.until(lambda: not self._is_prefetching or self.state.is_stopped)
+        await self.changes.until(lambda: not self._is_prefetching or self.state.is_stopped)
         if not self.state.buffer:
             self.state.add_to_buffer(await self.take(self.plan.topics, self.plan.prefetch or 1, wait_s))
         return bool(self.state.buffer)
@@ -156,6 +137,10 @@ class JobWorker:
         for stop in waiting:
             stop.set_result(None)
 
+    def retry_for_takes(self, topics: Sequence[str]) -> Retry:
+        """The timeouts and pauses for a series of takes."""
+        return self._cluster.retry(f"take jobs from {', '.join(topics)}")
+
     def _end_poll(self, stop: asyncio.Future[None], unwanted: list[Attempt]) -> None:
         self._polls.discard(stop)
         for attempt in unwanted:
@@ -165,33 +150,33 @@ class JobWorker:
     async def _poll(
         self, topics: Sequence[str], count: int, wait_s: float | None, stop: asyncio.Future[None]
     ) -> list[Attempt]:
-        deadline_s = _NEVER if wait_s is None else self._loop.time() + wait_s
-        retry = self._cluster.retry(f"take jobs from {', '.join(topics)}")
+        deadline_s = _NEVER if wait_s is None else self.loop.time() + wait_s
+        retry = self.retry_for_takes(topics)
         has_polled = False
         while not stop.done():
-            began_s = self._loop.time()
-            poll_s = max(0.0, min(deadline_s - began_s, _POLL_S))
-            is_endless = wait_s is None and self._has_connected
+            began_s = self.loop.time()
+            poll_s = max(0.0, min(deadline_s - began_s, POLL_S))
+            is_endless = wait_s is None and self.topics.has_connected
             attempt_s = retry.attempt_s if is_endless else retry.attempt_in_time_s
             try:
                 attempts = await self._take_once(self.state.new_take(topics, count, poll_s), attempt_s + poll_s, stop)
             except LogMQError as error:
-                pause_s = _pause_s(retry, error, is_endless=wait_s is None and self._has_connected)
+                pause_s = retry_pause_s(retry, error, is_endless=wait_s is None and self.topics.has_connected)
                 await asyncio.wait([stop], timeout=pause_s)
                 continue
 
             if attempts:
                 return attempts
             is_queue_empty = attempts is None
-            if is_queue_empty and self._loop.time() >= deadline_s:
+            if is_queue_empty and self.loop.time() >= deadline_s:
                 return []
-            if is_queue_empty and has_polled and self._loop.time() < began_s + _POLL_MIN_S:
-                await asyncio.wait([stop], timeout=_POLL_MIN_S)
+            if is_queue_empty and has_polled and self.loop.time() < began_s + POLL_MIN_S:
+                await asyncio.wait([stop], timeout=POLL_MIN_S)
             has_polled = True
             retry.restart()
         return []
 
-    async def _ask(
+    async def ask(
         self,
         outcomes: list[Attempt],
         take: TakeRequest | None,
@@ -215,163 +200,8 @@ class JobWorker:
     async def _take_once(
         self, request: TakeRequest, timeout_s: float, stop: asyncio.Future[None]
     ) -> list[Attempt] | None:
-        ask = partial(self._ask, [], request, timeout_s, stop)
-        return await self._with_topics(request.topics, timeout_s - request.wait_ms / 1000, ask)
-
-    async def _with_topics(self, topics: Iterable[str], timeout_s: float, ask: Callable[[], Awaitable[T]]) -> T | None:
-        """Create the missing topics, since a worker may start before the first job is sent, and then `ask`."""
-        for topic in topics:
-            if topic not in self._known_topics:
-                await self._cluster.layout(topic, timeout_s, create=True)
-                self._known_topics.add(topic)
-        self._has_connected = True
-        if self.on_reconnect is not None and self._loss_count != self.links.loss_count:
-            try:
-                await self.on_reconnect()
-            except TimedOut as error:  # whether that ends the worker is up to the caller's own retries
-                raise Unavailable(str(error)) from error
-        try:
-            result = await ask()
-        except UnknownTopic:
-            self._known_topics.clear()
-            if self._loss_count == self.links.loss_count:
-                raise  # it was deleted
-            result = None  # the broker may have lost it, so the next request creates it again
-        self._loss_count = self.links.loss_count
-        return result
-
-    # -- a steady supply ---------------------------------------------------------------------------------------------
-
-    async def supply(self, capacity: Callable[[], int], *, is_endless: bool) -> None:
-        """Keep adding jobs to `buffer`, as many as `capacity` allows, until `interrupt` or `stop`.
-
-        Call `capacity_changed` when that changes, and empty the buffer in `on_change`.
-        Raises: TimedOut, unless it `is_endless` and has reached the broker before; final errors.
-        """
-        self._capacity = capacity
-        await self._until_interrupted(partial(self._supply, is_endless))
-
-    @property
-    def expects_jobs(self) -> bool:
-        """Whether jobs of the supply may be on their way."""
-        return self._supply_poll is not None or (self._stream is not None and self._stream.expects_jobs)
-
-    @property
-    def is_asking(self) -> bool:
-        """Whether a broker that is within reach has yet to answer the outcomes so far, or to accept a stream."""
-        if self._stream is None:
-            return self._loss_count == self.links.loss_count != self._streamless_at
-        return bool(self.state.pending) or not self._stream.has_started
-
-    @property
-    def delivery_lag_s(self) -> float:
-        """How long after the broker's answer to an outcome the job that takes its place may still arrive."""
-        return 0 if self._stream is None else self._stream.delivery_lag_s
-
-    def capacity_changed(self) -> None:
-        """Let the supply ask for more jobs, or for fewer."""
-        if self._stream is not None:
-            self._stream.update_soon()
-        elif self._supply_poll is None:
-            self._changes.notify()
-        elif not self._capacity():
-            _resolve(self._supply_poll)
-
-    def note_started(self, attempts: list[Attempt]) -> None:
-        """Call this just before jobs start that have waited for a slot. Their time limits count from now."""
-        stopwatch = partial(_ms_since, monotonic())
-        for attempt in attempts:
-            attempt.is_waiting = False
-            attempt.stopwatch = stopwatch
-            attempt.deadline_s = None
-        if self._stream is not None:  # otherwise the broker learns their limits from the next renewal
-            self._stream.send_time_limits(attempts)
-
-    def _wants_jobs(self) -> bool:
-        return self.state.is_idle and self._capacity() > 0
-
-    def _wants_stream(self) -> bool:
-        return self._wants_jobs() or (self._streams_when_busy and self.state.is_idle)
-
-    async def _supply(self, is_endless: bool, stop: asyncio.Future[None]) -> list[Attempt]:
-        retry = self._cluster.retry(f"take jobs from {', '.join(self.plan.topics)}")
-        stop.add_done_callback(lambda _: self._changes.notify())
-        has_asked = False
-        while not stop.done():
-            has_streams = self._streamless_at != self.links.loss_count
-            if not (self._wants_stream() if has_streams and is_endless else self._wants_jobs()):
-                await self._changes.wait(None if is_endless else _OUTAGE_CHECK_S)
-                if not (is_endless or stop.done()):
-                    await self.flush()
-                continue
-
-            began_s = self._loop.time()
-            attempt_s = retry.attempt_s if is_endless and self._has_connected else retry.attempt_in_time_s
-            ask = self._stream_once if has_streams else self._poll_once
-            try:
-                has_jobs = await self._with_topics(self.plan.topics, attempt_s, partial(ask, retry, attempt_s, stop))
-            except LogMQError as error:
-                pause_s = _pause_s(retry, error, is_endless=is_endless and self._has_connected)
-                await asyncio.wait([stop], timeout=pause_s)
-                continue
-            if has_asked and not has_jobs and self._loop.time() < began_s + _POLL_MIN_S:
-                await asyncio.wait([stop], timeout=_POLL_MIN_S)
-            has_asked = True
-        return []
-
-    async def _stream_once(self, retry: Retry, timeout_s: float, stop: asyncio.Future[None]) -> bool:
-        """Run a stream until it ends. Returns whether to ask again at once. Raises: LogMQError."""
-        is_busy = False
-
-        def on_start() -> None:
-            retry.restart()
-            self._loss_count = self.links.loss_count
-            self._streams_when_busy = True
-
-        async def run(link: KafkaLink) -> JobsResponse:
-            nonlocal is_busy
-            if stop.done() or not self._wants_stream():  # that has changed while the connection was opened
-                return JobsResponse()
-            is_busy = not self._wants_jobs()
-            self._stream = JobStream(self, link, self._capacity, on_start, max(timeout_s, retry.attempt_s))
-            try:
-                return await self._stream.run(stop)
-            finally:
-                self._stream = None
-                self._send_soon()
-                self.advance()
-
-        try:
-            await self.links.stream(self.plan.group, timeout_s, run)
-        except UnknownRequest:
-            self._streamless_at = self.links.loss_count
-            return True
-        except InvalidJobRequest:
-            if not is_busy:
-                raise
-            self._streams_when_busy = False  # the broker is too old for that
-        return False
-
-    async def _poll_once(self, retry: Retry, timeout_s: float, stop: asyncio.Future[None]) -> bool:
-        """Make one long poll at a broker that has no streams. Returns whether it got jobs. Raises: LogMQError."""
-        if not self._wants_jobs():
-            return True
-        ended = self._supply_poll = self._loop.create_future()
-
-        def end(_: object) -> None:
-            _resolve(ended)
-
-        stop.add_done_callback(end)
-        try:
-            take = self.state.new_take(self.plan.topics, self._capacity(), _POLL_S)
-            attempts = await self._ask([], take, timeout_s + _POLL_S, ended)
-            self.state.add_to_buffer(attempts or [])
-        finally:
-            stop.remove_done_callback(end)
-            self._supply_poll = None
-            self.advance()
-        retry.restart()
-        return bool(attempts)
+        ask = partial(self.ask, [], request, timeout_s, stop)
+        return await self.topics.create_and_ask(request.topics, timeout_s - request.wait_ms / 1000, ask)
 
     # -- acknowledging -----------------------------------------------------------------------------------------------
 
@@ -382,12 +212,13 @@ class JobWorker:
 
     async def confirm(self, attempt: Attempt) -> None:
         """Wait for the answer to a job that was submitted. Raises: its refusal; TimedOut, while sending goes on."""
+        since_s = attempt.awaited_since_s
+        waited_s = 0 if since_s is None else monotonic() - since_s  # the program's own thread may have tried first
         try:
-            if not await self._wait(lambda: attempt.is_answered, self._cluster.timeout_s - attempt.waited_s):
+            if not await self._wait(lambda: attempt.state is CONCLUDED, self._cluster.timeout_s - waited_s):
                 raise self._timed_out(attempt)
         finally:
-            attempt.is_awaited = False
-            attempt.waited_s = 0.0
+            attempt.set_awaited(False)
         if attempt.error is not None:
             raise attempt.error
 
@@ -396,7 +227,7 @@ class JobWorker:
         unanswered = list(self.state.pending)
 
         def are_answered() -> bool:
-            while unanswered and unanswered[-1].is_answered:
+            while unanswered and unanswered[-1].state is CONCLUDED:
                 unanswered.pop()
             return not unanswered
 
@@ -411,19 +242,29 @@ class JobWorker:
         return retry.timed_out()
 
     async def _wait(self, is_so: Callable[[], object], timeout_s: float) -> bool:
-        deadline_s = self._loop.time() + timeout_s
-        while not is_so() and (left_s := deadline_s - self._loop.time()) > 0:
+        deadline_s = self.loop.time() + timeout_s
+        while not is_so() and (left_s := deadline_s - self.loop.time()) > 0:
             self._send_soon()  # `asyncio.run` cancels all tasks before the client is closed
-            await self._changes.wait(left_s)
+            await self.changes.wait(left_s)
         return bool(is_so())
 
+    def leave_outcomes_to(self, update_stream: Callable[[], None]) -> None:
+        """Call this function when there are outcomes to send, until `resume_sending`."""
+        self._update_stream = update_stream
+
+    def resume_sending(self) -> None:
+        """Send the outcomes that a stream has left, and all further ones."""
+        self._update_stream = None
+        self._send_soon()
+        self.advance()
+
     def _send_soon(self) -> None:
-        if self._stream is not None:
-            self._stream.update_soon()
+        if self._update_stream is not None:
+            self._update_stream()
         elif self.state.pending and (self._sending is None or self._sending.done()):
             self._acknowledging.restart()
             self._sending = self._tasks.start(self._send_all())
-            self._sending.add_done_callback(lambda _: self._changes.notify())
+            self._sending.add_done_callback(lambda _: self.changes.notify())
 
     async def _send_all(self) -> None:
         state = self.state
@@ -461,15 +302,15 @@ class JobWorker:
 
     async def _pause_after(self, error: LogMQError) -> None:
         for attempt in self.state.pending:
-            attempt.deadline_s = None  # these jobs have ended, so their time limits must not end the renewals
-        self._changes.notify()
-        await asyncio.sleep(_pause_s(self._acknowledging, error, is_endless=True))
+            attempt.renew_until(None)  # these jobs have ended, so their time limits must not end the renewals
+        self.changes.notify()
+        await asyncio.sleep(retry_pause_s(self._acknowledging, error, is_endless=True))
 
     def _give_up(self, batch: list[Attempt], error: LogMQError) -> None:
         """Deal with outcomes whose request was refused. Unless a failure takes their place, their locks expire."""
         for attempt in batch:
             self.state.refused(attempt, error)
-        if not any(attempt.is_answered for attempt in batch):
+        if not any(attempt.state is CONCLUDED for attempt in batch):
             return
 
         self.links.close()  # the broker has kept locks for these connections, so the others are renewed at once
@@ -483,7 +324,7 @@ class JobWorker:
             take = self.state.new_take(self.plan.topics, count)
             self._is_prefetching = True
         try:
-            if attempts := await self._ask(batch, take, self._acknowledging.attempt_s):
+            if attempts := await self.ask(batch, take, self._acknowledging.attempt_s):
                 self.state.add_to_buffer(attempts)
         finally:
             self._is_prefetching = False
@@ -505,7 +346,7 @@ class JobWorker:
         """Tell the program that a held job was cancelled. For any thread."""
         attempt.is_cancelled = True
         with suppress(RuntimeError):  # the loop has been closed
-            self._loop.call_soon_threadsafe(self._stop_cancelled, attempt)
+            self.loop.call_soon_threadsafe(self._stop_cancelled, attempt)
 
     def _stop_cancelled(self, attempt: Attempt) -> None:
         try:
@@ -529,9 +370,9 @@ class JobWorker:
     def return_lost_takes(self) -> None:
         """Make one attempt to give back the jobs whose answers have not arrived. Only a take can name them."""
         if self.state.lost_takes and self.plan.topics and not self._has_ended:
-            stop = self._loop.create_future()
+            stop = self.loop.create_future()
             self._polls.add(stop)
-            poll = self._tasks.start(self._ask([], self.state.new_take(self.plan.topics, 1), _GOODBYE_S))
+            poll = self._tasks.start(self.ask([], self.state.new_take(self.plan.topics, 1), _GOODBYE_S))
             poll.add_done_callback(lambda _: self._end_poll(stop, _result_or_nothing(poll)))
 
     async def stop(self, *, is_hurried: bool = False) -> None:
@@ -564,8 +405,7 @@ class JobWorker:
         if self.state.pending or self._polls:
             self.links.close()  # so that the locks expire
         for attempt in self.state.pending:
-            attempt.error = self._timed_out(attempt)
-            attempt.is_answered = True
+            attempt.conclude(self._timed_out(attempt))
             self.state.held.discard(attempt)
         self.state.pending.clear()
         self._polls.clear()
@@ -582,27 +422,16 @@ class JobWorker:
     def advance(self) -> None:
         """Do what follows from a change of the state: send, renew, wake those who wait, or end."""
         self._settle()
-        self._changes.notify()
+        self.changes.notify()
         if self.on_change is not None:
             self.on_change()
         if self.state.is_stopped and not (self.state.held or self.state.pending or self._polls) and not self._has_ended:
             self._has_ended = True
             # These refer to the client, which must be free to close itself.
-            self.on_change = self.on_cancelled = self.on_reconnect = None
-            self.expects_outcome = bool
-            self._capacity = int
+            self.on_change = self.on_cancelled = self.topics.on_reconnect = None
             self._on_end(self)
             if self.state.lock_ms != _NEVER:
                 self._keep_locks(self, 0)
-
-
-def _ms_since(start_s: float) -> int:
-    return round((monotonic() - start_s) * 1000)
-
-
-def _resolve(stop: asyncio.Future[None]) -> None:
-    if not stop.done():
-        stop.set_result(None)
 
 
 def _result_or_nothing(poll: asyncio.Task[list[Attempt] | None]) -> list[Attempt]:
@@ -611,7 +440,7 @@ def _result_or_nothing(poll: asyncio.Task[list[Attempt] | None]) -> list[Attempt
     return poll.result() or []
 
 
-def _pause_s(retry: Retry, error: LogMQError, *, is_endless: bool) -> float:
+def retry_pause_s(retry: Retry, error: LogMQError, *, is_endless: bool) -> float:
     """Note a failed attempt, and return the time until the next. Raises: `error` if it is final, TimedOut."""
     if not is_transient(error):
         raise error

@@ -6,18 +6,15 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
 
 from logmq.api.jobs.locks import LockKeeper
-from logmq.api.jobs.state import WorkPlan
 from logmq.api.jobs.worker import JobWorker
+from logmq.api.jobs.worker_state import WorkPlan
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.api.session.runner import SessionThread
+from logmq.api.session.session import ClientSession
 from logmq.client.errors import ClientClosed
-
-if TYPE_CHECKING:
-    from logmq.api.session.session import ClientSession
 
 _SPARE_MAX = 16
 
@@ -76,5 +73,12 @@ class Workers:
                 links.close()
 
 
+def workers_of(session: ClientSession) -> Workers:
+    """The workers of a session, which the first call creates."""
+    if not isinstance(session.workers, Workers):
+        session.workers = Workers(session.cluster, session._new_session, session.is_ctrl_c)
+    return session.workers
+
+
 def _keep(thread: SessionThread, worker: JobWorker, lock_s: float) -> None:
-    thread.session.workers._locks.keep(worker, lock_s)
+    workers_of(thread.session)._locks.keep(worker, lock_s)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from operator import call
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from logmq.api.arguments.values import Outgoing, ValueCodec
 from logmq.api.kafka.cluster import ClusterClient, ConnectTimeout
@@ -35,10 +35,23 @@ from logmq.values.arguments import checked
 
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
-    from logmq.api.jobs.workers import Workers
     from logmq.api.sending.conditional import ConditionalSender
     from logmq.api.sending.fencing import FencedSenders
     from logmq.wire.conditions import Condition
+
+
+class SessionWorkers(Protocol):
+    """Everything that takes jobs in a session."""
+
+    @property
+    def are_any_open(self) -> bool:
+        """Whether there is a worker that has not ended."""
+
+    def end_lock_thread(self) -> None:
+        """End the thread that renews locks, if there is one. This needs no event loop."""
+
+    async def close(self, *, is_hurried: bool) -> None:
+        """Close all workers, which gives up their jobs."""
 
 
 class ClientSession:
@@ -77,6 +90,8 @@ class ClientSession:
         self.transactions = TransactionRunner(self._cluster, self._new_sender)
         self.connect_child: Callable[[], None] | None = None
         """What a worker process has to call before it can use this session's broker, if that is embedded."""
+        self.workers: SessionWorkers | None = None
+        """Set when the first worker is created."""
         self.is_ctrl_c = watch_for_ctrl_c()
 
     @property
@@ -95,14 +110,7 @@ class ClientSession:
         return await self.admin.get(topic, key)
 
     def _has_workers(self) -> bool:
-        return "workers" in vars(self) and self.workers.are_any_open
-
-    @cached_property
-    def workers(self) -> Workers:
-        """Everything for taking jobs."""
-        from logmq.api.jobs.workers import Workers  # noqa: PLC0415 - most programs only send and read
-
-        return Workers(self._cluster, self._new_session, self.is_ctrl_c)
+        return self.workers is not None and self.workers.are_any_open
 
     @cached_property
     def conditional_sender(self) -> ConditionalSender:
@@ -266,7 +274,7 @@ class ClientSession:
             await self.key_watches.close()
             if "admin" in vars(self):
                 await self.admin.restorer.close()
-            if "workers" in vars(self):
+            if self.workers is not None:
                 await self.workers.close(is_hurried=not flush)
             await self.transactions.running.cancel()
             self._direct.links.close(lets_finish=flush)
@@ -282,7 +290,7 @@ class ClientSession:
     def discard(self) -> None:
         """Free the connections and the thread of a session whose event loop was closed without ending its tasks."""
         self._cluster.discard()
-        if "workers" in vars(self):
+        if self.workers is not None:
             self.workers.end_lock_thread()
 
 

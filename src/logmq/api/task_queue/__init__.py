@@ -1,6 +1,6 @@
 """Tasks: functions that are enqueued by name, and called in a worker. This is `@mq.task`, and all behind it.
 
-It decides what a job means: its JSON, its options and its result. `work/` runs the jobs, and `jobs/` takes them from
+It decides what a job means: its JSON, its options and its result. `worker/` runs jobs, and `jobs/` takes them from
 the broker; neither knows what a task is.
 
     <group>.queue.<queue>    the jobs of a queue. The group is the application's name, by default `tasks`

@@ -77,11 +77,11 @@ def run_command(log: WorkerClient, work: worker.Work, reloader: Reloader | None,
     if setup is not None:
         setup.apply()
         work = _logging_its_life(log, work, setup)
+    options = work.options._replace(survives_exits=True)
     if reloader is not None:
-        options = work.options._replace(stop=reloader.changed, is_stop_patient=True)  # a reload interrupts no task
-        work = work._replace(options=options)
+        options = options._replace(stop=reloader.changed, stop_waits_for_jobs=True)  # a reload interrupts no task
     try:
-        was_signalled = worker.run(log, work)
+        was_signalled = worker.run(log, work._replace(options=options))
     except RuntimeError as error:  # threads are stuck, or children cannot start
         raise LogMQError(str(error)) from error
 

@@ -118,7 +118,7 @@ class _Confirmation(Coroutine[Any, Any, None]):
     def __init__(self, job: CurrentJob, is_wanted: bool) -> None:
         self._job = job
         self._is_wanted = is_wanted
-        job._attempt.is_awaited = False  # until it is, a refusal is logged
+        job._attempt.set_awaited(False)  # until it is, a refusal is logged
 
     @cached_property
     def _coroutine(self) -> Coroutine[Any, Any, None]:
@@ -126,7 +126,7 @@ class _Confirmation(Coroutine[Any, Any, None]):
 
     async def _wait(self) -> None:
         if self._is_wanted:
-            self._job._attempt.is_awaited = True
+            self._job._attempt.set_awaited(True)
             await self._job._confirm()
 
     def __await__(self) -> Generator[Any, Any, None]:

@@ -14,13 +14,12 @@ from typing import TYPE_CHECKING, Any
 
 from logmq.api.jobs import observing
 from logmq.api.jobs.handles import HeldJob
-from logmq.api.jobs.reasons import printable, reason_text
+from logmq.api.jobs.reasons import printable
 from logmq.api.task_queue.jobs import TaskFailed, TaskStatus
 from logmq.api.task_queue.middleware import Middleware, TaskCall
-from logmq.api.worker import runner as calls
 from logmq.api.worker.databases import django
-from logmq.api.worker.signals import is_due_to_signal
-from logmq.api.worker.slots.process.child import JobRunner
+from logmq.api.worker.runner import decide_failure, host_of
+from logmq.api.worker.stacks import drop_worker_frames
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
 from logmq.runtime.loops import running_loop
@@ -38,9 +37,8 @@ _CLOSE_S = 5.0
 
 def interruption_of(job: HeldJob[Any]) -> BaseException | None:
     """Why the worker has ended an attempt early, if it has. That counts instead of whatever the task raises."""
-    handle = job._handle
-    if isinstance(handle, JobRunner) and handle.interrupts.received is not None:
-        return handle.interrupts.failure()
+    if (raised := host_of(job).raised_interruption()) is not None:
+        return raised
     if why := job._attempt.given_up_because:
         return TimeoutError(f"the task was given up, since {why}")
     return None
@@ -50,7 +48,7 @@ def final_failure(job: HeldJob[Any], raised: BaseException | None) -> BaseExcept
     """At the end of an attempt, the error with which its job has failed for good, if the attempt has to report one."""
     attempt = job._attempt
     interruption = interruption_of(job)
-    is_last = attempt.ack is None and attempt.number >= attempt.attempts_max
+    is_last = attempt.ack is None and attempt.is_last
     if is_last and raised is not None and interruption is None:
         _decide_last_attempt(job, raised)
 
@@ -62,18 +60,12 @@ def final_failure(job: HeldJob[Any], raised: BaseException | None) -> BaseExcept
 
 
 def _decide_last_attempt(job: HeldJob[Any], error: BaseException) -> None:
-    """Do now what the executor would do next, so that a time limit or a signal cannot change the outcome any more."""
+    """Do now what the runner would do next, so that a time limit or a signal cannot change the outcome any more."""
     if isinstance(error, KeyboardInterrupt | GeneratorExit) or _is_cancellation(error):
         return
 
-    def is_due_to_stop(error: BaseException) -> bool:
-        if isinstance(job._handle, JobRunner):
-            return job._handle.is_due_to_signal(error)
-        return is_due_to_signal(error, lambda: job.is_stopping)
-
-    calls.drop_worker_frames(error)
-    if not calls.releases_last_attempt(job._attempt, printable(error), is_due_to_stop):
-        job._attempt.decide(Outcome.RETRY, None, reason_text(error))
+    drop_worker_frames(error)
+    decide_failure(job._attempt, printable(error), lambda: host_of(job).was_signalled or job.is_stopping)
 
 
 def _is_cancellation(error: BaseException) -> bool:
@@ -85,7 +77,7 @@ def _is_cancellation(error: BaseException) -> bool:
 def _has_failed_for_good(attempt: Attempt) -> bool:
     if attempt.ack is None:
         return False
-    is_last = attempt.policy is not None and attempt.number >= attempt.attempts_max
+    is_last = attempt.policy is not None and attempt.is_last
     return attempt.ack.outcome is Outcome.REJECT or (attempt.ack.outcome is Outcome.RETRY and is_last)
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
@@ -23,7 +22,7 @@ from logmq.api.task_queue.failures import LostAttempts
 from logmq.api.task_queue.handlers import EventHandler
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
 from logmq.api.task_queue.running import TaskRunner
-from logmq.api.worker.awaiting import await_executor
+from logmq.api.worker import entry
 from logmq.api.worker.databases import django
 from logmq.api.worker.options import (
     Label,
@@ -34,9 +33,6 @@ from logmq.api.worker.options import (
     work_options,
 )
 from logmq.api.worker.rules import JobRules
-from logmq.api.worker.slots.mixed import work_mixed
-from logmq.api.worker.slots.process.parent import ProcessExecutor
-from logmq.api.worker.slots.threads import ThreadExecutor
 from logmq.diagnostics.log_relay import logger
 from logmq.limits import WORKER_TASKS_MAX, WORKER_TASKS_SIZE_MAX
 from logmq.values.arguments import check_several, checked
@@ -276,32 +272,16 @@ def run(log: WorkerClient, work: Work) -> bool:
 
     is_one_at_a_time = options.processes is None and options.concurrency == 1
     with django.lent_by_test(to_jobs=is_one_at_a_time) if test_brokers and work.application else nullcontext():
-        return _execute(log, work, options)
-
-
-def _execute(log: WorkerClient, work: Work, options: WorkOptions) -> bool:
-    executor: ProcessExecutor | ThreadExecutor
-    if options.processes is not None:
-        executor = ProcessExecutor(work.handler, options, log._runner, is_async=work.has_coroutines)
-    elif work.has_coroutines:
-        return asyncio.run(work_mixed(work.handler, options, log._runner, log._runner))
-    else:
-        executor = ThreadExecutor(work.handler, options, log._runner)
-    executor.run()
-    return executor.was_signalled
+        return entry.work(work.handler, options, log._runner, has_coroutines=work.has_coroutines)
 
 
 async def run_async(twin: WorkerClient, work: Work, check_open: Callable[[], object]) -> bool:
-    """As `run`, on the program's event loop. The set-up blocks, and so happens on the executor's thread.
+    """As `run`, on the program's event loop. The set-up blocks, and so happens on another thread.
 
     `twin` has the settings of the program's asynchronous client, and `check_open` raises once that client is closed.
     """
     options = _with_upkeep(twin, work, partial(_set_up, twin, work))
-    if options.processes is None:
-        return await work_mixed(work.handler, options, twin._runner, check_open)
-    executor = ProcessExecutor(work.handler, options, twin._runner, is_async=True)
-    await await_executor(executor, options.plan.group, check_open)
-    return executor.was_signalled
+    return await entry.work_beside_loop(work.handler, options, twin._runner, check_open)
 
 
 def _set_up(log: WorkerClient, work: Work) -> Sequence[declared.Declarations]:

@@ -15,17 +15,19 @@ from msgspec.structs import replace
 from logmq.api.arguments.values import Duration, ValueCodec
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import codecs_of, job_count, work_plan
-from logmq.api.jobs.state import WorkPlan
+from logmq.api.jobs.worker_state import WorkPlan
 from logmq.api.session.handles import GRACE_PERIOD_S, StopEvent, TopicHandle
 from logmq.api.worker.contexts import Kept, Lifespan
 from logmq.api.worker.rules import JobRules
 from logmq.limits import JOBS_TAKEN_MAX, STUCK_TIMEOUT_S
 from logmq.values.arguments import check_count, check_seconds, checked
+from logmq.values.pickles import pickled_in
 
 Label = Callable[[str], str]
 """Gives the name by which an error message refers to an argument. A command passes one that gives its flags."""
 
 
+@pickled_in("logmq.api.work.options")
 class ProcessLimits(NamedTuple):
     """When a worker process is replaced."""
 
@@ -77,12 +79,16 @@ class WorkOptions(NamedTuple):
     """Set if jobs run in child processes, of which there are `concurrency`."""
     job_noun: str = "job"
     """What the error of an interrupted job calls it."""
-    is_stop_patient: bool = False
+    survives_exits: bool = False
+    """Whether a job's SystemExit only fails its attempt, as it always does in a child process."""
+    jobs_await_outcomes: bool = False
+    """Whether each job waits for the answer to its own outcome. An outage then only ends a worker that is idle."""
+    stop_waits_for_jobs: bool = False
     """Whether `stop` waits for the running jobs without a limit. The grace period then begins only with a signal."""
     rules_of: Callable[[Attempt], JobRules] | None = None
     """Set if there are several kinds of job. The handler then returns an awaitable for those that are async."""
     companion: Callable[[], AbstractContextManager[object]] = nullcontext
-    """A block around a blocking executor, in the worker's own process. Children inherit nothing from it."""
+    """A block around a worker with threads or processes, in its own process. Children inherit nothing from it."""
     before_last_take: Callable[[], Awaitable[None]] | None = None
     """Awaited when `timeout` is about to end the worker, which then still runs the jobs that this has sent."""
     on_ended: Callable[[Attempt, float], None] | None = None
@@ -101,7 +107,7 @@ class WorkOptions(NamedTuple):
     clean_up_s: float = 0
     """A job on a thread is abandoned so long after its time limit, which gives its timeout handler time to run."""
     on_reconnect: Mapping[str, Callable[[], Awaitable[None]]] = {}
-    """For some groups, see `JobWorker.on_reconnect`."""
+    """For some groups, see `WorkerTopics.on_reconnect`."""
     other_groups: Sequence[tuple[str, Sequence[str]]] = ()
     """The groups besides that of `plan` whose jobs share the slots, each with its topics."""
 
@@ -219,6 +225,7 @@ def _process_limits(processes: int | None, jobs: int | None, memory: int | None,
     return ProcessLimits(jobs, memory)
 
 
+@pickled_in("logmq.api.work.options")
 class WrongHandler(TypeError):
     """The handler is of the wrong kind. If that only shows when it is called, its job is released."""
 

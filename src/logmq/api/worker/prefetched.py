@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from itertools import islice
 
-from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.attempt import CONCLUDED, Attempt
 from logmq.limits import JOB_RESULTS_UNCONFIRMED_SIZE, JOBS_PREFETCHED_SIZE
-
-_REFRESH_S = 20.0
-"""Well within the time that `locks.py` gives a job to start."""
 
 
 class PrefetchedJobs:
-    """They wait in the order of their arrival, for as long as the worker's event loop runs. Not thread-safe."""
+    """They wait in the order of their arrival. Not thread-safe."""
 
     def __init__(self, count_max: int) -> None:
         self.attempts: deque[Attempt] = deque()
         """Only the methods here change it."""
         self._count_max = count_max
         self._size = 0
-        self._timer: asyncio.TimerHandle | None = None
 
     @property
     def wanted_count(self) -> int:
@@ -32,8 +27,6 @@ class PrefetchedJobs:
         """Put a job at the end of the line."""
         self.attempts.append(attempt)
         self._size += _size_of(attempt)
-        if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(_REFRESH_S, self._refresh)
 
     def pop(self) -> Attempt:
         """Remove the job that has waited longest."""
@@ -54,14 +47,6 @@ class PrefetchedJobs:
             return False
         self._size -= _size_of(attempt)
         return True
-
-    def _refresh(self) -> None:
-        """Give each job its time to start again. If the event loop is blocked, that runs out, and its lock expires."""
-        self._timer = None
-        for attempt in self.attempts:
-            attempt.deadline_s = None
-        if self.attempts:
-            self._timer = asyncio.get_running_loop().call_later(_REFRESH_S, self._refresh)
 
 
 class UnconfirmedResults:
@@ -85,7 +70,7 @@ class UnconfirmedResults:
         return self._size >= JOB_RESULTS_UNCONFIRMED_SIZE
 
     def _forget_confirmed(self) -> None:
-        while self._results and self._results[0][0].is_answered:
+        while self._results and self._results[0][0].state is CONCLUDED:
             self._size -= self._results.popleft()[1]
 
 

@@ -1,23 +1,31 @@
-"""The only place where a handler is called for a job, in whichever thread, task or process.
+"""Calls a handler for a job, in whichever thread, task or process, and turns its end into the job's outcome.
 
-An executor gives each call its own `contextvars` context and `job_scope`, and reports a failure within those.
+Tasks, declared handlers and `django.tasks` are all such handlers. A slot gives each call its own `contextvars` context.
 """
 
 from __future__ import annotations
 
+import asyncio
 import inspect
+import os
 import traceback
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
-from types import FrameType
-from typing import Any, TypeVar
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any, NamedTuple, Protocol, TypeVar, cast
 
+from logmq.api.arguments.values import ValueCodec
 from logmq.api.jobs import observing
+from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.jobs.attempt import Attempt
-from logmq.api.jobs.handles import HeldJob
+from logmq.api.jobs.handles import HeldJob, JobHandle, log_failure
+from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.worker.databases import django
-from logmq.api.worker.options import wrong_handler
+from logmq.api.worker.exits import is_from_signal_handler
+from logmq.api.worker.options import WorkOptions, WrongHandler, wrong_handler
+from logmq.api.worker.signals import is_due_to_signal
+from logmq.api.worker.stacks import Stack, drop_worker_frames
 from logmq.diagnostics.log_relay import logger
+from logmq.values.pickles import pickled_in
 from logmq.wire.jobs import Outcome
 
 J = TypeVar("J", bound=HeldJob[Any])
@@ -25,7 +33,192 @@ J = TypeVar("J", bound=HeldJob[Any])
 _log = logger("logmq.jobs")
 
 
-def call_handler(handler: Callable[[J], object], job: J, threads: django.JobThreads) -> None:
+@pickled_in("logmq.api.work.interrupts")
+class JobInterrupted(BaseException):
+    """Raised in a job that has to end. Like KeyboardInterrupt, it is not caught by `except Exception`."""
+
+
+class Reaction(NamedTuple):
+    """What a job in a child process has done about an interruption."""
+
+    stack: Stack
+    """Where the job was."""
+    is_cancelled: bool
+    """Whether cancelling its asyncio task is enough. Otherwise the exception is raised too."""
+
+
+class InterruptHooks(Protocol):
+    """How to interrupt a blocking handler that has more to stop, or to store, than its slot knows of."""
+
+    def take_held_up_s(self) -> float:
+        """See `SlotStatus.take_held_up_s`."""
+
+    def cancel(self) -> None:
+        """For a job on a thread: it was cancelled or abandoned. This must not block."""
+
+    def time_out(self, error: Exception) -> None:
+        """For a job on a thread: it has reached its time limit. This is called on a new thread."""
+
+    def react(self, own_stack: Stack) -> Reaction:
+        """For a job in a child process: it is interrupted. This is called in a signal handler."""
+
+
+class Host(Protocol):
+    """The process in which jobs run: the worker's own, or one of its children. Thread-safe."""
+
+    was_signalled: bool
+    """Whether SIGTERM or Ctrl-C has reached it."""
+
+    def fail(self, error: BaseException) -> bool:
+        """Stop the worker gracefully, and then raise `error`. False if there is an earlier one."""
+
+    def untimed(self, attempt: Attempt) -> AbstractContextManager[None]:
+        """A block in which a job has no time limit. The limit starts again at its end."""
+
+    def set_hooks(self, attempt: Attempt, hooks: InterruptHooks) -> None:
+        """Use these hooks until the job has ended."""
+
+    def raised_interruption(self) -> BaseException | None:
+        """If an exception was raised in the running job: its failure, or JobInterrupted if it is to be released."""
+
+
+def host_of(job: HeldJob[Any]) -> Host:
+    """The process in which `work` runs a job."""
+    return cast(Host, job._handle.host)
+
+
+class Runner:
+    """Runs the jobs of one process. Thread-safe."""
+
+    def __init__(
+        self,
+        host: Host,
+        codecs: Mapping[str, ValueCodec],
+        ends_worker: Callable[[BaseException], bool],
+        *,
+        raise_errors: bool,
+    ) -> None:
+        """`ends_worker` tells whether a job's SystemExit, KeyboardInterrupt or the like does."""
+        self._host = host
+        self._codecs = codecs
+        self._ends_worker = ends_worker
+        self._raise_errors = raise_errors
+        self._pid = os.getpid()
+
+    @classmethod
+    def in_worker(cls, host: Host, options: WorkOptions) -> Runner:
+        """The runner for the worker's own process."""
+
+        def ends_worker(error: BaseException) -> bool:
+            return not options.survives_exits or isinstance(error, KeyboardInterrupt) or is_from_signal_handler(error)
+
+        return cls(host, options.codecs, ends_worker, raise_errors=options.raise_errors)
+
+    def run(
+        self, attempt: Attempt, handle: JobHandle, kind: type[J], call: Callable[[J], None]
+    ) -> BaseException | None:
+        """Run a job with a blocking call, and give it an outcome. Returns the failure that was logged, if any."""
+        with observing.job_scope(attempt):
+            try:
+                if (job := handle.job(kind, attempt, self._codecs[attempt.topic])) is not None:
+                    call(job)
+            except BaseException as error:
+                if os.getpid() != self._pid:  # the job has forked, and this is the exit of its own child
+                    raise
+                return self.decide(attempt, error)
+            return self.decide(attempt, None)
+
+    async def run_async(
+        self,
+        attempt: Attempt,
+        handle: JobHandle,
+        handler: Callable[[AsyncJob[Any]], Awaitable[object]],
+        is_worker_cancelled: Callable[[], object],
+    ) -> None:
+        """As `run`. Raises: CancelledError, if `asyncio.run` has cancelled the job together with its worker."""
+        with observing.job_scope(attempt):
+            try:
+                if (job := handle.job(AsyncJob, attempt, self._codecs[attempt.topic])) is not None:
+                    await await_handler(handler, job)
+            except GeneratorExit:  # the event loop has gone
+                raise
+            except BaseException as error:
+                if isinstance(error, asyncio.CancelledError) and is_worker_cancelled():
+                    raise
+                self.decide(attempt, error)
+            else:
+                self.decide(attempt, None)
+
+    def decide(self, attempt: Attempt, error: BaseException | None) -> BaseException | None:
+        """Set the outcome of a job whose handler has returned or raised, unless it has one. Returns as `run`."""
+        if error is not None:
+            drop_worker_frames(error)
+        is_cancellation = isinstance(error, asyncio.CancelledError)
+
+        if attempt.given_up_because:
+            if not is_cancellation:
+                _log_late_end(attempt, error)
+        elif error is None:
+            attempt.decide(Outcome.DONE)
+        elif isinstance(error, JobInterrupted) or (is_cancellation and attempt.is_cancelled):
+            attempt.decide(Outcome.RETURN)  # which finishes a cancelled job
+        elif isinstance(error, WrongHandler) or (isinstance(error, KeyboardInterrupt) and self._ends_worker(error)):
+            attempt.decide(Outcome.RETURN)
+            self._host.fail(error)
+        else:
+            return self._fail(attempt, error)
+        return None
+
+    def _fail(self, attempt: Attempt, error: BaseException) -> BaseException | None:
+        shown = printable(error)
+        is_released = decide_failure(attempt, shown, lambda: self._host.was_signalled)
+
+        is_ordinary = isinstance(error, Exception | asyncio.CancelledError)
+        stops_worker = self._raise_errors or (not is_ordinary and self._ends_worker(error))
+        will_be_raised = stops_worker and self._host.fail(error)
+        if will_be_raised or is_released:
+            return None
+        with reporting():
+            log_failure(attempt, shown)
+        return shown
+
+
+def decide_failure(attempt: Attempt, error: BaseException, was_signalled: Callable[[], bool]) -> bool:
+    """Retry a job that has failed, unless it has an outcome. Returns whether it was released instead."""
+    if attempt.is_last and attempt.ack is None and is_due_to_signal(error, was_signalled):
+        release_after_signal(attempt, error)
+        return True
+    attempt.decide(Outcome.RETRY, None, reason_text(error))
+    return False
+
+
+def release_after_signal(attempt: Attempt, error: BaseException) -> None:
+    """Spare a job its last attempt, which has failed because all processes of its worker were told to stop."""
+    attempt.decide(Outcome.RETURN)
+    message = "%s failed because its worker was being stopped, so the attempt does not count"
+    with reporting():
+        _log.warning(message, attempt, exc_info=error)
+
+
+def _log_late_end(attempt: Attempt, error: BaseException | None) -> None:
+    shown = None if error is None else printable(error)
+    with reporting():
+        _log.warning("%s ended after %s, so its outcome is ignored", attempt, attempt.given_up_because, exc_info=shown)
+
+
+@contextmanager
+def reporting() -> Iterator[None]:
+    """A block that logs a job's failure. The program's log handlers may fail on its error, which must end nothing."""
+    try:
+        yield
+    except Exception:
+        traceback.print_exc(chain=False)  # as `logging` does for the errors that it catches
+
+
+# -- the call itself ---------------------------------------------------------------------------------------------------
+
+
+def call_handler(handler: Callable[[J], object], threads: django.JobThreads, job: J) -> None:
     """Run a job with a blocking handler. Raises: what it raises; WrongHandler."""
     with observing.running(job), threads.job():
         result_of(handler, job)
@@ -53,36 +246,3 @@ def awaitable_of(handler: Callable[[J], object], job: J) -> Awaitable[object]:
     if not inspect.isawaitable(result):
         raise wrong_handler(handler, is_async_wanted=True)
     return result
-
-
-def releases_last_attempt(
-    attempt: Attempt, error: BaseException, is_due_to_signal: Callable[[BaseException], bool]
-) -> bool:
-    """Release a job whose last attempt has failed because of the worker's stop. Returns whether it did."""
-    if attempt.ack is not None or attempt.number < attempt.attempts_max or not is_due_to_signal(error):
-        return False
-    attempt.decide(Outcome.RETURN)
-    message = "%s failed because its worker was being stopped, so the attempt does not count"
-    with reporting():
-        _log.warning(message, attempt, exc_info=error)
-    return True
-
-
-@contextmanager
-def reporting() -> Iterator[None]:
-    """A block that logs a job's failure. The program's log handlers may fail on its error, which must end nothing."""
-    try:
-        yield
-    except Exception:
-        traceback.print_exc(chain=False)  # as `logging` does for the errors that it catches
-
-
-def is_worker_frame(frame: FrameType) -> bool:
-    """Whether a frame runs the worker's own code, which is of no interest in a job's traceback."""
-    return str(frame.f_globals.get("__name__")).startswith(("logmq.api.worker.", "logmq.api.task_queue."))
-
-
-def drop_worker_frames(error: BaseException) -> None:
-    """Make an exception's traceback start in the handler."""
-    while error.__traceback__ is not None and is_worker_frame(error.__traceback__.tb_frame):
-        error.with_traceback(error.__traceback__.tb_next)  # a frozen dataclass would refuse an assignment

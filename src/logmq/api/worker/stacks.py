@@ -9,8 +9,6 @@ from collections.abc import Iterable
 from types import FrameType, TracebackType
 from typing import Any, NamedTuple
 
-from logmq.api.worker.runner import is_worker_frame
-
 
 class Place(NamedTuple):
     """A frame and its position at one moment. The frame itself moves on."""
@@ -51,7 +49,7 @@ def task_stack(task: asyncio.Task[Any]) -> Stack:
 
 
 def _places(frames: Iterable[FrameType]) -> Stack:
-    return [Place(frame, frame.f_lasti, frame.f_lineno or 0) for frame in frames if not is_worker_frame(frame)]
+    return [Place(frame, frame.f_lasti, frame.f_lineno or 0) for frame in frames if not _is_worker_frame(frame)]
 
 
 def with_stack(error: Exception, stack: Stack) -> Exception:
@@ -60,3 +58,14 @@ def with_stack(error: Exception, stack: Stack) -> Exception:
     for frame, instruction, line in reversed(stack):
         entry = TracebackType(entry, frame, instruction, line)
     return error.with_traceback(entry)
+
+
+def drop_worker_frames(error: BaseException) -> None:
+    """Make an exception's traceback start in the handler."""
+    while error.__traceback__ is not None and _is_worker_frame(error.__traceback__.tb_frame):
+        error.with_traceback(error.__traceback__.tb_next)  # a frozen dataclass would refuse an assignment
+
+
+def _is_worker_frame(frame: FrameType) -> bool:
+    """Whether a frame runs the worker's own code, which is of no interest in a job's traceback."""
+    return str(frame.f_globals.get("__name__")).startswith(("logmq.api.worker.", "logmq.api.task_queue."))

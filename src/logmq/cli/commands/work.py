@@ -6,42 +6,35 @@ import asyncio
 import shutil
 import signal
 import sys
-from collections.abc import Callable
 from contextlib import closing
 from functools import partial
-from math import inf
 from pathlib import Path
 
 import click
 
 from logmq.api.arguments.settings import TIMEOUT_S
 from logmq.api.async_client import AsyncClient
-from logmq.api.async_topic import AsyncTopic
-from logmq.api.jobs.asynchronous import AsyncJob
-from logmq.api.jobs.attempt import Attempt
-from logmq.api.worker.dispatcher import Dispatcher, Executor
+from logmq.api.worker.commands import Report, ReportWaiting
+from logmq.api.worker.driver import Driver
+from logmq.api.worker.entry import sources_on_loop
 from logmq.api.worker.first_process import run_under_init
 from logmq.api.worker.options import WorkOptions, work_options
-from logmq.api.worker.tasks import task_handles
+from logmq.api.worker.sources.contract import Source
 from logmq.cli.broker_options import server_option, topic_argument
+from logmq.cli.command_slots import CommandSlots
 from logmq.cli.exits import ExitCode
 from logmq.cli.http_only import is_http_only
-from logmq.cli.http_worker import HttpWorker
+from logmq.cli.http_source import HttpSource
 from logmq.cli.job_attempts import JobAttempts, ResultFormat, say
 from logmq.cli.job_command import JobCommand
 from logmq.cli.options import CountParameter, Quantity, argument, parse_seconds
 from logmq.cli.reconnecting import retried
-from logmq.cli.standard_output import is_output_closed
 from logmq.client.address import Address
-from logmq.client.errors import TimedOut
-from logmq.errors import JobFinished, LockLost, StartupError, UnknownJob
+from logmq.errors import StartupError
 from logmq.limits import JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOBS_TAKEN_MAX
-from logmq.runtime.background import Tasks
-from logmq.wire.jobs import Outcome
 
 _CONCURRENCY_MAX = 1_000
 _PREFETCH_MAX = JOBS_TAKEN_MAX - _CONCURRENCY_MAX
-_WATCH_INTERVAL_S = 0.2
 
 
 @click.command(context_settings={"show_default": False})
@@ -133,37 +126,54 @@ def work(
                 timeout=_seconds(idle_ms),
                 lock_time=_seconds(lock_ms),
                 name=name,
-            )._replace(count_max=count)
-            needs_http = await retried(f"take jobs from {topic}", TIMEOUT_S, partial(is_http_only, server))
+            )._replace(count_max=count, jobs_await_outcomes=True)
+            source: Source
+            if await retried(f"take jobs from {topic}", TIMEOUT_S, partial(is_http_only, server)):
+                options = options._replace(prefetch=0)
+                source = HttpSource(server, options.plan, TIMEOUT_S, options.idle_s)
+                if result_format is not None:
+                    await source.require_results()
+            else:
+                (source,) = sources_on_loop(options, jobs._session)
+
             with closing(JobCommand(command, keeps_output=result_format is not None)) as job_command:
                 attempts = JobAttempts(
                     job_command, group, options.time_limit_s, quiet=quiet, result_format=result_format
                 )
-                if not needs_http:
-                    return await CommandExecutor(attempts, options, jobs).run()
-                worker = HttpWorker(server, options, attempts, TIMEOUT_S)
-                if result_format is not None:
-                    await worker.require_results()
-                return await _work_over_http(worker, attempts, options)
+                return await _run(options, source, attempts)
 
     run_under_init()
     raise SystemExit(asyncio.run(serve()))
 
 
-async def _work_over_http(worker: HttpWorker, attempts: JobAttempts, options: WorkOptions) -> ExitCode:
-    _begin(attempts, options, worker.interrupt)
-    await worker.run()
-    if worker.error is not None:
-        raise worker.error
-    return ExitCode.INTERRUPTED if worker.is_aborted else ExitCode.OK
+class _CommandDriver(Driver[CommandSlots]):
+    def report(self, news: Report) -> None:
+        """Nothing else is printed, since each job is reported when its command has ended."""
+        if isinstance(news, ReportWaiting):
+            say(f"waiting for running jobs ({news.running_count}); press Ctrl-C again to stop them")
 
 
-def _begin(attempts: JobAttempts, options: WorkOptions, on_signal: Callable[[], None]) -> None:
-    """Handle the signals that stop a worker, and then say that it runs."""
+async def _run(options: WorkOptions, source: Source, attempts: JobAttempts) -> ExitCode:
+    """Raises: LogMQError, BrokenPipeError."""
+    driver = _CommandDriver(options, [source], partial(CommandSlots, attempts, options))
+
+    def on_signal() -> None:
+        if driver.error is None:
+            driver.on_signal()
+        else:  # which counts as the first signal
+            driver.abort()
+
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:  # as under nohup
             asyncio.get_running_loop().add_signal_handler(number, on_signal)
     attempts.report(f"taking jobs from {options.plan.topics[0]} for group {options.plan.group}")
+
+    watching = asyncio.create_task(driver.slots.watch())
+    await driver.run()
+    watching.cancel()
+    if driver.error is not None:
+        raise driver.error
+    return ExitCode.INTERRUPTED if driver.is_aborted else ExitCode.OK
 
 
 def _seconds(time_ms: int | None) -> float | None:
@@ -184,93 +194,3 @@ def _check_program(program: str) -> None:
     else:
         hint = "there is no such program"
     raise click.UsageError(f"cannot run {program!r}: {hint}")
-
-
-class CommandExecutor(Executor):
-    """Runs a command for each job. It keeps the job until the command has ended, so that attempts do not overlap."""
-
-    handles_outages = True
-
-    def __init__(self, attempts: JobAttempts, options: WorkOptions, topic: AsyncTopic[bytes]) -> None:
-        self._attempts = attempts
-        self._options = options
-        (self._handle,) = task_handles(topic._session, options).values()
-        self._dispatcher = Dispatcher([self._handle], options, self)
-        self._tasks = Tasks()
-        self._stops: dict[Attempt, asyncio.Future[None]] = {}
-        """For each running job, the future that stops its command."""
-
-    async def run(self) -> ExitCode:
-        """Work until the dispatcher ends. Raises: LogMQError, BrokenPipeError."""
-        _begin(self._attempts, self._options, self._on_signal)
-        watching = asyncio.create_task(self._watch())
-        await self._dispatcher.run()
-        watching.cancel()
-        if self._dispatcher.error is not None:
-            raise self._dispatcher.error
-        return ExitCode.INTERRUPTED if self._dispatcher.is_aborted else ExitCode.OK
-
-    def start(self, attempt: Attempt) -> None:
-        """Run the command in a new task."""
-        self._stops[attempt] = asyncio.get_running_loop().create_future()
-        self._tasks.start(self._work_on(attempt))
-
-    def interrupt(self, attempt: Attempt, error: Exception) -> float:
-        """Stop the job's command, and have the dispatcher wait for that."""
-        self.cancel(attempt)
-        return inf
-
-    def cancel(self, attempt: Attempt) -> None:
-        """Stop the job's command."""
-        if not self._stops[attempt].done():
-            self._stops[attempt].set_result(None)
-
-    def stop_cancelled(self, attempt: Attempt) -> None:
-        """Stop the job's command."""
-        self.cancel(attempt)
-
-    async def stop_jobs(self) -> None:
-        """Stop all commands, and wait until they have ended."""
-        for attempt in self._stops:
-            self.cancel(attempt)
-        await self._tasks.wait()
-
-    def announce_stop(self, running_count: int) -> None:
-        """Print what the worker is waiting for."""
-        say(f"waiting for running jobs ({running_count}); press Ctrl-C again to stop them")
-
-    def announce_release(self, running_count: int) -> None:
-        """Print nothing, since each job is reported when its command has ended."""
-
-    def _on_signal(self) -> None:
-        if self._dispatcher.error is not None:  # which counts as the first signal
-            self._dispatcher.interrupt()
-        self._dispatcher.interrupt()
-
-    async def _watch(self) -> None:
-        """Stop the worker when its output is closed, and a command whose job another worker may get."""
-        while True:
-            await asyncio.sleep(_WATCH_INTERVAL_S)
-            self._check_output()
-            for attempt in self._stops:
-                if attempt.error is not None:
-                    self.cancel(attempt)
-
-    def _check_output(self) -> None:
-        if not self._dispatcher.is_stopping() and is_output_closed():
-            self._dispatcher.fail(BrokenPipeError())
-
-    async def _work_on(self, attempt: Attempt) -> None:
-        job = self._handle.job(AsyncJob, attempt, self._options.codecs[attempt.topic])
-        try:
-            self._check_output()
-            if job is not None and not self._dispatcher.is_stopping():
-                on_start = partial(self._dispatcher.start_time_limit, attempt)  # starting many commands takes a while
-                await self._attempts.run(job, self._dispatcher, self._stops[attempt], on_start, lambda: attempt.error)
-        except (LockLost, JobFinished, UnknownJob, TimedOut) as error:
-            say(str(error))
-        except Exception as error:
-            self._dispatcher.fail(error)
-        finally:
-            del self._stops[attempt]
-            self._dispatcher.finish(attempt.decide(Outcome.RETURN))  # unless it has an outcome

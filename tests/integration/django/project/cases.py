@@ -25,7 +25,7 @@ from django.test import SimpleTestCase, TransactionTestCase, tag
 from django.utils import timezone
 
 import logmq.testing
-from logmq.api.worker.dispatcher import Dispatcher
+from logmq.api.worker.machine import Machine
 from logmq.django.declared import Declarations
 from logmq.django.job_keys import JobKeys
 from logmq.storage.sole_member import SoleMember
@@ -64,12 +64,12 @@ def until(is_so):
         time.sleep(0.02)
 
 
-def time_out_after_start(dispatcher, hold, time_out=Dispatcher._time_out):
+def time_out_after_start(machine, attempt, now_s, time_out=Machine._time_out):
     """Put a timeout off until its task has started. On a busy machine, that takes longer than a short limit."""
     if jobs.seen:
-        time_out(dispatcher, hold)
+        time_out(machine, attempt, now_s)
     else:
-        dispatcher.start_time_limit(hold)
+        machine.on_timed(attempt, now_s, is_timed=True)
 
 
 class WithBroker:
@@ -227,13 +227,13 @@ class Tasks(WithBroker, SimpleTestCase):
 
     def test_the_time_limit_fails_a_task_whatever_it_does_later(self):
         self.listen(task_finished, lambda **_: jobs.gate.set())
-        with mock.patch.object(Dispatcher, "_time_out", time_out_after_start):
+        with mock.patch.object(Machine, "_time_out", time_out_after_start):
             result = finished(jobs.wait_for_gate.enqueue(), "--time-limit=0.05")
         self.assertEqual((result.status, result.errors[0].exception_class), ("FAILED", TimeoutError))
         self.assertIn("exceeded the time limit of 0.05 s\nTraceback", self.queue.list_jobs("dead")[0].error)
 
     def test_the_time_limit_cancels_an_async_task(self):
-        with mock.patch.object(Dispatcher, "_time_out", time_out_after_start):
+        with mock.patch.object(Machine, "_time_out", time_out_after_start):
             result = finished(jobs.hang.enqueue(), "--time-limit=0.05")
         self.assertEqual((result.errors[0].exception_class, jobs.seen), (TimeoutError, ["waiting", "cancelled"]))
         self.assertIn("await asyncio.sleep(40)", result.errors[0].traceback)

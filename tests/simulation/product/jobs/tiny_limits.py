@@ -22,7 +22,7 @@ _READ_AHEAD = {
 """These have an effect only together."""
 
 _LIMITS = {
-    "api.jobs.state": {"ACKS_MAX": [1, 2]},
+    "api.jobs.worker_state": {"ACKS_MAX": [1, 2]},
     "broker.queues.tools.listing": {"_LISTED_PER_STEP": [1], "READ_SIZE": [1]},
     "broker.queues.tools.changing": {"JOBS_CANCELLED_WITH_RECORDS_MAX": [1]},
     "broker.queues.intake.backlog": {"READ_SIZE": [1]},

@@ -1,6 +1,6 @@
-"""The executor for jobs of which some are coroutines, which run in tasks, while the others run on threads.
+"""Slots for jobs of which some are coroutines, which run in tasks, while the others run on threads.
 
-The dispatcher stays on the client's own event loop, so a coroutine that blocks the program's loop loses no locks.
+The driver stays on the client's own event loop, so a coroutine that blocks the program's loop loses no locks.
 """
 
 from __future__ import annotations
@@ -13,15 +13,17 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
-from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.attempt import SUBMITTED, Attempt
 from logmq.api.jobs.blocking_waits import job_loop
-from logmq.api.jobs.handles import WorkerHandle
-from logmq.api.worker.awaiting import await_executor
-from logmq.api.worker.contexts import adopt_variables, living_async
+from logmq.api.jobs.handles import JobHandle, WorkerHandle
+from logmq.api.worker.commands import JOB_CANCELLED, Interruption
+from logmq.api.worker.contexts import adopt_variables
 from logmq.api.worker.options import WorkOptions
+from logmq.api.worker.rules import JobRules
 from logmq.api.worker.slots import to_thread
-from logmq.api.worker.slots.coroutines import JobTasks
-from logmq.api.worker.slots.threads import ThreadExecutor
+from logmq.api.worker.slots.contract import SlotOwner
+from logmq.api.worker.slots.coroutines import CoroutineSlots
+from logmq.api.worker.slots.threads import ThreadSlots
 from logmq.api.worker.stacks import Stack
 from logmq.client.errors import ClientClosed
 
@@ -30,23 +32,6 @@ if TYPE_CHECKING:
 
 _CALLS_PER_TURN = 16
 """Jobs start in several turns, so that the broker can store the outcomes of the first while the others run."""
-
-
-async def work_mixed(
-    handler: Callable[[Any], Any],
-    options: WorkOptions,
-    runner: Callable[[], SessionThread],
-    check_open: Callable[[], object],
-) -> bool:
-    """Work until the dispatcher ends. Returns whether a signal has stopped it."""
-    pool = to_thread.default_pool()
-    async with living_async(options.lifespan):
-        executor = MixedExecutor(handler, options, runner, pool)
-        try:
-            await await_executor(executor, options.plan.group, check_open)
-        finally:
-            await executor.tasks.wait()
-    return executor.was_signalled
 
 
 @contextmanager
@@ -58,53 +43,54 @@ def _adopting(context: Context) -> Iterator[None]:
 class _OtherLoopHandle(WorkerHandle):
     """A worker, for use by the tasks of another event loop than its own."""
 
+    def __init__(self, handle: JobHandle) -> None:
+        assert isinstance(handle, WorkerHandle)
+        super().__init__(handle.worker, handle.call_soon, raise_errors=handle.raise_errors)
+        self.host = handle.host
+
     def submit(self, attempt: Attempt) -> None:
         self.call_soon(partial(self.worker.submit, attempt))
 
     acknowledge = submit
 
     async def confirm(self, attempt: Attempt) -> None:
-        await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self.worker.confirm(attempt), self.worker._loop))
+        await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self.worker.confirm(attempt), self.worker.loop))
 
 
-class MixedExecutor(ThreadExecutor):
-    """Create it on the program's event loop, within the `lifespan`, and run it on another thread."""
+class MixedSlots(ThreadSlots):
+    """Create them on the program's event loop, within the `lifespan`, and supervise them on another thread."""
 
     def __init__(
         self,
         handler: Callable[[Any], Any],
         options: WorkOptions,
-        runner: Callable[[], SessionThread],
+        client: SessionThread,
         pool: to_thread.DefaultPool | None,
+        owner: SlotOwner,
     ) -> None:
-        self._context = copy_context()
-        super().__init__(handler, options._replace(lifespan=partial(_adopting, self._context)), runner)
+        super().__init__(handler, options._replace(lifespan=partial(_adopting, copy_context())), client, owner)
+        self.coroutines = CoroutineSlots(handler, options, pool, owner)
+        self.coroutines.handles = {group: _OtherLoopHandle(handle) for group, handle in owner.handles.items()}
+        self.coroutines.on_ended = self._on_task_ended
+        self.coroutines.context.run(job_loop.set, self)
+
         self._program_loop = asyncio.get_running_loop()
-        handles = {
-            group: _OtherLoopHandle(handle.worker, handle.call_soon, raise_errors=options.raise_errors)
-            for group, handle in self._handles.items()
-        }
-        self.tasks = JobTasks(handler, options, handles, self._dispatcher, self._on_task_ended)
-        self.tasks.pool = pool
         self._async_attempts: set[Attempt] = set()
         """Only the client's event loop changes this."""
         self._due_cancellations: set[Attempt] = set()
         """The jobs whose tasks the program's event loop has yet to cancel."""
         self._program_calls: deque[Callable[[], None]] = deque()
         self._is_wake_due = False
-        self._task_context = self._context.copy()
-        self._task_context.run(job_loop.set, self)
 
     # -- the client's event loop -------------------------------------------------------------------------------------
 
-    def start(self, attempt: Attempt) -> None:
+    def start(self, attempt: Attempt, rules: JobRules) -> None:
         """Start a task or use a thread, whichever the job needs."""
-        if not self._dispatcher.rules_of(attempt).is_async:
-            super().start(attempt)
+        if not rules.is_async:
+            super().start(attempt, rules)
             return
         self._async_attempts.add(attempt)
-        self._dispatcher.start_time_limit(attempt)
-        self._call_in_program(partial(self.tasks.start, attempt, self._task_context))
+        self._call_in_program(partial(self.coroutines.start, attempt, rules))
 
     def _call_in_program(self, call: Callable[[], None]) -> None:
         """The calls of one turn are passed on together. Waking the program's loop for each would switch threads."""
@@ -118,27 +104,32 @@ class MixedExecutor(ThreadExecutor):
         with suppress(RuntimeError):  # the program's loop has been closed, which ends the worker
             self._program_loop.call_soon_threadsafe(self._make_calls)
 
-    def _needed_count(self) -> int:
-        return super()._needed_count() - len(self._async_attempts)
-
     def stack(self, attempt: Attempt) -> Stack:
         """The frames of the job's coroutines, or of its thread."""
-        stack = self.tasks.stack(attempt)
-        return super().stack(attempt) if stack is None else stack
+        return self.coroutines.stack(attempt) or super().stack(attempt)
 
-    def cancel(self, attempt: Attempt) -> None:
+    def runs_in_parallel(self, attempt: Attempt) -> bool:
+        """Whether it is on a thread."""
+        return attempt not in self._async_attempts
+
+    def interrupt(self, attempt: Attempt, interruption: Interruption) -> None:
+        """As in the slots of the job's kind."""
+        if attempt not in self._async_attempts:
+            super().interrupt(attempt, interruption)
+        elif interruption is JOB_CANCELLED:
+            self.abandon(attempt)
+
+    def abandon(self, attempt: Attempt) -> None:
         """Cancel the job's task, if it has one."""
         if attempt in self._async_attempts:
             self._due_cancellations.add(attempt)
             self._call_in_program(partial(self._cancel_task, attempt))
-
-    def stop_cancelled(self, attempt: Attempt) -> None:
-        """Cancel the job's task. A thread has to notice `is_cancelled` itself."""
-        self.cancel(attempt)
+        else:
+            super().abandon(attempt)
 
     def _finish(self, attempt: Attempt) -> None:
         self._async_attempts.remove(attempt)
-        self._dispatcher.finish(attempt)
+        self._owner.on_ended(attempt)
 
     # -- any thread --------------------------------------------------------------------------------------------------
 
@@ -155,7 +146,7 @@ class MixedExecutor(ThreadExecutor):
 
     def has_job(self, uuid: str) -> bool:
         """Whether a job needs the program's event loop in order to end."""
-        unfinished = [attempt for attempt in self._async_attempts.copy() if not attempt.is_submitted]
+        unfinished = [attempt for attempt in self._async_attempts.copy() if attempt.state < SUBMITTED]
         return any(attempt.log_fields().get("job") == uuid for attempt in unfinished)
 
     # -- the program's event loop ------------------------------------------------------------------------------------
@@ -168,15 +159,15 @@ class MixedExecutor(ThreadExecutor):
 
     def note_cancelled(self, attempt: Attempt) -> None:
         """Spare the job's own task a second cancellation, which would interrupt its clean-up."""
-        if self.tasks.is_current(attempt):
+        if self.coroutines.is_current(attempt):
             self._due_cancellations.discard(attempt)
-            self.tasks.abandon_calls(attempt)
+            self.coroutines.abandon_calls(attempt)
 
     def _cancel_task(self, attempt: Attempt) -> None:
         if attempt in self._due_cancellations:
             self._due_cancellations.remove(attempt)
-            self.tasks.cancel(attempt)
+            self.coroutines.abandon(attempt)
 
     def _on_task_ended(self, attempt: Attempt) -> None:
         with suppress(ClientClosed):
-            self._runner.call_soon(partial(self._finish, attempt))
+            self._client.call_soon(partial(self._finish, attempt))

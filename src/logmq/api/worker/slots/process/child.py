@@ -22,16 +22,24 @@ from logmq.api.jobs import observing
 from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.blocking import Job
-from logmq.api.jobs.handles import JobHandle, log_failure
-from logmq.api.jobs.reasons import printable, reason_text
-from logmq.api.worker import runner as calls
+from logmq.api.jobs.handles import JobHandle
+from logmq.api.jobs.reasons import printable
 from logmq.api.worker.contexts import JobContexts, Kept, Lifespan, LifespanTask, Variables, adopt_variables, living
 from logmq.api.worker.databases import django
-from logmq.api.worker.options import ProcessLimits, WrongHandler
+from logmq.api.worker.options import ProcessLimits
 from logmq.api.worker.rules import JobRules
-from logmq.api.worker.signals import is_due_to_signal, listening_for_signals
+from logmq.api.worker.runner import (
+    InterruptHooks,
+    Reaction,
+    Runner,
+    await_handler,
+    awaitable_of,
+    call_handler,
+    result_of,
+)
+from logmq.api.worker.signals import listening_for_signals
 from logmq.api.worker.slots.process import buffers, files, forks
-from logmq.api.worker.slots.process.interrupts import Interrupts, JobInterrupted, Pipes, Reaction
+from logmq.api.worker.slots.process.interrupts import Interrupts, Pipes
 from logmq.api.worker.slots.process.memory import OwnMemory
 from logmq.api.worker.slots.process.messages import (
     READS_TUPLES,
@@ -39,18 +47,20 @@ from logmq.api.worker.slots.process.messages import (
     AskStatus,
     Ended,
     Failure,
+    Hold,
     Progress,
     Ready,
     Retiring,
     Starting,
     Status,
     Timed,
-    attempt_of,
+    attempt_in,
     framed,
     read_message,
 )
-from logmq.api.worker.stacks import Stack, task_stack
+from logmq.api.worker.stacks import Stack, drop_worker_frames, task_stack
 from logmq.diagnostics.log_relay import logger
+from logmq.values.pickles import pickled_in
 from logmq.wire.jobs import Outcome
 
 PROCESS_NAME = "logmq-worker"
@@ -61,6 +71,7 @@ _MARK_VALUES_MAX = 1000
 """The C library never frees a value that an environment variable has had."""
 
 
+@pickled_in("logmq.api.work.child")
 class ChildPlan(NamedTuple):
     """All that a child needs. It is pickled unless the child is forked."""
 
@@ -87,6 +98,7 @@ class ChildPlan(NamedTuple):
     """See `WorkOptions.load_program`."""
 
 
+@pickled_in("logmq.api.work.child")
 class ChildEnds(NamedTuple):
     """What ties one child to its parent."""
 
@@ -101,6 +113,7 @@ def mark_value(job_count: int) -> str:
     return str(job_count % _MARK_VALUES_MAX)
 
 
+@pickled_in("logmq.api.work.child")
 def main(plan: ChildPlan, ends: ChildEnds) -> None:
     """Run jobs until the parent has no more, a limit is reached, or a job is interrupted."""
     if plan.start_method != "spawn":
@@ -116,11 +129,11 @@ def main(plan: ChildPlan, ends: ChildEnds) -> None:
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_DFL)
 
-    runner = JobRunner(plan, ends)
+    child = Child(plan, ends)
     # systemd signals all processes of a service, but it is for the parent to decide when a job ends.
-    with listening_for_signals(runner.note_signal):
+    with listening_for_signals(child.note_signal):
         try:
-            runner.run()
+            child.run()
         finally:
             buffers.flush_all()  # now, since a thread that a job has left behind may delay the exit handlers
     if plan.start_method == "forkserver" and sys.version_info < (3, 13):
@@ -155,26 +168,30 @@ class AsyncProcessJob(AsyncJob[Any], eq=False):
             raise self._attempt.error
 
 
-class JobRunner(JobHandle):
-    """The child's side of the channel. Any thread may acknowledge the running job, or log."""
+class Child(JobHandle):
+    """The child's side of the channel, and the `Host` of its jobs. Any thread may acknowledge the job, or log."""
 
     def __init__(self, plan: ChildPlan, ends: ChildEnds) -> None:
         self.raise_errors = plan.raise_errors
+        self.host = self
         self.interrupts = Interrupts(ends.pipes)
         self._plan = plan
-        self._codecs = {topic: ValueCodec(topic, kind, int) for topic, kind in plan.value_types.items()}
+        codecs = {topic: ValueCodec(topic, kind, int) for topic, kind in plan.value_types.items()}
+        self._runner = Runner(self, codecs, ends_worker=lambda _: False, raise_errors=plan.raise_errors)
+        self._failure: Failure | None = None
+        """What the parent has to raise or report for the running job."""
         self._channel = ends.channel
         self._mark_name = ends.mark_name
         self._input = ends.channel.makefile("rb")
         self._pid = os.getpid()
         self._current: Attempt | None = None
-        self._was_signalled = False
+        self.was_signalled = False
         """Whether SIGTERM has reached this process during the running job."""
         self._acknowledging = threading.Lock()
         self._sending = threading.RLock()
         self._asyncio = asyncio.Runner()
         """All asynchronous jobs share its event loop, so that they can share connections."""
-        self._django = django.JobThreads()
+        self._call_blocking = partial(call_handler, self._call_handler, django.JobThreads())
         self._memory = None
         if (size_max := plan.limits.memory_size_max) is not None:
             self._memory = OwnMemory(size_max, is_forked=plan.start_method != "spawn")
@@ -188,7 +205,7 @@ class JobRunner(JobHandle):
             try:
                 variables = self._set_up(stack)
             except BaseException as error:
-                calls.drop_worker_frames(error)
+                drop_worker_frames(error)
                 self._send(framed(Failure.of(printable(error))))
                 raise SystemExit(1) from None
             self._run_jobs(JobContexts(self._plan.kept, variables))
@@ -222,9 +239,8 @@ class JobRunner(JobHandle):
         for job_count in count(1):
             if (message := read_message(self._input)) is None:
                 return
-            has_older_parent = isinstance(message, Attempt)
-            attempt = message if has_older_parent else attempt_of(message)
-            attempt.group = attempt.group or self._plan.group
+            has_older_parent = isinstance(message, Hold)
+            attempt = attempt_in(message, self._plan.group)
             os.environ[self._mark_name] = mark_value(job_count)
             ended = contexts.run(partial(self._call, attempt))
             retiring = self._retiring(job_count)
@@ -254,24 +270,18 @@ class JobRunner(JobHandle):
     def _call(self, attempt: Attempt) -> Ended | None:
         """Run a job. Returns None if it has succeeded."""
         self._current = attempt
-        self._was_signalled = False
-        is_async = self._is_async(attempt)
-        kind: Any = AsyncProcessJob if is_async else ProcessJob
-        with observing.job_scope(attempt):
-            try:
-                job = self.job(kind, attempt, self._codecs[attempt.topic])
-                if job is not None and is_async:
-                    self._call_async(job)
-                elif job is not None:
-                    calls.call_handler(self._call_handler, job, self._django)
-            except BaseException as error:
-                if os.getpid() != self._pid:  # the job has forked, and this is the exit of its own child
-                    raise
-                return self._failed(attempt, error)
-            if attempt.ack is not None and attempt.ack.outcome is not Outcome.DONE:
-                return Ended()  # the handler may have reported a failure to Sentry
-            attempt.decide(Outcome.DONE)
-            return None
+        self.was_signalled = False
+        self._failure = None
+        if self._is_async(attempt):
+            logged = self._runner.run(attempt, self, AsyncProcessJob, self._call_async)
+        else:
+            logged = self._runner.run(attempt, self, ProcessJob, self._call_blocking)
+
+        if logged is not None and self._plan.parent_reports_failures and not observing.reports_failures():
+            self._failure = Failure.of(logged)
+        assert attempt.ack is not None
+        has_succeeded = logged is None and self._failure is None and attempt.ack.outcome is Outcome.DONE
+        return None if has_succeeded else Ended(attempt.ack, self._failure)
 
     def _is_async(self, attempt: Attempt) -> bool:
         plan = self._plan
@@ -279,7 +289,7 @@ class JobRunner(JobHandle):
 
     def _call_handler(self, job: ProcessJob) -> None:
         with self.interrupts:
-            calls.result_of(self._plan.handler, job)
+            result_of(self._plan.handler, job)
         self._check_interruption(job._attempt)
 
     def _check_interruption(self, attempt: Attempt) -> None:
@@ -297,7 +307,7 @@ class JobRunner(JobHandle):
     async def _error_of(self, job: AsyncProcessJob) -> BaseException | None:
         """Run a job. Raising its error through the event loop would add the loop's frames to the traceback."""
         try:
-            await calls.await_handler(self._await_handler, job)
+            await await_handler(self._await_handler, job)
         except BaseException as error:
             return error
         return None
@@ -307,27 +317,8 @@ class JobRunner(JobHandle):
         assert task is not None
         with self.interrupts:
             self.interrupts.react = partial(_cancel, task)
-            await calls.awaitable_of(self._plan.handler, job)
+            await awaitable_of(self._plan.handler, job)
         self._check_interruption(job._attempt)
-
-    def _failed(self, attempt: Attempt, error: BaseException) -> Ended:
-        calls.drop_worker_frames(error)
-        if isinstance(error, WrongHandler):
-            return Ended(attempt.decide(Outcome.RETURN).ack, Failure.of(error))
-        if isinstance(error, JobInterrupted):
-            return Ended(attempt.decide(Outcome.RETURN).ack)
-
-        error = printable(error)
-        if self.interrupts.received is None and calls.releases_last_attempt(attempt, error, self.is_due_to_signal):
-            return Ended(attempt.ack)
-        attempt.decide(Outcome.RETRY, None, reason_text(error))
-        if self.raise_errors:
-            return Ended(attempt.ack, Failure.of(error))
-        with calls.reporting():
-            log_failure(attempt, error)
-        if self._plan.parent_reports_failures and not observing.reports_failures():
-            return Ended(attempt.ack, Failure.of(error))
-        return Ended(attempt.ack)
 
     def _end_job(self) -> None:
         with self._acknowledging:
@@ -352,11 +343,20 @@ class JobRunner(JobHandle):
 
     def note_signal(self, **_: bool) -> None:
         """Note that SIGTERM or SIGINT has arrived."""
-        self._was_signalled = True
+        self.was_signalled = True
 
-    def is_due_to_signal(self, error: BaseException) -> bool:
-        """Whether the running job has failed because all processes of its worker were told to stop."""
-        return is_due_to_signal(error, lambda: self._was_signalled)
+    def fail(self, error: BaseException) -> bool:
+        """Have the parent stop and raise this error, when the job has ended."""
+        self._failure = Failure.of(printable(error))
+        return True
+
+    def set_hooks(self, attempt: Attempt, hooks: InterruptHooks) -> None:
+        """Let the running job react to an interruption."""
+        self.interrupts.react = hooks.react
+
+    def raised_interruption(self) -> BaseException | None:
+        """See `Host.raised_interruption`."""
+        return None if self.interrupts.received is None else self.interrupts.failure()
 
     def is_cancelled(self, attempt: Attempt) -> bool:
         """Ask the parent."""
@@ -380,7 +380,7 @@ class JobRunner(JobHandle):
                 self._send(framed(Progress(progress)))
 
     @contextmanager
-    def untimed(self, _: Attempt) -> Iterator[None]:
+    def untimed(self, attempt: Attempt) -> Iterator[None]:
         """A block in which the running job has no time limit. The limit starts again at its end."""
         self._send(framed(Timed(is_on=False)))
         try:
@@ -394,10 +394,9 @@ class JobRunner(JobHandle):
         with self.interrupts.deferred(), self._acknowledging:
             if attempt is not self._current:
                 return
-            self._send(framed(Acknowledge(attempt.ack, attempt.is_awaited)))
-            if attempt.is_awaited:
-                attempt.error = read_message(self._input)
-                attempt.is_answered = True
+            self._send(framed(Acknowledge(attempt.ack, attempt.awaited_since_s is not None)))
+            if attempt.awaited_since_s is not None:
+                attempt.conclude(read_message(self._input))
 
     acknowledge = submit
 

@@ -19,34 +19,17 @@ from multiprocessing import Pipe
 from types import FrameType
 from typing import Any, NamedTuple
 
+from logmq.api.worker.commands import Interruption
+from logmq.api.worker.runner import JobInterrupted, Reaction
 from logmq.api.worker.slots.process import buffers
 from logmq.api.worker.stacks import Stack, stack_between, with_stack
 from logmq.runtime.threads import unpatched
+from logmq.values.pickles import pickled_in
 
 _READ_SIZE_MAX = 65536
 
 
-class JobInterrupted(BaseException):
-    """Raised in a job that has to end. Like KeyboardInterrupt, it is not caught by `except Exception`."""
-
-
-class Interruption(NamedTuple):
-    """Why a job has to end."""
-
-    error: Exception | None
-    """The failure of the job. None if it is released instead."""
-    why_released: str = "the worker is stopping"
-
-
-class Reaction(NamedTuple):
-    """What an asynchronous job has done about an interruption."""
-
-    stack: Stack
-    """Where the job was."""
-    is_cancelled: bool
-    """Whether cancelling its task is enough. Otherwise the exception is raised too."""
-
-
+@pickled_in("logmq.api.work.interrupts")
 class Pipes(NamedTuple):
     """One side's ends of the pipes. They are connections of `multiprocessing`, which can pass them to any child."""
 

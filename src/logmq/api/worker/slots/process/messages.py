@@ -6,7 +6,7 @@ Each message is a pickle, after its size in four bytes:
     Starting      -->           before the program's set-up
     READS_TUPLES  -->
     Ready         -->           or a Failure, if the set-up has raised an exception
-                  <--           the fields of a Hold, or None to make the child exit
+                  <--           the fields of a job, or None to make the child exit
     Acknowledge   -->           if the handler calls `job.done()` or the like
                   <--           the broker's refusal or None, if the handler waits for that
     Progress      -->           if the handler reports its progress
@@ -21,7 +21,7 @@ If a job succeeds and the child goes on, a tuple with its result stands for both
 itself, are tuples because a pickle takes several times as long if it names a class.
 
 A child is of another release than its parent if the package was replaced meanwhile. Up to release 0.5.0, neither side
-knows these tuples. Such a parent ignores READS_TUPLES, and a child that gets the Hold itself answers without a tuple.
+knows these tuples. Such a parent ignores READS_TUPLES, and a child that gets a `Hold` answers without a tuple.
 """
 
 from __future__ import annotations
@@ -30,13 +30,15 @@ import pickle
 import struct
 import traceback
 from contextlib import suppress
-from typing import Any, BinaryIO, cast
+from math import inf
+from typing import Any, BinaryIO
 
 from msgspec import Struct
-from msgspec.structs import astuple, replace
+from msgspec.structs import astuple
 
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.record import Record
+from logmq.values.pickles import pickled_in
 from logmq.wire.jobs import Ack
 from logmq.wire.retries import RetryPolicy
 
@@ -44,14 +46,17 @@ SIZE = struct.Struct("!I")
 READS_TUPLES = "reads tuples"
 
 
+@pickled_in("logmq.api.work.messages")
 class Starting(Struct):
     """The child has loaded the program, and runs its set-up."""
 
 
+@pickled_in("logmq.api.work.messages")
 class Ready(Struct):
     """The child waits for a job."""
 
 
+@pickled_in("logmq.api.work.messages")
 class Retiring(Struct):
     """The child is about to exit."""
 
@@ -59,6 +64,7 @@ class Retiring(Struct):
     is_warning: bool = False
 
 
+@pickled_in("logmq.api.work.messages")
 class Acknowledge(Struct):
     """The running job has chosen its outcome."""
 
@@ -66,16 +72,19 @@ class Acknowledge(Struct):
     is_awaited: bool
 
 
+@pickled_in("logmq.api.work.messages")
 class Progress(Struct):
     """How far the running job has come."""
 
     json: bytes
 
 
+@pickled_in("logmq.api.work.messages")
 class AskStatus(Struct):
     """The running job waits for a `Status`."""
 
 
+@pickled_in("logmq.api.work.messages")
 class Status(Struct):
     """The reasons that a job may have to end early."""
 
@@ -83,12 +92,14 @@ class Status(Struct):
     is_stopping: bool
 
 
+@pickled_in("logmq.api.work.messages")
 class Timed(Struct):
     """The running job restarts its time limit, or suspends it."""
 
     is_on: bool
 
 
+@pickled_in("logmq.api.work.messages")
 class Logged(Struct):
     """A record for the queue of one of the parent's `QueueHandler`s."""
 
@@ -96,6 +107,7 @@ class Logged(Struct):
     pickled: bytes
 
 
+@pickled_in("logmq.api.work.messages")
 class Failure(Struct):
     """An exception for the parent to raise or to report. Not every one survives pickling."""
 
@@ -121,6 +133,7 @@ class Failure(Struct):
         return error
 
 
+@pickled_in("logmq.api.work.messages")
 class Ended(Struct):
     """The handler has ended. Without `ack`, the job is done unless it already has an outcome."""
 
@@ -128,18 +141,68 @@ class Ended(Struct):
     failure: Failure | None = None
 
 
-def fields_of(attempt: Attempt) -> tuple[Any, ...]:
+@pickled_in("logmq.api.jobs.state")
+class Hold:
+    """A job as parents up to release 0.5.0 send it: its fields, with the record and the policy as objects."""
+
+    def __init__(self, *fields: Any) -> None:
+        self.fields = fields
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Hold, self.fields
+
+
+# The positions of a job's fields are the same in all releases. A child of an earlier one also needs the state of a
+# job that has just started, which fills the gaps between them.
+_POLICY = 25
+_GROUP = 28
+_HANDLER = 29
+_BEFORE_POLICY = (False, None, None, False, None, None, False, "", False, 0, False, 0.0, False, None, None)
+_BEFORE_GROUP = (inf, False)
+
+
+def message_for(attempt: Attempt, *, as_tuple: bool) -> tuple[Any, ...] | Hold:
     """A job as it is sent to a child."""
-    policy = attempt.policy and tuple(attempt.policy)
-    return astuple(replace(attempt, record=astuple(attempt.record), policy=policy, stopwatch=None))
+    policy = attempt.policy
+    fields = (
+        attempt.topic,
+        attempt.partition,
+        attempt.token,
+        attempt.lock_ms,
+        attempt.number,
+        attempt.attempts_max,
+        attempt.is_plain,
+        astuple(attempt.record) if as_tuple else attempt.record,
+        attempt.is_suspect,
+        attempt.result_size_max,
+        *_BEFORE_POLICY,
+        tuple(policy) if as_tuple and policy else policy,
+        *_BEFORE_GROUP,
+        attempt.group,
+        attempt.handler,
+    )
+    return fields if as_tuple else Hold(*fields)
 
 
-def attempt_of(fields: tuple[Any, ...]) -> Attempt:
-    """The reverse of `fields_of`."""
-    attempt: Any = Attempt(*fields)
-    attempt.record = Record(*attempt.record)
-    attempt.policy = attempt.policy and RetryPolicy(*attempt.policy)
-    return cast(Attempt, attempt)
+def attempt_in(message: tuple[Any, ...] | Hold, default_group: str) -> Attempt:
+    """The reverse of `message_for`. An earlier release may have sent fewer fields."""
+    fields: tuple[Any, ...] = (*message.fields, *[None] * _HANDLER) if isinstance(message, Hold) else message
+    topic, partition, token, lock_ms, number, attempts_max, is_plain, record, is_suspect, result_size_max = fields[:10]
+    return Attempt(
+        topic,
+        partition,
+        token,
+        lock_ms,
+        number,
+        attempts_max,
+        is_plain,
+        record if isinstance(record, Record) else Record(*record),
+        is_suspect,
+        result_size_max,
+        group=fields[_GROUP] or default_group,
+        policy=fields[_POLICY] and RetryPolicy(*fields[_POLICY]),
+        handler=fields[_HANDLER] or "",
+    )
 
 
 def framed(message: object) -> bytes:

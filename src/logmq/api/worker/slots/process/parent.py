@@ -1,6 +1,6 @@
-"""`Topic.work(processes=...)`: gives each job to a child process, and replaces the children that end.
+"""Slots that are processes: gives each job to a child process, and replaces the children that end.
 
-The dispatcher and the channels to the children are on the client's event loop. The caller's thread starts and reaps the
+The driver and the channels to the children are on the client's event loop. The caller's thread starts and reaps the
 children, since that blocks, and since a forked process continues the thread that has forked it.
 """
 
@@ -15,25 +15,27 @@ import os
 import pickle
 import signal
 import time
-from collections.abc import Callable
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from logmq.api.jobs import observing
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.blocking import Job
-from logmq.api.jobs.handles import log_failure
+from logmq.api.jobs.handles import WorkerHandle, log_failure
+from logmq.api.jobs.worker import JobWorker
 from logmq.api.session.runner import SessionThread
-from logmq.api.worker import runner as calls
-from logmq.api.worker.awaiting import await_executor
-from logmq.api.worker.blocking import BlockingExecutor
-from logmq.api.worker.options import WorkOptions, WrongHandler, check_handler
+from logmq.api.waiting import Changes
+from logmq.api.worker.commands import WORKER_STOPS, Interruption
+from logmq.api.worker.options import WorkOptions, WrongHandler
+from logmq.api.worker.rules import JobRules
+from logmq.api.worker.runner import Runner, release_after_signal, reporting
 from logmq.api.worker.signals import STOPPED_CODES
+from logmq.api.worker.slots.contract import SlotOwner, SupervisedSlots
 from logmq.api.worker.slots.process import buffers
 from logmq.api.worker.slots.process.child import ChildPlan
-from logmq.api.worker.slots.process.interrupts import Interruption
 from logmq.api.worker.slots.process.messages import (
     READS_TUPLES,
     SIZE,
@@ -48,8 +50,8 @@ from logmq.api.worker.slots.process.messages import (
     Starting,
     Status,
     Timed,
-    fields_of,
     framed,
+    message_for,
 )
 from logmq.api.worker.slots.process.starting import ChildProcess, Start, Starter, StartRetries
 from logmq.api.worker.slots.process.template import TemplateLost
@@ -59,9 +61,6 @@ from logmq.errors import LogMQError
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import monotonic
 from logmq.wire.jobs import Outcome
-
-if TYPE_CHECKING:
-    from logmq.api.session.session import ClientSession
 
 _log = logger("logmq.jobs")
 
@@ -175,22 +174,28 @@ class _Child(asyncio.Protocol):
         return error
 
 
-class ProcessExecutor(BlockingExecutor):
-    """One call of `Topic.work` with processes. It works on all topics in `options`."""
+class ProcessSlots(SupervisedSlots):
+    """One child for each slot. The driver is on the event loop of `client`."""
+
+    clean_up_s = _UNKILLABLE_S
+    release_s = _RELEASE_S
 
     def __init__(
         self,
         handler: Callable[[Any], object],
         options: WorkOptions,
-        runner: Callable[[], SessionThread],
+        client: SessionThread,
+        owner: SlotOwner,
         *,
-        is_async: bool = False,
+        is_async: bool,
     ) -> None:
-        if options.rules_of is None:
-            check_handler(handler, is_async_wanted=is_async)
         assert options.processes is not None
-        super().__init__(options, runner)
+        super().__init__()
         self._options = options
+        self._client = client
+        self._owner = owner
+        self._changes = Changes()
+        self._has_ended = False
         self._log_handlers = buffers.listener_handlers()
         self._plan = ChildPlan(
             handler=handler,
@@ -205,7 +210,7 @@ class ProcessExecutor(BlockingExecutor):
             start_method=multiprocessing.get_start_method() or "spawn",
             parent_reports_failures=observing.reports_failures(),
             listener_keys=list(self._log_handlers),
-            connect=self._runner.session.connect_child,
+            connect=self._client.session.connect_child,
             prepare=options.prepare_child,
             load_program=options.load_program,
         )
@@ -217,37 +222,39 @@ class ProcessExecutor(BlockingExecutor):
         self._busy: dict[Attempt, _Child] = {}
         self._confirming = Tasks()
         self._channels = Tasks()
-        self._signal_relay = Tasks()
+        self._signal_relay: asyncio.Task[None] | None = None
 
     # -- the caller's thread -----------------------------------------------------------------------------------------
 
-    def run(self) -> None:
-        """Work until the dispatcher and all children have ended."""
+    @contextmanager
+    def opened(self) -> Iterator[None]:
+        """A block at whose end all children have ended."""
         with closing(Starter(self._plan)) as self._starter:
             atexit.register(self._at_exit)  # in case this is a daemon thread
             try:
-                super().run()
+                yield
             finally:
                 atexit.unregister(self._at_exit)
                 self._kill_children()
 
     def _at_exit(self) -> None:
         if os.getpid() == self._pid:  # the children of another worker inherit this handler
-            self.abort()
+            self._owner.abort()
             for child in list(self._children):
                 child.kill()
             self._starter.dismiss()
 
-    def _supervise(self) -> None:
+    def supervise(self) -> None:
+        """Start children, replace those that end, and give them time to exit after `end`."""
         self._start_children()
-        while self._runner.call(self._wait_for_change()):
+        while self._client.call(self._wait_for_change()):
             try:
                 self._starter.poll()
                 for child in list(self._children):
                     self._check(child)
                 self._start_children()
             except TemplateLost as error:
-                self._dispatcher.fail(error)
+                self._owner.fail(error)
                 time.sleep(_CHECK_S)
 
         for child in self._children:
@@ -275,12 +282,12 @@ class ProcessExecutor(BlockingExecutor):
             self._retries.check(child.start, str(child))
         except TimeoutError as timeout:
             child.start_timeout = timeout
-            child.process.interrupt(Interruption(None))  # which makes it write its stack
-            self._runner.call_soon(partial(self._expect_end, child, _CHECK_S))
+            child.process.interrupt(WORKER_STOPS)  # which makes it write its stack
+            self._client.call_soon(partial(self._expect_end, child, _CHECK_S))
 
     def _check_wait(self, start: Start) -> None:
         """The same for a child that does not exist yet. Raises: TimeoutError."""
-        if self._dispatcher.is_stopping() and start.elapsed_s >= _EXIT_S:
+        if self._owner.is_stopping() and start.elapsed_s >= _EXIT_S:
             raise TimeoutError("the worker is stopping")
         self._retries.check(start, "a worker process")
 
@@ -299,12 +306,12 @@ class ProcessExecutor(BlockingExecutor):
             self._wait_for_exit(child, deadline_s)
             child.process.close()
             with suppress(ClientClosed):
-                self._runner.call(child.drain())
+                self._client.call(child.drain())
             if child.transport is None:
                 child.process.channel.close()
 
     def _start_children(self) -> None:
-        while len(self._children) < self._options.concurrency and not self._dispatcher.is_stopping():
+        while len(self._children) < self._options.concurrency and not self._owner.is_stopping():
             if monotonic() < self._retries.next_at_s:
                 return
             start = self._retries.begin()
@@ -314,18 +321,18 @@ class ProcessExecutor(BlockingExecutor):
             except OSError as error:
                 self._note_failed_start(RuntimeError(f"cannot start a worker process: {error}"), start)
             except Exception as error:
-                self._dispatcher.fail(error)
+                self._owner.fail(error)
 
     def _note_failed_start(self, error: RuntimeError, start: Start) -> None:
-        if self._dispatcher.is_stopping():
+        if self._owner.is_stopping():
             return
         is_last_child = not any(child.has_started for child in self._children)
         if not self._retries.failed(error, start.began_s, is_last_child=is_last_child):
-            self._dispatcher.fail(error)
+            self._owner.fail(error)
 
     def _remove(self, child: _Child) -> None:
         child.process.kill(with_job=False)  # its process group, which may share the channel
-        attempt = self._runner.call(self._unfinished_job(child))
+        attempt = self._client.call(self._unfinished_job(child))
         if attempt is not None:
             child.process.kill(with_job=True)
         self._children.remove(child)
@@ -337,15 +344,15 @@ class ProcessExecutor(BlockingExecutor):
         finally:
             child.process.close()
             if attempt is not None:
-                self._runner.call_soon(partial(self._dispatcher.finish, attempt.decide(Outcome.RETURN)))
+                self._client.call_soon(partial(self._owner.on_ended, attempt.decide(Outcome.RETURN)))
 
     def _is_settled(self, child: _Child, attempt: Attempt) -> bool:
         """Whether the end of a job's process is no failure that has to be reported."""
         is_released = child.interruption is not None and child.interruption.error is None
-        return child.has_job_ended or is_released or bool(attempt.given_up_because) or self._dispatcher.is_aborted
+        return child.has_job_ended or is_released or bool(attempt.given_up_because) or self._owner.is_aborted
 
     def _note_idle_exit(self, child: _Child) -> None:
-        if self._dispatcher.is_stopping():
+        if self._owner.is_stopping():
             return
         if not child.has_started:
             self._note_failed_start(child.start_error(), child.start)
@@ -358,37 +365,37 @@ class ProcessExecutor(BlockingExecutor):
 
     def _fail_job(self, child: _Child, attempt: Attempt) -> None:
         error = child.job_error()
-        was_stopped = self.was_signalled and child.process.exit_code in STOPPED_CODES
+        was_stopped = self._owner.was_signalled and child.process.exit_code in STOPPED_CODES
         with observing.job_scope(attempt):
             observing.killed(attempt, attempt.group, error, monotonic() - child.job_began_s)
             try:
                 if (on_killed := self._options.on_killed) is not None and attempt.ack is None:
-                    job = self._handles[attempt.group].job(Job, attempt, self._options.codecs[attempt.topic])
+                    job = self._owner.handles[attempt.group].job(Job, attempt, self._options.codecs[attempt.topic])
                     if job is not None:
                         on_killed(job, error)
                     if attempt.ack is not None:
                         return
             except Exception:
                 _log.exception("cannot record the failure of %s", attempt)
-            if not calls.releases_last_attempt(attempt, error, lambda _: was_stopped):
-                self._dispatcher.decide(attempt, error)
+            if was_stopped and attempt.is_last and attempt.ack is None:
+                release_after_signal(attempt, error)
+            else:
+                Runner.in_worker(self._owner, self._options).decide(attempt, error)
 
     # -- the event loop ----------------------------------------------------------------------------------------------
 
     async def _wait_for_change(self) -> bool:
-        """Connect to new children, and wait until one may have ended. False once the dispatcher has."""
-        if self._dispatching is None:
-            self._signal_relay.start(self._starter.pass_on_signals())
-        dispatching = self._dispatch()
+        """Connect to new children, and wait until one may have ended. False once the driver has."""
+        if self._signal_relay is None and not self._has_ended:
+            self._signal_relay = asyncio.create_task(self._starter.pass_on_signals())
         for child in self._children:
             if child.transport is None:
                 await self._connect(child)
-                if self._is_over:
+                if self._has_ended:
                     child.send(None)
             if monotonic() >= child.ready_by_s:
                 self._expect_end(child, 0)
-        if self._is_over:
-            dispatching.result()
+        if self._has_ended:
             return False
         is_one_ending = any(child.kill_at_s != inf for child in self._children)
         await self._changes.wait(_ENDING_CHECK_S if is_one_ending else _CHECK_S)
@@ -408,7 +415,6 @@ class ProcessExecutor(BlockingExecutor):
         if (attempt := child.attempt) is not None:
             child.attempt = None
             del self._busy[attempt]
-            self._quick_jobs.note_end(attempt)
         return attempt
 
     def _expect_end(self, child: _Child, within_s: float) -> None:
@@ -417,56 +423,47 @@ class ProcessExecutor(BlockingExecutor):
             self._idle.remove(child)
         self._changes.notify()
 
-    def _end(self) -> None:
-        self._signal_relay.cancel_nowait()
+    def end(self) -> None:
+        """Tell the children to exit."""
+        self._has_ended = True
+        self._changes.notify()
+        if self._signal_relay is not None:
+            self._signal_relay.cancel()
         for child in list(self._children):
             child.send(None)
 
-    def capacity(self) -> int:
+    def free_count(self, unused_count: int) -> int:
         """The number of children that wait for a job."""
-        return len(self._idle)
+        return min(unused_count, len(self._idle))
 
-    def has_slots(self) -> bool:
+    def are_available(self) -> bool:
         """Whether any child has started and is not about to end."""
         return bool(self._idle) or any(child.has_started and child.kill_at_s == inf for child in self._children)
 
-    def start(self, attempt: Attempt) -> None:
+    def start(self, attempt: Attempt, rules: JobRules) -> None:
         """Send a job to an idle child. If the one for which it was taken has died since, it is given back."""
         if not self._idle:
-            asyncio.get_running_loop().call_soon(self._dispatcher.finish, attempt.decide(Outcome.RETURN))
+            asyncio.get_running_loop().call_soon(self._owner.on_ended, attempt.decide(Outcome.RETURN))
             return
         child = self._busy[attempt] = self._idle.pop()
         child.attempt = attempt
         child.job_began_s = monotonic()
-        self._quick_jobs.note_start(attempt)
         child.process.begin_job()
-        child.send(fields_of(attempt) if child.reads_tuples else attempt)
-        self._dispatcher.start_time_limit(attempt)
+        child.send(message_for(attempt, as_tuple=child.reads_tuples))
 
-    def interrupt(self, attempt: Attempt, error: Exception) -> float:
+    def runs_in_parallel(self, attempt: Attempt) -> bool:
+        """Each job does."""
+        return True
+
+    def interrupt(self, attempt: Attempt, interruption: Interruption) -> None:
         """Raise an exception in the job. Its outcome is sent when its process has ended, so attempts do not overlap."""
-        if (child := self._busy.get(attempt)) is not None:
-            self._interrupt(child, Interruption(error), _CLEAN_UP_S)
-        return _UNKILLABLE_S
-
-    def stop_cancelled(self, attempt: Attempt) -> None:
-        """Raise an exception in the job, and kill its process if it goes on."""
-        if (child := self._busy.get(attempt)) is not None:
-            self._interrupt(child, Interruption(None, "the job was cancelled"), _CLEAN_UP_S)
-
-    async def stop_jobs(self) -> None:
-        """Interrupt the running jobs, and wait briefly until their processes have ended."""
-        for child in self._busy.values():
-            self._interrupt(child, Interruption(None), _RELEASE_S)
-        with suppress(TimeoutError):
-            await asyncio.wait_for(self._changes.until(lambda: not self._busy), _RELEASE_S)
-
-    def _interrupt(self, child: _Child, interruption: Interruption, clean_up_s: float) -> None:
-        if child.interruption is None and child.kill_at_s == inf:
+        child = self._busy.get(attempt)
+        if child is not None and child.interruption is None and child.kill_at_s == inf:
             child.interruption = interruption
+            clean_up_s = _RELEASE_S if interruption is WORKER_STOPS else _CLEAN_UP_S
             self._expect_end(child, clean_up_s if child.process.interrupt(interruption) else 0)
 
-    def cancel(self, attempt: Attempt) -> None:
+    def abandon(self, attempt: Attempt) -> None:
         """Kill the job's process."""
         if (child := self._busy.get(attempt)) is not None:
             child.kill()
@@ -482,12 +479,12 @@ class ProcessExecutor(BlockingExecutor):
                 self._on_ready(child)
             case Acknowledge():
                 self._on_acknowledge(child, message)
-            case Timed():
-                self._on_timed(child, message)
+            case Timed() if child.attempt is not None:
+                self._owner.on_timed(child.attempt, is_timed=message.is_on)
             case Progress() if child.attempt is not None:
                 child.attempt.progress = message.json
             case AskStatus() if child.attempt is not None:
-                child.send(Status(child.attempt.is_cancelled, self._dispatcher.is_stopping()))
+                child.send(Status(child.attempt.is_cancelled, self._owner.is_stopping()))
             case Logged():
                 buffers.deliver(message, self._log_handlers)
             case Retiring():
@@ -505,14 +502,7 @@ class ProcessExecutor(BlockingExecutor):
             level = logging.WARNING if message.is_warning else logging.INFO
             _log.log(level, "replacing %s: %s", child, message.reason)
         self._expect_end(child, _EXIT_S)
-        self._dispatcher.advance()
-
-    def _on_timed(self, child: _Child, message: Timed) -> None:
-        assert child.attempt is not None
-        if message.is_on:
-            self._dispatcher.start_time_limit(child.attempt)
-        else:
-            self._dispatcher.suspend_time_limit(child.attempt)
+        self._owner.step()
 
     def _on_ready(self, child: _Child) -> None:
         child.ready_by_s = inf
@@ -521,20 +511,29 @@ class ProcessExecutor(BlockingExecutor):
             self._retries.succeeded(child.start)
         if child.kill_at_s == inf and child.start_timeout is None:
             self._idle.append(child)
-            self._dispatcher.advance()
+            self._owner.step()
         else:  # its job or its start has ended just before the interruption
             child.send(None)
 
     def _on_succeeded(self, child: _Child, result: bytes | None) -> None:
         assert child.attempt is not None
         child.attempt.result = result
-        self._on_ended(child, Ended())
-        self._on_ready(child)
+        if child.kill_at_s != inf:
+            self._on_ended(child, Ended())
+            self._on_ready(child)
+            return
+
+        attempt = child.attempt
+        child.process.end_job()
+        self._take_job(child)
+        self._idle.append(child)
+        self._owner.on_ended(attempt.decide(Outcome.DONE))
 
     def _on_ended(self, child: _Child, ended: Ended) -> None:
         attempt = child.attempt
         assert attempt is not None
-        attempt.ack = attempt.ack or ended.ack
+        if ended.ack is not None:
+            attempt.claim_outcome(ended.ack)
         attempt.decide(Outcome.DONE)
         if ended.failure is not None:
             self._report(attempt, ended.failure.error())
@@ -545,40 +544,32 @@ class ProcessExecutor(BlockingExecutor):
         child.ready_by_s = monotonic() + _EXIT_S
         child.process.end_job()
         self._take_job(child)
-        self._dispatcher.finish(attempt)
+        self._owner.on_ended(attempt)
 
     def _report(self, attempt: Attempt, error: BaseException) -> None:
-        with observing.job_scope(attempt), calls.reporting():
+        with observing.job_scope(attempt), reporting():
             if not (self._options.raise_errors or isinstance(error, WrongHandler)):
                 observing.failed(error)  # the child has logged it
-            elif not self._dispatcher.fail(error):
+            elif not self._owner.fail(error):
                 log_failure(attempt, error)
 
     def _on_acknowledge(self, child: _Child, message: Acknowledge) -> None:
         attempt = child.attempt
         assert attempt is not None
-        attempt.ack = attempt.ack or message.ack
-        attempt.is_awaited = message.is_awaited
+        attempt.claim_outcome(message.ack)
+        attempt.set_awaited(message.is_awaited)
         if message.is_awaited or child.interruption is None:  # otherwise the outcome waits for the end of the process
-            self._handles[attempt.group].worker.submit(attempt)
+            self._worker_of(attempt).submit(attempt)
         if message.is_awaited:
             self._confirming.start(self._confirm(child, attempt))
 
+    def _worker_of(self, attempt: Attempt) -> JobWorker:
+        return cast(WorkerHandle, self._owner.handles[attempt.group]).worker
+
     async def _confirm(self, child: _Child, attempt: Attempt) -> None:
         try:
-            await self._handles[attempt.group].worker.confirm(attempt)
+            await self._worker_of(attempt).confirm(attempt)
         except LogMQError as error:
             child.send(error)
         else:
             child.send(None)
-
-
-async def work_in_processes(
-    handler: Callable[[Any], object], options: WorkOptions, current_session: Callable[[], ClientSession]
-) -> None:
-    """`AsyncTopic.work` with processes: runs their executor on a thread, with a blocking twin of the session."""
-    session = current_session()
-    with closing(SessionThread(session._new_session)) as runner:
-        runner.session.connect_child = session.connect_child
-        executor = ProcessExecutor(handler, options, lambda: runner, is_async=True)
-        await await_executor(executor, options.plan.group, current_session)

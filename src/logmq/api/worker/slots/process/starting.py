@@ -15,6 +15,7 @@ from functools import partial
 from multiprocessing.process import BaseProcess
 from typing import Any, Protocol, cast
 
+from logmq.api.worker.commands import Interruption
 from logmq.api.worker.databases import django
 from logmq.api.worker.slots.process import forks, interrupts, orphans
 from logmq.api.worker.slots.process.child import PROCESS_NAME, ChildEnds, ChildPlan, main, mark_value
@@ -23,6 +24,7 @@ from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
 from logmq.runtime.pacing import Backoff
 from logmq.runtime.threads import ThreadPool, gevent_monkey
+from logmq.values.pickles import pickled_in
 
 _log = logger("logmq.jobs")
 
@@ -131,7 +133,7 @@ class ChildProcess:
         """Let the programs that its job has detached outlive the worker."""
         self._watch(self._group)
 
-    def interrupt(self, interruption: interrupts.Interruption) -> bool:
+    def interrupt(self, interruption: Interruption) -> bool:
         """Raise an exception in its job. Returns False if that is not possible."""
         return interrupts.send(self._ends.pipes, self.pid, interruption)
 
@@ -221,6 +223,7 @@ class Starter:
         orphans.reap()
 
 
+@pickled_in("logmq.api.work.starting")
 def _main_after(_set_up: object, plan: ChildPlan, ends: ChildEnds) -> None:
     """A process's target is unpickled before its arguments."""
     main(plan, ends)
@@ -265,8 +268,8 @@ def _start(process: BaseProcess) -> None:
 class Start:
     """The time that one child has needed so far to get ready."""
 
-    def __init__(self, patience: int) -> None:
-        self.patience = patience
+    def __init__(self, limit_factor: int) -> None:
+        self.limit_factor = limit_factor
         """It may take so many times the usual limit."""
         self.began_s = monotonic()
         self._report_after_s = _FIRST_REPORT_S
@@ -290,7 +293,7 @@ class StartRetries:
         self.next_at_s = 0.0
         """No child is started before this time."""
         self._usual_limit_s = _START_MAX_S
-        self._patience = 1
+        self._limit_factor = 1
         self._slowest_s = 0.0
         self._pauses = Backoff(_FIRST_PAUSE_S, _PAUSE_MAX_S)
         self._round_count = 0
@@ -299,22 +302,22 @@ class StartRetries:
 
     def begin(self) -> Start:
         """Note that a child is about to be started."""
-        return Start(self._patience)
+        return Start(self._limit_factor)
 
     def succeeded(self, start: Start) -> None:
         """Note that a child has become ready."""
         self._slowest_s = max(self._slowest_s, start.elapsed_s)
         self._usual_limit_s = max(_START_MIN_S, _START_FACTOR * self._slowest_s)
-        self._patience = 1
+        self._limit_factor = 1
         self._pauses.reset()
         self._round_count = 0
         self._rounds_max = _LATER_ROUNDS_MAX
 
     def check(self, start: Start, child: str) -> None:
         """Log a slow start. Raises: TimeoutError, after which the next may take twice as long, in case it needs to."""
-        limit_s = min(start.patience * self._usual_limit_s, _START_MAX_S)
+        limit_s = min(start.limit_factor * self._usual_limit_s, _START_MAX_S)
         if start.elapsed_s >= limit_s:
-            self._patience = 2 * start.patience if limit_s < _START_MAX_S else start.patience
+            self._limit_factor = 2 * start.limit_factor if limit_s < _START_MAX_S else start.limit_factor
             raise TimeoutError(f"it was not ready after {limit_s:.0f} s")
         start.report_if_slow(child, limit_s)
 

@@ -32,6 +32,7 @@ from logmq.api.worker.contexts import adopt_variables
 from logmq.api.worker.runner import reporting
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
+from logmq.values.pickles import pickled_in
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -46,7 +47,7 @@ _CHECK_S = 0.1
 """How often the router looks at the shared loop while a coroutine is there."""
 _BLOCKED_S = 2.0
 """A loop that stays in one step for this long after a task's time limit is replaced."""
-_PATIENCE_S = 30.0
+_OVERRUN_MAX_S = 30.0
 """Other tasks wait for one step until it has exceeded the time limit by this much. It may never end."""
 
 if sys.platform == "win32":
@@ -55,6 +56,7 @@ else:
     _EventLoop = asyncio.SelectorEventLoop
 
 
+@pickled_in("logmq.django.event_loop")
 class LoopOptions(NamedTuple):
     """How a worker runs coroutines."""
 
@@ -162,7 +164,7 @@ class SharedLoop(_EventLoop):
             step = self._step
             if step is None or step.caller is caller or (running_s := monotonic() - step.began_s) < _BLOCKING_S:
                 return ended_s
-            return ended_s + min(running_s, caller.options.time_limit_s + _PATIENCE_S)
+            return ended_s + min(running_s, caller.options.time_limit_s + _OVERRUN_MAX_S)
 
     def log_blocking_task(self) -> None:
         """Log the task of the running step if that is long, but each task only once."""

@@ -1,12 +1,12 @@
-"""What one worker knows about its jobs, and how each request changes that. It does no I/O and reads no clock.
+"""What one worker knows about its jobs, and how each request changes that. It does no I/O.
 
     broker --take--> held (locks.py renews these) --the program's outcome--> also pending --acknowledge--> broker
 
 An outcome stays pending, and its lock is renewed, until it is stored or finally refused. A result that the broker will
 never accept is replaced by a failure of the attempt.
 
-Whoever sends a request calls `begin`, and then `answered` or `failed`. That is the worker's event loop (worker.py and
-stream.py), or the program's own thread or task (direct.py).
+Whoever sends a request calls `begin`, and then `answered` or `failed`. That is the worker's event loop (worker.py, or a
+stream), or the program's own thread or task (direct.py).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
-from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.attempt import CONCLUDED, RUNNING, SUBMITTED, WAITING, Attempt
 from logmq.api.kafka.batches import RecordOrigin, records_of
 from logmq.api.kafka.retry import is_in_doubt, is_transient
 from logmq.api.record import Record
@@ -57,12 +57,12 @@ class WorkPlan(NamedTuple):
     own_time_limit_s: Callable[[Attempt], float | None] | None = None
     """Set if some jobs have a shorter limit. It returns that of a job, or None for `time_limit_s`. For any thread."""
     lets_jobs_wait: bool = False
-    """Whether jobs may wait for a slot. They are `is_waiting` until `JobWorker.note_started` is called."""
+    """Whether jobs may wait for a slot. They then arrive in the state WAITING."""
     profile: WorkerProfile = WorkerProfile()
 
     def time_limit_of(self, attempt: Attempt) -> float:
         """The time limit of one job, in seconds. One that waits has the longest, since any job may hold it up."""
-        if self.own_time_limit_s is None or attempt.is_waiting:
+        if self.own_time_limit_s is None or attempt.state is WAITING:
             return self.time_limit_s
         return self.own_time_limit_s(attempt) or self.time_limit_s
 
@@ -76,7 +76,7 @@ class Exchange(Struct, eq=False):
 
 
 class WorkerState:
-    """The state machine of a worker. The event loop and one direct caller may use it at the same time.
+    """The jobs of a worker. The event loop and one direct caller may use it at the same time.
 
     It has no lock, because a signal handler may interrupt that caller and then wait for the event loop. Instead, each
     change of a collection is one atomic operation, and the methods in the last section are for the event loop only.
@@ -159,12 +159,12 @@ class WorkerState:
         acks = []
         is_urgent = limit == END_OF_STREAM
         for attempt in attempts:
-            if attempt.stopwatch is not None:  # the program's own thread sends it
+            if attempt.waited_until_s is not None:  # the program's own thread sends it
                 attempt.note_duration()
             assert attempt.ack is not None
             acks.append(attempt.ack)
             attempt.send_count += 1
-            is_urgent |= attempt.is_awaited
+            is_urgent |= attempt.awaited_since_s is not None
         if is_direct:
             self._direct_take = take
         request = JobsRequest(
@@ -208,11 +208,11 @@ class WorkerState:
     def answered(self, exchange: Exchange, response: JobsResponse) -> list[Attempt]:
         """Note the broker's answer. Returns the jobs in it, which are held from now on.
 
-        Outcomes that are not `is_answered` afterwards have to be sent again.
+        Outcomes that are not concluded afterwards have to be sent again.
         """
         for attempt, refusal in zip(exchange.attempts, response.refusals, strict=True):
             # Closing the worker has sent this outcome again, which may be why it is refused. That answer decides.
-            is_overtaken = exchange.is_direct and attempt.is_submitted
+            is_overtaken = exchange.is_direct and attempt.state >= SUBMITTED
             if refusal is None or _is_repeated_done(attempt, refusal):
                 self.conclude(attempt, None)
             elif not is_overtaken:
@@ -254,13 +254,10 @@ class WorkerState:
     def conclude(self, attempt: Attempt, error: LogMQError | None) -> None:
         """Note the final answer to a job's outcome."""
         assert attempt.ack is not None
-        error = error or attempt.result_error
-        attempt.error = error
-        attempt.is_answered = True  # after the error, since another thread may be watching
+        attempt.conclude(error)
         self.held.discard(attempt)
-        attempt.is_submitted = True
-        if error is not None and not attempt.is_awaited and attempt.ack.outcome is not Outcome.RETURN:
-            _log.warning("cannot acknowledge %s: %s", attempt, error)
+        if attempt.error is not None and attempt.awaited_since_s is None and attempt.ack.outcome is not Outcome.RETURN:
+            _log.warning("cannot acknowledge %s: %s", attempt, attempt.error)
 
     def _unpack(self, taken: Taken) -> list[Attempt]:
         """The jobs of one lock. Those of a batch that cannot be decoded are rejected: no worker could run them."""
@@ -307,16 +304,12 @@ class WorkerState:
 
     def submit(self, attempt: Attempt) -> None:
         """Make a job's outcome pending, unless that has been done."""
-        if not attempt.is_submitted:
-            attempt.is_submitted = True
-            attempt.deadline_s = None  # the job has ended, and its outcome may take longer than its time limit
-            if attempt.stopwatch is not None:
-                attempt.note_duration()
+        if attempt.submit():
             self.pending.append(attempt)
 
     def end_round(self, count: int) -> None:
         """Remove the first pending outcomes. Those to be sent again go to the end, where they hold up no others."""
-        unanswered = [attempt for attempt in self.pending[:count] if not attempt.is_answered]
+        unanswered = [attempt for attempt in self.pending[:count] if attempt.state is not CONCLUDED]
         self.pending += unanswered  # first, as a direct caller must not see the worker idle
         del self.pending[:count]
 
@@ -355,8 +348,8 @@ def _attempt_of(taken: Taken, number: int, record: Record[Any], plan: WorkPlan) 
         record,
         taken.is_suspect,
         taken.result_size_max,
-        plan.lets_jobs_wait,
-        group=plan.group,
+        plan.group,
+        WAITING if plan.lets_jobs_wait else RUNNING,
     )
 
 

@@ -15,12 +15,14 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from logmq.api.jobs.absence import Absence
-from logmq.api.jobs.attempt import Attempt
-from logmq.api.jobs.locks import note_locked
-from logmq.api.jobs.state import UNSTORABLE, Exchange, WorkerState
+from logmq.api.jobs.attempt import CONCLUDED, Attempt, note_locked
+from logmq.api.jobs.worker import JobWorker
+from logmq.api.jobs.worker_state import UNSTORABLE, Exchange
 from logmq.api.kafka.job_links import decoded, encoded
 from logmq.api.kafka.link import KafkaLink
+from logmq.api.worker.machine import QUICK_JOB_S
+from logmq.api.worker.sources.absence import Absence
+from logmq.api.worker.sources.contract import SourceListener
 from logmq.client.errors import ClientError, refusal_of
 from logmq.errors import LogMQError
 from logmq.limits import JOBS_TAKEN_MAX
@@ -32,8 +34,6 @@ _FOLLOW_UP_S = 0.05
 """How long after a delivery a request is sent in any case. The broker allows twice that before it holds jobs back."""
 _SHARING_S = 0.01
 """How long outcomes wait for the answer to earlier ones, if the broker wants them early."""
-GATHER_S = 0.001
-"""How long outcomes wait for that of a job which is about to end."""
 _CLUSTER_LAG_S = 0.05
 """In a cluster, one commit answers an outcome and locks the next job, but that job is sent a moment later."""
 _UNANSWERED_MAX = 100
@@ -41,13 +41,11 @@ _UNANSWERED_MAX = 100
 
 
 class StreamOwner(Protocol):
-    """The worker, as its stream sees it."""
+    """The source, as its stream sees it."""
 
-    state: WorkerState
-    expects_outcome: Callable[[], bool]
-
-    def advance(self) -> None:
-        """Called when the state has changed."""
+    worker: JobWorker
+    listener: SourceListener
+    credit: int
 
 
 class _Receiver:
@@ -68,17 +66,15 @@ class JobStream:
 
     def __init__(
         self,
-        worker: StreamOwner,
+        source: StreamOwner,
         link: KafkaLink,
-        capacity: Callable[[], int],
         on_start: Callable[[], None],
         timeout_s: float,
     ) -> None:
         """`on_start` is called when the broker has accepted it. `timeout_s` is the limit for each answer."""
-        self._worker = worker
-        self._state = worker.state
+        self._source = source
+        self._state = source.worker.state
         self._link = link
-        self._capacity = capacity
         self._on_start = on_start
         self._timeout_s = timeout_s
         self._loop = asyncio.get_running_loop()
@@ -109,12 +105,12 @@ class JobStream:
 
     @property
     def delivery_lag_s(self) -> float:
-        """See `JobWorker.delivery_lag_s`."""
+        """See `SourceStatus.delivery_lag_s`."""
         return _CLUSTER_LAG_S if self._sends_early else 0
 
     async def run(self, stop: asyncio.Future[None]) -> JobsResponse:
         """Receive jobs until `stop` is done or the broker ends the stream; returns its reason. Raises: LogMQError."""
-        self._limit = self._capacity()
+        self._limit = self._source.credit
         take = self._state.new_take(self._state.plan.topics, self._limit, 2 * HEARTBEAT_S)
         self._link.deliveries = _Receiver(self._on_delivery, self._on_loss)
         stop.add_done_callback(self._stop)
@@ -141,14 +137,14 @@ class JobStream:
     # -- sending -----------------------------------------------------------------------------------------------------
 
     def update_soon(self) -> None:
-        """Send the new outcomes and the worker's capacity, if they have changed by the end of this turn."""
+        """Send the new outcomes and the credit, if they have changed by the end of this turn."""
         if self._is_update_due:
             return
         pending = self._state.pending
         if len(pending) == self._sent_count:
             if self._wanted_limit() == self._limit:
                 return
-        elif self._unanswered and not pending[-1].is_awaited and self._wanted_limit() >= self._limit:
+        elif self._unanswered and pending[-1].awaited_since_s is None and self._wanted_limit() >= self._limit:
             if self._sends_early and self._sharing_timer is None:
                 self._sharing_timer = self._loop.call_later(_SHARING_S, self._stop_sharing)
             return  # they are sent together after the last answer
@@ -157,14 +153,14 @@ class JobStream:
 
     def _update_or_gather(self) -> None:
         """This runs after the turn, so that it knows of the jobs that have arrived together with an answer."""
-        if len(self._state.pending) > self._sent_count and self._worker.expects_outcome():
+        if len(self._state.pending) > self._sent_count and self._source.listener.expects_outcome():
             self._is_update_due = False
-            self._gathering_timer = self._gathering_timer or self._loop.call_later(GATHER_S, self._update)
+            self._gathering_timer = self._gathering_timer or self._loop.call_later(QUICK_JOB_S, self._update)
         else:
             self._update()
 
     def _wanted_limit(self) -> int:
-        return self._received_count + self._capacity()
+        return self._received_count + self._source.credit
 
     def _stop_sharing(self) -> None:
         self._sharing_timer = None
@@ -233,7 +229,7 @@ class JobStream:
             self._start(exchange, response)
         else:
             state.answered(exchange, response)
-            if any(response.refusals) and not all(attempt.is_answered for attempt in exchange.attempts):
+            if any(response.refusals) and not all(attempt.state is CONCLUDED for attempt in exchange.attempts):
                 self._stop(None)  # the worker sends these outcomes again, and takes no jobs meanwhile
             if self._last is None:  # otherwise refused outcomes may come before these
                 del state.pending[: len(exchange.attempts)]
@@ -284,7 +280,7 @@ class JobStream:
     def _advance(self) -> None:
         if self._last is not None and not (self._unanswered or self._ended.done()):
             self._finish(self._last)
-        self._worker.advance()
+        self._source.worker.advance()
         if len(self._state.pending) > self._sent_count:
             self.update_soon()
 
@@ -308,5 +304,5 @@ class JobStream:
     def _finish(self, outcome: JobsResponse | LogMQError) -> None:
         """The outcomes that are still pending are left to the worker."""
         pending = self._state.pending
-        pending[:] = [attempt for attempt in pending if not attempt.is_answered]
+        pending[:] = [attempt for attempt in pending if attempt.state is not CONCLUDED]
         self._ended.set_result(outcome)

@@ -1,0 +1,346 @@
+"""Runs the machine on an event loop: tells it what its sources and slots report, and carries out its commands."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from contextvars import copy_context
+from functools import partial
+from math import inf
+from typing import Generic, TypeVar, assert_never
+
+from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.handles import log_failure
+from logmq.api.jobs.observing import job_scope
+from logmq.api.jobs.reasons import reason_text
+from logmq.api.waiting import Changes
+from logmq.api.worker import commands
+from logmq.api.worker.machine import Machine, Phase
+from logmq.api.worker.options import WorkOptions
+from logmq.api.worker.runner import InterruptHooks, reporting
+from logmq.api.worker.slots.contract import SlotOwner, Slots
+from logmq.api.worker.sources.contract import Source
+from logmq.api.worker.stacks import with_stack
+from logmq.client.errors import ClientClosed, TimedOut
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.clock import SYSTEM_CLOCK
+from logmq.wire.jobs import Outcome
+
+S = TypeVar("S", bound=Slots)
+
+_log = logger("logmq.jobs")
+
+_STOP_CHECK_S = 0.1
+"""How often an idle worker looks at `stop`, which may be any kind of event and be set by any thread."""
+_TIMER_RESOLUTION_S = 0.002
+"""An event loop may run a timer so much too early."""
+_STOPPED = Phase.STOPPED
+
+
+class Driver(Generic[S]):
+    """One call of `work`. `SlotOwner` and `SourceListener` describe most of its methods, and who may call them."""
+
+    def __init__(self, options: WorkOptions, sources: Sequence[Source], new_slots: Callable[[SlotOwner], S]) -> None:
+        """`sources` has one for each of the `options.plans`."""
+        self.error: BaseException | None = None
+        """What `work` has to raise."""
+        self.was_signalled = False
+        self.handles = {source.group: source.handle for source in sources}
+        for handle in self.handles.values():
+            handle.host = self
+        self.slots = new_slots(self)
+
+        self._options = options
+        self._sources = {source.group: source for source in sources}
+        self._call_soon = sources[0].call_soon
+        self._machine = Machine(options, self.slots, sources)
+        self._context = copy_context()
+        """That of the caller of `work`. A callback may run in the context of whichever job has caused it."""
+        self._stop_events: deque[Callable[[float], None]] = deque()
+        """Those from other threads and from signal handlers. Each takes the time."""
+        self._is_busy = True
+        """Whether a step is under way, or `run` has yet to be called. Events then only add to the commands."""
+        self._is_step_due = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_s = inf
+        self._phase_changes = Changes()
+
+    async def run(self) -> None:
+        """Work until the machine has stopped. Cancelling this releases the running jobs at once."""
+        machine = self._machine
+        for source in self._sources.values():
+            source.attach(self)
+        self._is_busy = False
+        fetching = asyncio.create_task(self._fetch())
+        try:
+            while machine.phase is not Phase.STOPPED:
+                has_only_callbacks = machine.phase is Phase.WORKING and self._options.stop is None
+                await self._phase_changes.wait(None if has_only_callbacks else _STOP_CHECK_S)
+                if self.is_stopping():
+                    self.step()
+        finally:
+            machine.stop_now(SYSTEM_CLOCK.monotonic())
+            self.step()
+            if self._timer is not None:
+                self._timer.cancel()
+            try:
+                await self._with_each(lambda source: source.close(is_hurried=not self._options.jobs_await_outcomes))
+            finally:
+                fetching.cancel()
+
+    def _with_each(self, call: Callable[[Source], Awaitable[None]]) -> Awaitable[object]:
+        """Make a call for all sources side by side."""
+        calls = list(map(call, self._sources.values()))
+        return calls[0] if len(calls) == 1 else asyncio.gather(*calls)
+
+    async def _fetch(self) -> None:
+        machine = self._machine
+        outlasts_outages = self._options.idle_s is None or self._options.jobs_await_outcomes
+        try:
+            while machine.phase is Phase.WORKING:
+                machine.on_supply_started()
+                self.step()
+                await self._with_each(lambda source: source.supply(outlasts_outages=outlasts_outages))
+                is_queue_empty = await self._take_once()
+                machine.on_taken_once(SYSTEM_CLOCK.monotonic(), is_queue_empty=is_queue_empty)
+            self.step()
+        except Exception as error:
+            self.fail(error)
+
+    async def _take_once(self) -> bool:
+        """Whether the broker has no job, now that all outcomes have arrived: a retry may have made one ready."""
+        if self._options.before_last_take is not None and self._machine.is_idle:
+            await self._options.before_last_take()
+        if not self._machine.is_idle:
+            return False
+        await self._with_each(lambda source: source.flush())
+        for source in self._sources.values():
+            if await source.take_once():
+                return False
+        return True
+
+    # -- for any thread ----------------------------------------------------------------------------------------------
+
+    def on_signal(self, *, is_passed_on: bool = False) -> None:
+        """Stop gracefully, or at once after the second direct signal. A signal handler may call this."""
+        self.was_signalled = True
+        self._post(partial(self._machine.on_signal, is_passed_on=is_passed_on))
+
+    def abort(self) -> None:
+        """Stop without a grace period."""
+        self.was_signalled = True
+        self._post(self._machine.on_abort)
+
+    def fail(self, error: BaseException) -> bool:
+        """Stop gracefully, and then raise `error`. False if there is an earlier one."""
+        if self.error is None:
+            self.error = error
+            self._post(partial(self._machine.on_error, is_outage=isinstance(error, TimedOut)))
+        return self.error is error
+
+    def _post(self, event: Callable[[float], None]) -> None:
+        self._stop_events.append(event)
+        with suppress(ClientClosed):
+            self._call_soon(self.step)
+
+    def is_stopping(self) -> bool:
+        """Whether the worker has a reason to stop, even if the machine has yet to hear of it."""
+        if self._machine.phase is not Phase.WORKING or self.was_signalled or self.error is not None:
+            return True
+        return self._options.stop is not None and self._options.stop.is_set()
+
+    @property
+    def is_aborted(self) -> bool:
+        """Whether the grace period was cut short."""
+        return self._machine.is_aborted
+
+    @contextmanager
+    def untimed(self, attempt: Attempt) -> Iterator[None]:
+        """A block in which a job has no time limit. The limit starts again at its end."""
+        self._call_soon(partial(self.on_timed, attempt, is_timed=False))
+        try:
+            yield
+        finally:
+            self._call_soon(partial(self.on_timed, attempt, is_timed=True))
+
+    def set_hooks(self, attempt: Attempt, hooks: InterruptHooks) -> None:
+        """Give a job its hooks, and restart its time limit."""
+        with self.untimed(attempt):
+            self.slots.hooks[attempt] = hooks
+
+    def raised_interruption(self) -> None:
+        """No exception is raised in the jobs of the worker's own process."""
+
+    # -- events on the loop ------------------------------------------------------------------------------------------
+
+    def on_delivered(self, attempts: list[Attempt]) -> None:
+        """Jobs have arrived."""
+        now_s = SYSTEM_CLOCK.monotonic()
+        if self._stop_events or self._options.stop is not None:
+            self._notice_stop(now_s)
+        for attempt in attempts:
+            self._machine.on_delivered(attempt, now_s)
+        self.step()
+
+    def on_ended(self, attempt: Attempt) -> None:
+        """A job's handler has ended, and the job has its outcome."""
+        self._machine.on_ended(attempt, SYSTEM_CLOCK.monotonic())
+        if not self._machine.waiting.attempts:
+            self.step()
+            return
+
+        # The outcomes of this turn are sent first, since the next job may freeze or kill the process.
+        self.step(advances=False)
+        if not self._is_step_due:
+            self._is_step_due = True
+            asyncio.get_running_loop().call_soon(self._take_due_step)
+
+    def _take_due_step(self) -> None:
+        self._is_step_due = False
+        self.step()
+
+    def on_timed(self, attempt: Attempt, *, is_timed: bool) -> None:
+        """A job suspends or restarts its time limit."""
+        self._machine.on_timed(attempt, SYSTEM_CLOCK.monotonic(), is_timed=is_timed)
+        self.step()
+
+    def on_cancelled(self, attempt: Attempt) -> None:
+        """A user has cancelled a job."""
+        self._machine.on_cancelled(attempt)
+        self.step()
+
+    def on_closed(self) -> None:
+        """The client is being closed."""
+        self._machine.stop_gracefully(SYSTEM_CLOCK.monotonic())
+        self.step()
+
+    def expects_outcome(self) -> bool:
+        """Whether a job is about to end."""
+        return self._machine.expects_outcome(SYSTEM_CLOCK.monotonic())
+
+    def _on_timer(self) -> None:
+        now_s = SYSTEM_CLOCK.monotonic()
+        if now_s + _TIMER_RESOLUTION_S > self._timer_s:
+            now_s = max(now_s, self._timer_s)
+        self._timer_s = inf
+        self._notice_stop(now_s)
+        self._machine.on_time(now_s)
+        self.step()
+
+    # -- a step ------------------------------------------------------------------------------------------------------
+
+    def step(self, *, advances: bool = True) -> None:
+        """Carry out commands until the machine has no more. Then update the credit and the timer."""
+        if self._is_busy:
+            return
+        machine = self._machine
+        self._is_busy = True
+        try:
+            now_s = SYSTEM_CLOCK.monotonic()
+            if self._stop_events or self._options.stop is not None:
+                self._notice_stop(now_s)
+            while True:
+                while machine.commands:
+                    self._carry_out(machine.commands.popleft())
+                if self._stop_events:  # a command has failed the worker
+                    self._notice_stop(now_s)
+                    continue
+                if advances:
+                    machine.advance(now_s)
+                if not machine.commands:
+                    break
+        finally:
+            self._is_busy = False
+
+        for group, source in self._sources.items():
+            source.set_credit(machine.credit(group))
+        if machine.phase is _STOPPED:
+            self._phase_changes.notify()
+        elif machine.deadlines.next_s < self._timer_s:
+            self._set_timer(machine.deadlines.next_s, now_s)
+
+    def _notice_stop(self, now_s: float) -> None:
+        while self._stop_events:
+            self._stop_events.popleft()(now_s)
+        if (stop := self._options.stop) is not None and stop.is_set():
+            self._machine.on_stop_event(now_s)
+
+    def _set_timer(self, at_s: float, now_s: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_s = at_s
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_later(max(0, at_s - now_s), self._on_timer, context=self._context.copy())
+
+    def _carry_out(self, command: commands.Command) -> None:
+        match command:
+            case commands.Start():
+                self.slots.start(command.attempt, command.rules)
+            case commands.Finish():
+                self._finish(command.attempt, command.duration_s)
+            case commands.SendTimeLimits():
+                self._sources[command.group].send_time_limits(command.attempts)
+            case commands.Release(attempt):
+                self._sources[attempt.group].submit(attempt.decide(Outcome.RETURN))
+            case commands.Interrupt(attempt, interruption):
+                self._interrupt(attempt, interruption)
+            case commands.Abandon(attempt, duration_s, failure):
+                self._abandon(attempt, duration_s, failure)
+            case commands.TakeOnce():
+                for source in self._sources.values():
+                    source.end_supply()
+            case commands.StopTaking():
+                self._stop_taking()
+            case commands.Fail(error):
+                self.fail(error)
+            case _:
+                with reporting():
+                    self.report(command)
+
+    def _finish(self, attempt: Attempt, duration_s: float) -> None:
+        self._sources[attempt.group].submit(attempt)
+        if self._options.on_ended is not None:
+            self._options.on_ended(attempt, duration_s)
+
+    def _interrupt(self, attempt: Attempt, interruption: commands.Interruption) -> None:
+        if interruption is commands.JOB_CANCELLED:
+            with reporting():
+                _log.info("%s was cancelled, and is asked to stop", attempt)
+        if interruption.error is not None and self._options.on_interrupted is not None:
+            self._options.on_interrupted(attempt, interruption.error)
+        self.slots.interrupt(attempt, interruption)
+
+    def _abandon(self, attempt: Attempt, duration_s: float, failure: str | None) -> None:
+        error = None
+        if failure is None:
+            attempt.give_up(Outcome.RETURN, None, "", "its worker has stopped")
+        else:
+            error = with_stack(TimeoutError(f"the job {failure}"), self.slots.stack(attempt))
+            attempt.give_up(Outcome.RETRY, None, reason_text(error), f"it had {failure}")
+        self._finish(attempt, duration_s)
+        self.slots.abandon(attempt)
+
+        if error is not None and attempt.given_up_because:
+            with job_scope(attempt), reporting():
+                log_failure(attempt, error)
+            if self._options.raise_errors:
+                self.fail(TimeoutError(f"{attempt} {failure}"))
+
+    def _stop_taking(self) -> None:
+        for source in self._sources.values():
+            source.stop()
+        self._phase_changes.notify()
+
+    def report(self, news: commands.Report) -> None:
+        """Tell the user what the worker is doing."""
+        match news:
+            case commands.ReportWaiting(count):
+                _log.warning("stopping: waiting for running jobs (%d); press Ctrl-C again to stop now", count)
+            case commands.ReportReleasing(count):
+                _log.warning("stopping: releasing the jobs that have not finished (%d)", count)
+            case commands.ReportStuck(count):
+                _log.error("%d jobs are stuck past their time limit; taking no more until one ends", count)
+            case _:
+                assert_never(news)

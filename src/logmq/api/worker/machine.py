@@ -1,0 +1,574 @@
+"""All decisions of a worker: how many jobs to ask for, when each starts, when it is given up, and how to stop.
+
+It does no I/O and reads no clock. Its driver reports each event with an `on_` method, and carries out the `commands`
+that result. It then calls `advance`, until that adds no more commands.
+
+A job starts when it arrives, or waits in line if it was taken in advance. It has a slot until its handler ends:
+
+    delivered --> waiting --> running --time limit--> interrupted --does not end--> abandoned
+                     |           |                         |                            |
+                  Release      Finish                    Finish                      Abandon
+
+The worker as a whole goes through four phases. A graceful stop costs no job an attempt:
+
+    WORKING
+       | a signal, the program's `stop` event, an error, or nothing left to do
+    DRAINING      takes no jobs, and releases those that have not started; the running ones go on
+       | all jobs have ended and their outcomes are stored; or the grace period ends; or a second signal
+    INTERRUPTING  asks the remaining jobs to end; a job that ends because of this is released
+       | they have ended, or their time for cleaning up has
+    STOPPED       abandons and releases what is left; the driver sends the last outcomes and disconnects
+
+To *release* a job is to give it back to the broker, which hands it out again at once and does not count the attempt.
+Locks are renewed, and time limits apply, in all phases.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from enum import Enum, auto
+from math import inf
+from typing import Protocol
+
+from msgspec import Struct
+
+from logmq.api.jobs.attempt import RUNNING, WAITING, Attempt
+from logmq.api.worker.commands import (
+    JOB_CANCELLED,
+    WORKER_STOPS,
+    Abandon,
+    Command,
+    Fail,
+    Finish,
+    Interrupt,
+    Interruption,
+    Release,
+    ReportReleasing,
+    ReportStuck,
+    ReportWaiting,
+    SendTimeLimits,
+    Start,
+    StopTaking,
+    TakeOnce,
+)
+from logmq.api.worker.deadlines import Deadlines
+from logmq.api.worker.options import WorkOptions
+from logmq.api.worker.prefetched import PrefetchedJobs, UnconfirmedResults
+from logmq.api.worker.rules import JobRules
+
+QUICK_JOB_S = 0.001
+"""The outcomes of jobs that take less than this wait for each other, to share a request and its sync."""
+_ALONE_S = 30.0
+"""How long a suspect may keep other jobs from starting. In its last attempt there is no limit."""
+_ASKING_MAX_S = 2.0
+"""How long a worker with a shorter `timeout` waits to learn whether the broker has another job, before it asks anew."""
+_STUCK_MAX = 50
+"""A worker takes no jobs while so many abandoned ones are still running, or twice its concurrency if that is more."""
+_REFRESH_S = 20.0
+"""Well within the time that `jobs/locks.py` gives a job to start."""
+_SURPLUS_WAIT_S = 0.25
+"""How long a job may wait for a slot, although the worker did not ask for it in advance."""
+_HEAD_START_S = 0.05
+_NO_RULES = JobRules()
+
+
+class Phase(Enum):
+    """See the module's docstring."""
+
+    WORKING = auto()
+    DRAINING = auto()
+    INTERRUPTING = auto()
+    STOPPED = auto()
+
+
+_WORKING = Phase.WORKING  # reading an enum's member is slow in Python 3.11
+
+
+class SlotStatus(Protocol):
+    """What the machine knows about the slots."""
+
+    clean_up_s: float
+    """How long a job may take to end after its time limit, before it is abandoned."""
+    release_s: float
+    """The same after the grace period. It is 0 for threads and coroutines, and a moment for processes."""
+
+    def free_count(self, unused_count: int) -> int:
+        """How many of the slots without a job could start one now."""
+
+    def are_available(self) -> bool:
+        """Whether waiting jobs can expect a slot."""
+
+    def runs_in_parallel(self, attempt: Attempt) -> bool:
+        """Whether a job has a thread or a process of its own."""
+
+    def take_held_up_s(self, attempt: Attempt) -> float:
+        """For how long other jobs have held a job up since the last call. That does not count against its limit."""
+
+
+class SourceStatus(Protocol):
+    """What the machine knows about the connection of one group."""
+
+    @property
+    def has_pending_outcomes(self) -> bool:
+        """Whether the broker has yet to answer an outcome."""
+
+    @property
+    def expects_jobs(self) -> bool:
+        """Whether jobs may be on their way."""
+
+    @property
+    def is_asking(self) -> bool:
+        """Whether a broker that is within reach is about to say if it has more jobs."""
+
+    @property
+    def delivery_lag_s(self) -> float:
+        """How long after the broker's answer to an outcome the job that takes its place may still arrive."""
+
+
+class _Run(Struct):
+    """A job that has a slot."""
+
+    started_s: float
+    time_limit_s: float
+    has_timed_out: bool = False
+
+
+class _Idleness(Struct):
+    """A time with free slots and no job."""
+
+    since_s: float
+    was_asking: bool | None = None
+    """Whether a source was asking when the deadline was set; None before that."""
+
+
+class Machine:
+    """One worker. Not thread-safe, but any thread may read `phase` and `is_aborted`."""
+
+    def __init__(self, options: WorkOptions, slots: SlotStatus, sources: Sequence[SourceStatus]) -> None:
+        self.phase = Phase.WORKING
+        self.is_aborted = False
+        self.commands: deque[Command] = deque()
+        self.deadlines: Deadlines[Attempt | Callable[[float], None]] = Deadlines()
+        """The time limit of each running job, and the methods that are due later. See `on_time`."""
+        self.waiting = PrefetchedJobs(options.prefetch)
+        self._options = options
+        self._slots = slots
+        self._sources = sources
+
+        self._running: dict[Attempt, _Run] = {}
+        self._abandoned: set[Attempt] = set()
+        """The jobs that were given up, but whose handlers have not returned."""
+        self._suspect: Attempt | None = None
+        self._results = UnconfirmedResults()
+        self._passed_over: dict[str, None] = {}
+        """The groups whose jobs got no slot, in the order of their turns."""
+        self._started_count = 0
+        self._was_last_job_quick = False
+
+        self._is_supplied = False
+        self._idleness: _Idleness | None = None
+        self._signal_count = 0
+        self._waits_for_outcomes = not options.jobs_await_outcomes
+        self._has_grace_period_begun = False
+
+    def on_time(self, now_s: float) -> None:
+        """Call this when `deadlines.next_s` has been reached."""
+        while (due := self.deadlines.pop_due(now_s)) is not None:
+            if isinstance(due, Attempt):
+                self._time_out(due, now_s)
+            else:
+                due(now_s)
+
+    def advance(self, now_s: float) -> None:
+        """Do what follows from the events so far, and from the status of the slots and the sources."""
+        if self.phase is not _WORKING:
+            self._advance_stop(now_s)
+            return
+
+        if self.waiting.attempts:
+            self._start_waiting(now_s)
+        if self._suspect is not None and self._is_quiet():
+            self._start_suspect(self._suspect, now_s)
+        if self._passed_over and self.credit() and self._end_head_start not in self.deadlines:
+            self.deadlines.set(self._end_head_start, now_s + _HEAD_START_S)
+
+        if self._started_count == self._options.count_max and not self._running:
+            self.stop_gracefully(now_s)
+        elif self._options.idle_s is not None and self._is_supplied and not self._running:
+            self._watch_idleness(self._options.idle_s, now_s)
+
+    # -- stopping ----------------------------------------------------------------------------------------------------
+
+    def on_signal(self, now_s: float, *, is_passed_on: bool = False) -> None:
+        """SIGTERM or Ctrl-C. One that another process has passed on may also arrive directly, so it is not counted."""
+        if not is_passed_on:
+            self._signal_count += 1
+        if self._signal_count > 1:
+            self.on_abort(now_s)
+            return
+
+        if self._running and not self._has_grace_period_begun:
+            self.commands.append(ReportWaiting(len(self._running)))
+        self.stop_gracefully(now_s)
+
+    def on_abort(self, now_s: float) -> None:
+        """Stop without a grace period, or end that."""
+        self.is_aborted = True
+        self.stop_gracefully(now_s)
+        if self.phase is Phase.DRAINING:
+            self._interrupt_all(now_s)
+
+    def on_stop_event(self, now_s: float) -> None:
+        """The program has set its `stop` event."""
+        if self._options.stop_waits_for_jobs:  # the grace period begins after the last job, or with a signal
+            self._begin_draining()
+            if self._running:
+                return
+        self.stop_gracefully(now_s)
+
+    def on_error(self, now_s: float, *, is_outage: bool) -> None:
+        """The worker cannot go on. If the reason is that the broker does not answer, it does not wait for answers."""
+        if is_outage:
+            self._waits_for_outcomes = False
+        self.stop_gracefully(now_s)
+
+    def stop_gracefully(self, now_s: float) -> None:
+        """Take no more jobs, and give the running ones the grace period. Calling it again changes nothing."""
+        self._begin_draining()
+        if self.phase is Phase.DRAINING and not self._has_grace_period_begun:
+            self._has_grace_period_begun = True
+            self.deadlines.set(self._interrupt_all, now_s + self._options.grace_period_s)
+
+    def _begin_draining(self) -> None:
+        if self.phase is not Phase.WORKING:
+            return
+        self.phase = Phase.DRAINING
+        self._end_isolation()
+        self._release_waiting()
+        self._end_idleness()
+        self.commands.append(StopTaking())
+
+    def _advance_stop(self, now_s: float) -> None:
+        if self.phase is Phase.DRAINING and self._is_drained():
+            self._interrupt_all(now_s)
+        elif self.phase is Phase.INTERRUPTING and not self._running:
+            self.stop_now(now_s)
+
+    def _is_drained(self) -> bool:
+        """Closing the client gives up all jobs, which are then not worth waiting for."""
+        if any(not attempt.given_up_because for attempt in self._running):
+            return False
+        return not (self._waits_for_outcomes and any(source.has_pending_outcomes for source in self._sources))
+
+    def _interrupt_all(self, now_s: float) -> None:
+        if self._running and not self._is_drained():
+            self.commands.append(ReportReleasing(len(self._running)))
+        self.phase = Phase.INTERRUPTING
+        self.deadlines.cancel(self._interrupt_all)
+        for attempt in self._running:
+            self.commands.append(Interrupt(attempt, WORKER_STOPS))
+
+        if self._slots.release_s:
+            self.deadlines.set(self.stop_now, now_s + self._slots.release_s)
+        else:
+            self.stop_now(now_s)
+
+    def stop_now(self, now_s: float) -> None:
+        """Release all jobs without waiting for them. Cancelling the call of `work` leads here from any phase."""
+        self._begin_draining()
+        self.phase = Phase.STOPPED
+        for attempt in list(self._running):
+            self._abandon(attempt, now_s, failure=None)
+        self.deadlines = Deadlines()
+
+    # -- taking ------------------------------------------------------------------------------------------------------
+
+    def credit(self, group: str | None = None) -> int:
+        """How many more jobs to ask for: in all, or in one of the worker's groups."""
+        if self._passed_over and group not in (None, next(iter(self._passed_over))):
+            return 0
+        if self.phase is not _WORKING or self._suspect is not None or (self._abandoned and self._is_stuck()):
+            return 0
+        options = self._options
+        count = self._slots.free_count(self._options.concurrency - len(self._running))
+        if options.prefetch and self._slots.are_available():
+            count += self.waiting.wanted_count
+        if options.count_max is not None:
+            count = min(count, options.count_max - self._started_count)
+        return max(0, count - len(self.waiting.attempts))
+
+    def on_delivered(self, attempt: Attempt, now_s: float) -> None:
+        """A job has arrived. It may have been on its way when the credit was withdrawn, or have lain unread."""
+        if self.phase is not _WORKING or self._suspect is not None or not attempt.may_start(now_s):
+            self.commands.append(Release(attempt))
+        elif attempt.is_suspect:
+            self._isolate(attempt, now_s)
+        elif attempt.state is WAITING:
+            self._add_waiting(attempt, now_s)
+        else:
+            self._start(attempt, now_s)
+
+    # -- running -----------------------------------------------------------------------------------------------------
+
+    def _start(self, attempt: Attempt, now_s: float) -> None:
+        options = self._options
+        rules = _NO_RULES
+        if options.rules_of is not None:
+            rules = options.rules_of(attempt)
+            attempt.follow(rules.retry_policy, rules.handler)
+        if attempt.state is WAITING:
+            attempt.end_wait(now_s)
+
+        run = self._running[attempt] = _Run(now_s, rules.time_limit_s or options.time_limit_s)
+        self._started_count += 1
+        if self._idleness is not None:
+            self._end_idleness()
+        if run.time_limit_s != inf:
+            self._allow_until(attempt, now_s + run.time_limit_s)
+        self.commands.append(Start(attempt, rules))
+
+    def on_ended(self, attempt: Attempt, now_s: float) -> None:
+        """A job's handler has ended, and the job has its outcome."""
+        if attempt in self._running:
+            duration_s = self._free_slot(attempt, now_s)
+            self._was_last_job_quick = duration_s < QUICK_JOB_S
+            self.commands.append(Finish(attempt, duration_s))
+            if self._options.prefetch:
+                self._results.add(attempt)
+        elif attempt in self._abandoned:
+            self._abandoned.remove(attempt)
+            self._restart_stuck_timeout(now_s)
+
+    def _free_slot(self, attempt: Attempt, now_s: float) -> float:
+        """Returns for how long the job has had it."""
+        if attempt is self._suspect:
+            self._end_isolation()
+        if self.waiting.attempts and now_s > (attempt.renewed_until_s or inf):
+            self._release_waiting()  # the job may have frozen the worker for so long that their locks have expired
+        run = self._running.pop(attempt)
+        if run.time_limit_s != inf:
+            self.deadlines.cancel(attempt)
+
+        if self.phase is not _WORKING and not self._running:
+            self.stop_gracefully(now_s)  # see `on_stop_event`
+        return now_s - run.started_s
+
+    def on_cancelled(self, attempt: Attempt) -> None:
+        """A user has cancelled a job."""
+        run = self._running.get(attempt)
+        if run is not None and not run.has_timed_out and attempt.ack is None:
+            self.commands.append(Interrupt(attempt, JOB_CANCELLED))
+        elif attempt.state is WAITING and self.waiting.discard(attempt):
+            self.commands.append(Release(attempt))
+
+    def expects_outcome(self, now_s: float) -> bool:
+        """Whether the job that has started last is likely to end in a moment."""
+        if not (self._was_last_job_quick and self._running):
+            return False
+        attempt, run = next(reversed(self._running.items()))
+        has_just_started = attempt.state is RUNNING and now_s - run.started_s < QUICK_JOB_S
+        return has_just_started and self._slots.runs_in_parallel(attempt)
+
+    # -- time limits -------------------------------------------------------------------------------------------------
+
+    def on_timed(self, attempt: Attempt, now_s: float, *, is_timed: bool) -> None:
+        """A job suspends its time limit, as while it waits for the broker, or starts it again from the beginning."""
+        run = self._running.get(attempt)
+        if run is not None and not run.has_timed_out:
+            self._allow_until(attempt, now_s + run.time_limit_s if is_timed else inf)
+
+    def _allow_until(self, attempt: Attempt, deadline_s: float) -> None:
+        """The job's lock is renewed only for so long, in case the job blocks the event loop of the driver."""
+        attempt.renew_until(deadline_s)
+        self.deadlines.set(attempt, deadline_s)
+
+    def _time_out(self, attempt: Attempt, now_s: float) -> None:
+        """This comes twice if the slot gives its job time to clean up, and the job does not end."""
+        run = self._running[attempt]
+        failure = f"exceeded the time limit of {run.time_limit_s:g} s"
+        if not run.has_timed_out:
+            if (held_up_s := self._slots.take_held_up_s(attempt)) > 0:
+                self._allow_until(attempt, now_s + held_up_s)
+                return
+            run.has_timed_out = True
+            error = TimeoutError(f"the {self._options.job_noun} {failure}")
+            self.commands.append(Interrupt(attempt, Interruption(error)))
+            if self._slots.clean_up_s:
+                self._allow_until(attempt, now_s + self._slots.clean_up_s)
+                return
+
+        was_stuck = self._is_stuck()
+        self._abandon(attempt, now_s, failure)
+        if self._is_stuck() and not was_stuck:
+            self.commands.append(ReportStuck(len(self._abandoned)))
+            self._restart_stuck_timeout(now_s)
+
+    def _abandon(self, attempt: Attempt, now_s: float, failure: str | None) -> None:
+        duration_s = self._free_slot(attempt, now_s)
+        self._abandoned.add(attempt)
+        self.commands.append(Abandon(attempt, duration_s, failure))
+
+    def _is_stuck(self) -> bool:
+        return len(self._abandoned) >= max(_STUCK_MAX, 2 * self._options.concurrency)
+
+    def _restart_stuck_timeout(self, now_s: float) -> None:
+        self.deadlines.cancel(self._fail_as_stuck)
+        if self._is_stuck() and self.phase is Phase.WORKING:
+            self.deadlines.set(self._fail_as_stuck, now_s + self._options.stuck_timeout_s)
+
+    def _fail_as_stuck(self, _: float) -> None:
+        problem = f"{len(self._abandoned)} jobs are stuck past their time limit, so the worker has stopped"
+        advice = "restart it, and use worker processes for jobs that have to be killed"
+        self.commands.append(Fail(RuntimeError(f"{problem}; {advice}")))
+
+    # -- jobs that wait for a slot -----------------------------------------------------------------------------------
+
+    def _add_waiting(self, attempt: Attempt, now_s: float) -> None:
+        self.waiting.add(attempt)
+        if self._refresh_waiting not in self.deadlines:
+            self.deadlines.set(self._refresh_waiting, now_s + _REFRESH_S)
+
+    def _refresh_waiting(self, now_s: float) -> None:
+        """Give each job its time to start again. If the event loop is blocked, that runs out, and its lock expires."""
+        for attempt in self.waiting.attempts:
+            attempt.renew_until(None)
+        if self.waiting.attempts:
+            self.deadlines.set(self._refresh_waiting, now_s + _REFRESH_S)
+
+    def _start_waiting(self, now_s: float) -> None:
+        """Fill the free slots. If none will be free for a long time, other workers get the jobs."""
+        if self._is_stuck() or not self._slots.are_available():
+            self._release_waiting()
+            return
+
+        starting: list[Attempt] = []
+        free_count = self._slots.free_count(self._options.concurrency - len(self._running))
+        if free_count and self._results.are_too_large():
+            return
+        while self.waiting.attempts and len(starting) < free_count:
+            attempt = self.waiting.pop()
+            if attempt.may_start(now_s):
+                starting.append(attempt)
+            else:
+                self.commands.append(Release(attempt))
+
+        if starting:
+            self._start_after_wait(starting, now_s)
+        if self._options.other_groups:
+            self._watch_surplus(now_s, has_line_moved=bool(starting))
+
+    def _start_after_wait(self, attempts: list[Attempt], now_s: float) -> None:
+        by_group: dict[str, list[Attempt]] = {}
+        for attempt in attempts:
+            by_group.setdefault(attempt.group, []).append(attempt)
+        for group, own in by_group.items():
+            self.commands.append(SendTimeLimits(group, own))  # first, since a job may freeze the worker
+            if self._passed_over:
+                self._end_turn(group)
+        for attempt in attempts:
+            self._start(attempt, now_s)
+
+    def _release_waiting(self) -> None:
+        while self.waiting.attempts:
+            self.commands.append(Release(self.waiting.pop()))
+
+    # -- several groups ----------------------------------------------------------------------------------------------
+    # Each group is offered all free slots, so more jobs may arrive than can start. Those that get no slot within a
+    # moment are released, and their group is offered the next free slot before the others.
+
+    def _watch_surplus(self, now_s: float, *, has_line_moved: bool) -> None:
+        if has_line_moved:
+            self.deadlines.cancel(self._release_surplus)
+        if len(self.waiting.attempts) > self._options.prefetch and self._release_surplus not in self.deadlines:
+            self.deadlines.set(self._release_surplus, now_s + _SURPLUS_WAIT_S)
+
+    def _release_surplus(self, _: float) -> None:
+        for attempt in self.waiting.surplus:
+            self.waiting.discard(attempt)
+            self._passed_over[attempt.group] = None
+            self.commands.append(Release(attempt))
+
+    def _end_head_start(self, _: float) -> None:
+        """Another worker may have taken the job that was released."""
+        self._end_turn(next(iter(self._passed_over)))
+
+    def _end_turn(self, group: str) -> None:
+        self._passed_over.pop(group, None)
+        self.deadlines.cancel(self._end_head_start)
+
+    # -- suspects ----------------------------------------------------------------------------------------------------
+    # A job that kills the process costs all running jobs an attempt. The broker marks those as suspects, and each
+    # suspect then runs alone, so that only the culprit fails.
+
+    def _isolate(self, attempt: Attempt, now_s: float) -> None:
+        self._suspect = attempt
+        self._release_waiting()
+        if not attempt.is_last:
+            self.deadlines.set(self._admit_others, now_s + _ALONE_S)
+
+    def _is_quiet(self) -> bool:
+        """Whether the death of the process would cost no job an attempt now."""
+        if self._running:
+            return False
+        return not any(source.expects_jobs or source.has_pending_outcomes for source in self._sources)
+
+    def _start_suspect(self, suspect: Attempt, now_s: float) -> None:
+        if not suspect.may_start(now_s):
+            self._end_isolation()
+        elif suspect.state is WAITING:
+            self._start_after_wait([suspect], now_s)
+        else:
+            self._start(suspect, now_s)
+
+    def _admit_others(self, now_s: float) -> None:
+        if self._suspect is not None and self._suspect not in self._running:
+            self._start_suspect(self._suspect, now_s)
+        self._end_isolation()
+
+    def _end_isolation(self) -> None:
+        """Take jobs again. A suspect that has not started is released."""
+        if self._suspect is not None and self._suspect not in self._running:
+            self.commands.append(Release(self._suspect))
+        self._suspect = None
+        self.deadlines.cancel(self._admit_others)
+
+    # -- a worker that ends when it has had no job for its `timeout` -------------------------------------------------
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it has no job, but could run one."""
+        return not (self._running or self.waiting.attempts) and self.credit() > 0
+
+    def on_supply_started(self) -> None:
+        """The sources keep asking for jobs from now on."""
+        self._is_supplied = True
+
+    def on_taken_once(self, now_s: float, *, is_queue_empty: bool) -> None:
+        """`TakeOnce` has been carried out."""
+        if is_queue_empty:
+            self.stop_gracefully(now_s)
+        else:
+            self._end_idleness()
+
+    def _watch_idleness(self, idle_s: float, now_s: float) -> None:
+        if not self.is_idle:
+            self._end_idleness()
+            return
+        idleness = self._idleness = self._idleness or _Idleness(now_s)
+
+        # The next job comes with the answer to the last outcome. Ending the supply before that would cost a commit.
+        is_asking = self._started_count > 0 and any(source.is_asking for source in self._sources)
+        if is_asking != idleness.was_asking:
+            idleness.was_asking = is_asking
+            wait_s = max(idle_s, _ASKING_MAX_S) if is_asking else idle_s
+            lag_s = max([source.delivery_lag_s for source in self._sources])
+            self.deadlines.set(self._take_once, max(idleness.since_s + wait_s, now_s + lag_s))
+
+    def _take_once(self, _: float) -> None:
+        self._is_supplied = False
+        self.commands.append(TakeOnce())
+
+    def _end_idleness(self) -> None:
+        self._idleness = None
+        self.deadlines.cancel(self._take_once)

@@ -1,0 +1,105 @@
+"""What the driver and the slots expect of each other. Slots decide nothing: they start, interrupt and report."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
+from typing import Protocol
+
+from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.handles import JobHandle
+from logmq.api.worker.commands import Interruption
+from logmq.api.worker.rules import JobRules
+from logmq.api.worker.runner import Host, InterruptHooks
+from logmq.api.worker.stacks import Stack
+
+
+class SlotOwner(Host, Protocol):
+    """The driver, as the slots see it. Only `step` and the `on_` methods have to be called on its event loop."""
+
+    @property
+    def handles(self) -> Mapping[str, JobHandle]:
+        """One for each group."""
+
+    @property
+    def is_aborted(self) -> bool:
+        """Whether the grace period was cut short."""
+
+    def is_stopping(self) -> bool:
+        """Whether the worker starts no more jobs."""
+
+    def abort(self) -> None:
+        """Stop without a grace period."""
+
+    def on_ended(self, attempt: Attempt) -> None:
+        """A job's handler has ended, and the job has its outcome. This is due for abandoned jobs too."""
+
+    def on_timed(self, attempt: Attempt, *, is_timed: bool) -> None:
+        """A job suspends its time limit, or starts it again."""
+
+    def step(self) -> None:
+        """`free_count` or `are_available` has changed."""
+
+
+class Slots(ABC):
+    """The places in which the jobs of one worker run. The driver calls them on its event loop.
+
+    `machine.SlotStatus` describes the members that have defaults here.
+    """
+
+    clean_up_s: float = 0
+    release_s: float = 0
+
+    def __init__(self) -> None:
+        self.hooks: dict[Attempt, InterruptHooks] = {}
+        """Those that running jobs have set, from their own threads."""
+
+    @abstractmethod
+    def start(self, attempt: Attempt, rules: JobRules) -> None:
+        """Start a job, and report its end with `on_ended`."""
+
+    @abstractmethod
+    def interrupt(self, attempt: Attempt, interruption: Interruption) -> None:
+        """Ask a job to end, if there is a way. It may have ended already."""
+
+    @abstractmethod
+    def abandon(self, attempt: Attempt) -> None:
+        """End a job that the worker has given up, if there is a way."""
+
+    def stack(self, attempt: Attempt) -> Stack:
+        """Where a job is now."""
+        return []
+
+    def free_count(self, unused_count: int) -> int:
+        """By default, all can."""
+        return unused_count
+
+    def are_available(self) -> bool:
+        """By default, slots cannot fail."""
+        return True
+
+    def runs_in_parallel(self, attempt: Attempt) -> bool:
+        """By default, jobs run on an event loop."""
+        return False
+
+    def take_held_up_s(self, attempt: Attempt) -> float:
+        """Ask the job, if it has hooks."""
+        hooks = self.hooks.get(attempt)
+        return 0 if hooks is None else hooks.take_held_up_s()
+
+
+class SupervisedSlots(Slots):
+    """Slots that the caller of `work` creates and replaces on its own thread, since that blocks."""
+
+    @abstractmethod
+    def opened(self) -> AbstractContextManager[object]:
+        """On the caller's thread: the block in which the worker runs."""
+
+    @abstractmethod
+    def supervise(self) -> None:
+        """On the caller's thread: look after the slots until `end`. It is called again after an exception."""
+
+    @abstractmethod
+    def end(self) -> None:
+        """On the event loop: there will be no more jobs."""

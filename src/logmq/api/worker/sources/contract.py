@@ -1,0 +1,69 @@
+"""What the driver and a source expect of each other. Both run on one event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.handles import JobHandle
+from logmq.api.worker.machine import SourceStatus
+
+
+class SourceListener(Protocol):
+    """The driver, as a source sees it."""
+
+    def on_delivered(self, attempts: list[Attempt]) -> None:
+        """Jobs have arrived."""
+
+    def on_cancelled(self, attempt: Attempt) -> None:
+        """A user has cancelled a job that was delivered."""
+
+    def on_closed(self) -> None:
+        """The source has stopped without being told to."""
+
+    def step(self) -> None:
+        """The source's status has changed."""
+
+    def expects_outcome(self) -> bool:
+        """Whether a job is about to end, so that the outcomes so far should wait for it."""
+
+
+class Source(SourceStatus, Protocol):
+    """Takes the jobs of one group, renews their locks, and sends their outcomes."""
+
+    group: str
+    handle: JobHandle
+    """For the jobs that choose their outcome themselves."""
+    call_soon: Callable[[Callable[[], object]], object]
+    """Reaches the event loop from any thread. Raises: ClientClosed."""
+
+    def attach(self, listener: SourceListener) -> None:
+        """Report to this listener. It is called before all other methods."""
+
+    def set_credit(self, count: int) -> None:
+        """Ask for so many jobs, beyond those that have been delivered."""
+
+    async def supply(self, *, outlasts_outages: bool) -> None:
+        """Deliver jobs as the credit allows, until `end_supply` or `stop`. Raises: TimedOut; final errors."""
+
+    def end_supply(self) -> None:
+        """Make `supply` return."""
+
+    async def take_once(self) -> bool:
+        """Deliver jobs that are ready now. Returns whether there were any. Raises: as `supply`."""
+
+    def send_time_limits(self, attempts: list[Attempt]) -> None:
+        """Tell the broker that these jobs start now."""
+
+    def submit(self, attempt: Attempt) -> None:
+        """Send a job's outcome in the background, unless that has been done."""
+
+    async def flush(self) -> None:
+        """Wait for the answers to all outcomes. Raises: TimedOut."""
+
+    def stop(self) -> None:
+        """Take no more jobs."""
+
+    async def close(self, *, is_hurried: bool) -> None:
+        """Wait a limited time for the last answers, and disconnect."""

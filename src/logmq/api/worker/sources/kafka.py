@@ -1,0 +1,229 @@
+"""The source in Kafka's protocol: keeps a stream open, or makes long polls if the broker is too old for streams."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.handles import JobHandle, WorkerHandle
+from logmq.api.jobs.worker import POLL_MIN_S, POLL_S, retry_pause_s
+from logmq.api.kafka.job_links import UnknownRequest
+from logmq.api.kafka.link import KafkaLink
+from logmq.api.kafka.retry import Retry
+from logmq.api.waiting import resolve
+from logmq.api.worker.sources.contract import SourceListener
+from logmq.api.worker.sources.stream import JobStream
+from logmq.errors import InvalidJobRequest, LogMQError
+from logmq.wire.job_messages import JobsResponse
+
+_OUTAGE_CHECK_S = 0.5
+"""How often a supply that may time out makes sure that the outcomes are answered, while it asks for no jobs."""
+
+
+class KafkaSource:
+    """A `Source`. It leaves locks, and the outcomes that no stream sends, to a `JobWorker`. Not thread-safe."""
+
+    def __init__(self, handle: WorkerHandle, on_reconnect: Callable[[], Awaitable[None]] | None = None) -> None:
+        """See `WorkerTopics.on_reconnect`."""
+        self.group = handle.group
+        self.handle: JobHandle = handle
+        self.call_soon = handle.call_soon
+        self.credit = 0
+        self.worker = handle.worker
+        self.submit = self.worker.submit
+        self.flush = self.worker.flush
+        self._on_reconnect = on_reconnect
+        self._was_told_to_stop = False
+        self._stream: JobStream | None = None
+        self._streamless_at: int | None = None
+        """The links' `loss_count` when the broker was found to be too old for streams."""
+        self._streams_when_busy = False
+        """Whether a lost stream is started again while no slot is free, so that the broker knows the worker."""
+        self._poll: asyncio.Future[None] | None = None
+        """Ends the long poll that takes the place of a stream."""
+
+    def attach(self, listener: SourceListener) -> None:
+        """Report to this listener."""
+        self.listener = listener
+        self.worker.on_change = self._on_change
+        self.worker.on_cancelled = listener.on_cancelled
+        self.worker.topics.on_reconnect = self._on_reconnect
+        if self.worker.state.is_stopped:
+            listener.on_closed()
+
+    def _on_change(self) -> None:
+        state = self.worker.state
+        if state.is_stopped and not self._was_told_to_stop:
+            self.listener.on_closed()
+        elif state.buffer:
+            attempts = list(state.buffer)
+            state.buffer.clear()
+            self.listener.on_delivered(attempts)
+        else:
+            self.listener.step()
+
+    # -- status ------------------------------------------------------------------------------------------------------
+
+    @property
+    def has_pending_outcomes(self) -> bool:
+        """Whether the broker has yet to answer an outcome."""
+        return bool(self.worker.state.pending)
+
+    @property
+    def expects_jobs(self) -> bool:
+        """Whether jobs may be on their way."""
+        return self._poll is not None or (self._stream is not None and self._stream.expects_jobs)
+
+    @property
+    def is_asking(self) -> bool:
+        """Whether a broker that is within reach has yet to answer the outcomes so far, or to accept a stream."""
+        if self._stream is None:
+            return self._has_streams() and not self.worker.topics.may_be_lost
+        return bool(self.worker.state.pending) or not self._stream.has_started
+
+    @property
+    def delivery_lag_s(self) -> float:
+        """That of the stream, if there is one."""
+        return 0 if self._stream is None else self._stream.delivery_lag_s
+
+    # -- taking ------------------------------------------------------------------------------------------------------
+
+    def set_credit(self, count: int) -> None:
+        """Ask for more jobs, or for fewer."""
+        self.credit = count
+        if self._stream is not None:
+            self._stream.update_soon()
+        elif self._poll is None:
+            self.worker.changes.notify()
+        elif not count:
+            resolve(self._poll)
+
+    async def supply(self, *, outlasts_outages: bool) -> None:
+        """Raises: TimedOut, unless it `outlasts_outages` and has reached the broker before; final errors."""
+        await self.worker.until_interrupted(partial(self._supply, outlasts_outages))
+
+    def end_supply(self) -> None:
+        """Make `supply` return."""
+        self.worker.interrupt()
+
+    async def take_once(self) -> bool:
+        """Deliver jobs that are ready now. Returns whether there were any."""
+        worker = self.worker
+        if not worker.plan.topics:
+            return False
+        attempts = await worker.take(worker.plan.topics, max(1, self.credit), 0)
+        self.listener.on_delivered(attempts)
+        return bool(attempts)
+
+    def _has_streams(self) -> bool:
+        return self._streamless_at != self.worker.links.loss_count
+
+    def _wants_jobs(self) -> bool:
+        """A worker without topics is only there to relay an outbox."""
+        return self.worker.state.is_idle and self.credit > 0 and bool(self.worker.plan.topics)
+
+    def _wants_stream(self) -> bool:
+        return self._wants_jobs() or (self._streams_when_busy and self.worker.state.is_idle)
+
+    async def _supply(self, outlasts_outages: bool, stop: asyncio.Future[None]) -> list[Attempt]:
+        worker = self.worker
+        topics = worker.topics
+        now_s = asyncio.get_running_loop().time
+        retry = worker.retry_for_takes(worker.plan.topics)
+        stop.add_done_callback(lambda _: worker.changes.notify())
+        has_asked = False
+        while not stop.done():
+            has_streams = self._has_streams()
+            if not (self._wants_stream() if has_streams and outlasts_outages else self._wants_jobs()):
+                await worker.changes.wait(None if outlasts_outages else _OUTAGE_CHECK_S)
+                if not (outlasts_outages or stop.done()):
+                    await worker.flush()
+                continue
+
+            began_s = now_s()
+            timeout_s = retry.attempt_s if outlasts_outages and topics.has_connected else retry.attempt_in_time_s
+            ask = partial(self._stream_once if has_streams else self._poll_once, retry, timeout_s, stop)
+            try:
+                has_jobs = await topics.create_and_ask(worker.plan.topics, timeout_s, ask)
+            except LogMQError as error:
+                pause_s = retry_pause_s(retry, error, is_endless=outlasts_outages and topics.has_connected)
+                await asyncio.wait([stop], timeout=pause_s)
+                continue
+            if has_asked and not has_jobs and now_s() < began_s + POLL_MIN_S:
+                await asyncio.wait([stop], timeout=POLL_MIN_S)
+            has_asked = True
+        return []
+
+    async def _stream_once(self, retry: Retry, timeout_s: float, stop: asyncio.Future[None]) -> bool:
+        """Run a stream until it ends. Returns whether to ask again at once. Raises: LogMQError."""
+        worker = self.worker
+        is_busy = False
+
+        def on_start() -> None:
+            retry.restart()
+            worker.topics.note_found()
+            self._streams_when_busy = True
+
+        async def run(link: KafkaLink) -> JobsResponse:
+            nonlocal is_busy
+            if stop.done() or not self._wants_stream():  # that has changed while the connection was opened
+                return JobsResponse()
+            is_busy = not self._wants_jobs()
+            stream = self._stream = JobStream(self, link, on_start, max(timeout_s, retry.attempt_s))
+            worker.leave_outcomes_to(stream.update_soon)
+            try:
+                return await stream.run(stop)
+            finally:
+                self._stream = None
+                worker.resume_sending()
+
+        try:
+            await worker.links.stream(self.group, timeout_s, run)
+        except UnknownRequest:
+            self._streamless_at = worker.links.loss_count
+            return True
+        except InvalidJobRequest:
+            if not is_busy:
+                raise
+            self._streams_when_busy = False  # the broker is too old for that
+        return False
+
+    async def _poll_once(self, retry: Retry, timeout_s: float, stop: asyncio.Future[None]) -> bool:
+        """Make one long poll. Returns whether it got jobs. Raises: LogMQError."""
+        worker = self.worker
+        if not self._wants_jobs():
+            return True
+        ended = self._poll = asyncio.get_running_loop().create_future()
+
+        def end(_: object) -> None:
+            resolve(ended)
+
+        stop.add_done_callback(end)
+        try:
+            take = worker.state.new_take(worker.plan.topics, self.credit, POLL_S)
+            attempts = await worker.ask([], take, timeout_s + POLL_S, ended)
+            worker.state.add_to_buffer(attempts or [])
+        finally:
+            stop.remove_done_callback(end)
+            self._poll = None
+            worker.advance()
+        retry.restart()
+        return bool(attempts)
+
+    # -- outcomes, and the end ---------------------------------------------------------------------------------------
+
+    def send_time_limits(self, attempts: list[Attempt]) -> None:
+        """Without a stream, the broker learns the limits from the next renewal."""
+        if self._stream is not None:
+            self._stream.send_time_limits(attempts)
+
+    def stop(self) -> None:
+        """Take no more jobs, and give back those that are on their way."""
+        self._was_told_to_stop = True
+        self.worker.stop_soon()
+
+    async def close(self, *, is_hurried: bool) -> None:
+        """Wait a limited time for the last answers."""
+        await self.worker.close(is_hurried=is_hurried)

@@ -18,6 +18,20 @@ from tests.needs import ROOT
 
 PUBLIC_MODULES = ("logmq", "logmq.celery", "logmq.client", "logmq.django", "logmq.errors", "logmq.testing")
 _PATCHED_NAME = re.compile(r'setattr\("(logmq\.broker\.[a-z_.]+)\.(\w+)"')
+_RENAMED = {
+    r"api\.work import child, processes": "api.worker.slots.process import child, parent as processes",
+    r"from logmq\.api\.work import starting": "from logmq.api.worker.slots.process import starting",
+    r"logmq\.api\.work\.dispatcher": "logmq.api.worker.machine",
+    r"\bDispatcher\b": "Machine",
+    r"\(dispatcher, hold\b": "(dispatcher, hold, now_s",
+    r"\.start_time_limit\(hold\)": ".on_timed(hold, now_s, is_timed=True)",
+    r"\bProcessExecutor\b": "ProcessSlots",
+    r"del child\.hold_of": "del processes.ProcessSlots._on_succeeded",
+    r"\bJobRunner\b": "Child",
+    r"(?<=import )Hold\b|(?<=is )Hold\b|\bHold(?=\.ack_for)": "Attempt",
+    r"\bjob\._hold\b": "job._attempt",
+}
+"""Internal names of the worker that cannot be found by searching, since they have changed or are used in a string."""
 
 
 def update_imports(path: Path) -> None:
@@ -27,6 +41,8 @@ def update_imports(path: Path) -> None:
 
 @cache  # releases have many files in common
 def _with_updated_imports(source: str) -> str:
+    for pattern, replacement in _RENAMED.items():
+        source = re.sub(pattern, replacement, source)
     source = _PATCHED_NAME.sub(lambda match: f'setattr("{_home(match[1], match[2]) or match[1]}.{match[2]}"', source)
     if "from logmq." not in source:
         return source
@@ -50,7 +66,7 @@ def _home(module: str, name: str) -> str | None:
     in_subpackages = [f"{one}.{own_name}" for one in _definitions()[own_name] if one.startswith(f"{package}.")]
     for home in [module, *in_subpackages]:
         with suppress(ModuleNotFoundError):
-            if hasattr(import_module(home), name):
+            if hasattr(import_module(home), name) and hasattr(import_module(home), "__file__"):  # see `pickled_in`
                 return home
     nearest = get_close_matches(module, _definitions()[name], n=1, cutoff=0)
     return nearest[0] if nearest else None

@@ -13,6 +13,7 @@ from operator import attrgetter
 from typing import Annotated, Literal, NamedTuple, TypeAlias
 
 from msgspec import Meta, Struct
+from msgspec.structs import astuple
 
 from logmq.errors import InvalidJobId, InvalidJobRequest
 from logmq.limits import (
@@ -278,6 +279,11 @@ class Ack(Struct, frozen=True, array_like=True):
     """For DONE the result, and for PROGRESS the progress, of a single job."""
     ran_ms: Sequence[int] = ()
     """For jobs that have waited for a slot at their worker, how long each has run. The broker cannot know that."""
+
+    def __reduce__(self) -> tuple[type[Ack], tuple[object, ...]]:
+        """A worker process pickles it for its parent, whose release may not have `ran_ms`."""
+        fields = astuple(self)
+        return Ack, fields if self.ran_ms else fields[:-1]
 
 
 RunOutcome: TypeAlias = Literal["done", "retried", "failed"]

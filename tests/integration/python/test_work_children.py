@@ -126,29 +126,6 @@ def test_no_child_inherits_what_the_relay_of_an_outbox_opens(broker: Broker, nam
     assert lines_of(app(text, main)) == ["[]", "[]", "['relay']"]
 
 
-EARLIER_RELEASES = {
-    "parent": "processes.READS_TUPLES = None; del processes.ProcessSlots._on_succeeded",
-    "child": "child.READS_TUPLES = 'nothing'; del processes.ProcessSlots._on_succeeded",
-}
-
-
-@pytest.mark.parametrize("earlier", EARLIER_RELEASES)
-def test_parent_and_child_may_be_of_different_releases(broker: Broker, name: str, app: Any, earlier: str) -> None:
-    """The package may be replaced under a running worker. An earlier release knows no tuples."""
-    filled(broker, name, b"a", b"b")
-    text = f"""
-        from logmq.api.worker.slots.process import child
-        from logmq.api.worker.slots.process import parent as processes
-        {EARLIER_RELEASES[earlier]}
-        def handle(job):
-            job.set_result(job.value.decode())
-    """
-    assert lines_of(app(text, "work(handle)")) == []
-    queue = broker.queue(name, name)
-    ids = [f"{record.partition}-{record.offset}" for record in broker.topic(name).read()]
-    assert [queue.job(id).result for id in ids] == ["a", "b"]
-
-
 def test_a_forked_child_can_use_multiprocessing(broker: Broker, name: str, app: Any) -> None:
     """The queue's thread, which the parent has started, is started again, and is waited for at the exit."""
     filled(broker, name, b"a")

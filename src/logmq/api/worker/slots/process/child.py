@@ -299,7 +299,14 @@ class Child(JobHandle):
 
     def _call_async(self, job: AsyncProcessJob) -> None:
         context = copy_context()
-        error = self._asyncio.run(self._error_of(job), context=context)
+        loop = self._asyncio.get_loop()
+        task = loop.create_task(self._error_of(job), context=context)
+        try:
+            error = loop.run_until_complete(task)
+        except SystemExit:  # asyncio lets this escape from any task, and the job's own must not outlive the job
+            task.cancel()
+            loop.run_until_complete(asyncio.wait([task]))
+            raise
         adopt_variables(context)
         if error is not None:
             raise error

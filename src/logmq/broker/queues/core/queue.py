@@ -383,11 +383,6 @@ class Queue:
         """Move the time at which a job expires to a later one, which may be NEVER."""
         self.apply(DeadlinesMoved(self.state.number, id.partition, pack_run([id.offset], deadline_ms)))
 
-    def _has_expired_jobs(self, jobs: PartitionState) -> bool:
-        """Whether more jobs are past their deadlines than can be dropped in one turn of the loop."""
-        self.advance()
-        return self._is_promoting and jobs.deadlines.wake_ms() <= self._clock.now_ms()
-
     def _expire_locks(self) -> None:
         now_s = self._lock_clock.monotonic()
         now_ms = self._clock.now_ms()
@@ -442,6 +437,18 @@ class Queue:
             return count
         running_count = sum([len(jobs.running) for jobs in self.state.partitions.values()])
         return min(count, self.settings.running_max - running_count)
+
+    def eligible_count(self, jobs: PartitionState, *, is_shortcut: bool) -> int:
+        """How many of a partition's next jobs may start now. Every way of delivering a job asks this, after `advance`.
+
+        The ways differ only in how they find the next jobs. `lock_jobs` always can. The two shortcuts, `hand_over` and
+        `next_ordinary_jobs`, send jobs at once, and leave to it whatever needs a read or a commit.
+        """
+        if is_shortcut and self.settings.is_ordered:
+            return 0  # the end of a key's previous job has to be durable first
+        if self._is_promoting and jobs.deadlines.wake_ms() <= self._clock.now_ms():
+            return 0  # more jobs have expired than one turn of the loop could drop
+        return min(self.capacity(), self._capacity_of(jobs))
 
     def limit_reached(self, index: int) -> str:
         """In words, which limit keeps a job of a partition from starting now, if any. The queue must not be paused."""
@@ -515,9 +522,9 @@ class Queue:
         messages = arrival.messages
         count = len(messages.found)
         demand = next(iter(self.waiters), None)
-        if demand is None or count > min(demand.credit, self.capacity(), self._capacity_of(jobs)):
+        if demand is None or count > demand.credit or count > self.eligible_count(jobs, is_shortcut=True):
             return False
-        if jobs.gaps or jobs.stretches or jobs.cancelled.count or self.settings.is_ordered or self.ready_count(None):
+        if jobs.gaps or jobs.stretches or jobs.cancelled.count or self.ready_count(None):
             return False
         request = demand.request
         partitions = request.topics[self.state.topic]
@@ -531,7 +538,7 @@ class Queue:
 
         is_anchor_kept = jobs.anchors and jobs.anchors[0].offset >= arrival.log_start_offset
         anchors = [jobs.anchors[0] if is_anchor_kept else arrival.anchor, arrival.anchor]
-        lock = self._lock_for(demand, index, messages)
+        lock = self._new_lock(index, demand.request, demand.request_id, demand.credit, dict.fromkeys(messages.found, 1))
         self.log.start_new(self.state.number, lock, arrival.next_offset, arrival.ready, anchors)
 
         self.waiters[demand] = self.waiters.pop(demand)  # it goes to the end of the line
@@ -544,11 +551,9 @@ class Queue:
         It is empty if the queue has priorities, key order, conditions or parked jobs, or if any of them has run before.
         """
         jobs = self.state.partitions[index]
-        if count > min(jobs.ready.count, self.capacity(), self._capacity_of(jobs)):
+        if count > jobs.ready.count or count > self.eligible_count(jobs, is_shortcut=True):
             return []
-        if self.state.has_priorities or self.settings.is_ordered or self.parking.is_in_use:
-            return []
-        if jobs.conditional.count or jobs.deadlines.count:
+        if self.state.has_priorities or self.parking.is_in_use or jobs.conditional.count:
             return []
         offsets, attempts = jobs.most_urgent()[1].front(count)
         return offsets if len(offsets) == count and not any(attempts) else []
@@ -559,17 +564,10 @@ class Queue:
 
     def start_ordinary(self, index: int, messages: Selection, demand: Demand, *, is_plain: bool) -> None:
         """Lock the jobs from `next_ordinary_jobs`, and send them to a worker."""
-        lock = self._lock_for(demand, index, messages)
+        lock = self._new_lock(index, demand.request, demand.request_id, demand.credit, dict.fromkeys(messages.found, 1))
         self.apply(Locked(self.state.number, lock))
         self.note_served()
         demand.receive(self.taken(lock, messages, demand.request, is_plain=is_plain))
-
-    def _lock_for(self, demand: Demand, index: int, messages: Selection) -> Lock:
-        """Start a lock on the first attempts of these jobs. The caller stores it."""
-        request = demand.request
-        lock = self._new_lock(index, request, dict.fromkeys(messages.found, 1), request.count_max - demand.credit)
-        lock.request_id = demand.request_id
-        return lock
 
     def taken(self, lock: Lock, messages: Selection, request: TakeRequest, *, is_plain: bool) -> Taken:
         """Count the jobs of a lock as taken, and return them as their worker gets them."""
@@ -601,16 +599,15 @@ class Queue:
         """Whether a job that has failed so often is handed out alone, as it may be what crashes its workers."""
         return attempts >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
 
-    def lock_jobs(self, index: int, request: TakeRequest, count_max: int) -> Lock | None:
-        """Lock the first of a partition's most urgent ready jobs. `count_max` is how many the request still lacks.
+    def lock_jobs(self, index: int, request: TakeRequest, credit: int) -> Lock | None:
+        """Lock the first of a partition's most urgent ready jobs. `credit` is how many the request still lacks.
 
         With keys in order, it leaves out jobs for which keys are unread. If it only blocks jobs, call it again.
         """
         jobs = self.state.partitions[index]
-        if jobs.deadlines.count and self._has_expired_jobs(jobs):
-            return None
-        taken_count = request.count_max - count_max
-        count_max = min(count_max, self.capacity(), self._capacity_of(jobs))
+        if jobs.deadlines.count:
+            self.advance()  # some may have expired while the request was waiting for a read
+        count_max = min(credit, self.eligible_count(jobs, is_shortcut=False))
         if count_max <= 0 or not jobs.ready.count:
             return None
         _, ready = jobs.most_urgent()
@@ -627,14 +624,14 @@ class Queue:
             del offsets[count:], attempts[count:]
         if any(attempts) and self.is_suspect(max(attempts)):
             count = next(number for number, tried in enumerate(attempts) if self.is_suspect(tried))
-            count = count or int(not taken_count)
+            count = count or int(credit == request.count_max)
             del offsets[count:], attempts[count:]
         if not offsets:
             return None
         started = dict.fromkeys(offsets, 1)
         if any(attempts):
             started = {offset: tried + 1 for offset, tried in zip(offsets, attempts, strict=True)}
-        lock = self._new_lock(index, request, started, taken_count)
+        lock = self._new_lock(index, request, request.id, credit, started)
         self._undelivered.add(lock)
         self.apply(Locked(self.state.number, lock))
         return lock
@@ -644,17 +641,18 @@ class Queue:
         self._undelivered.discard(lock)
         self._start_lock(lock)
 
-    def _new_lock(self, index: int, request: TakeRequest, attempts: dict[int, int], taken_count: int) -> Lock:
-        """Start a lock for a request that has got `taken_count` other jobs. The caller stores it."""
+    def _new_lock(self, index: int, request: TakeRequest, id: int, credit: int, attempts: dict[int, int]) -> Lock:
+        """Start a lock for a request that now has this id, and still lacks `credit` jobs. The caller stores it."""
         if self._rate is not None:
             self._rate.spend(len(attempts))
         self._token += 1
         duration_ms = request.lock_ms or self.settings.lock_ms
         lock = Lock(index, self._token, request.worker, request.is_kafka, self._clock.now_ms(), duration_ms, attempts)
-        lock.request_id = request.id
+        lock.request_id = id
         lock.user = request.user
         lock.release = request.profile.release
         if request.workers:
+            taken_count = request.count_max - credit
             lock.workers = dict(zip(attempts, request.workers[taken_count:], strict=False))
         self._start_lock(lock)
         return lock

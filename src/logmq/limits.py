@@ -193,7 +193,13 @@ JOB_DEPLOYMENT_WAIT_S = 3600.0
 """How long a job waits for a worker with other code before it fails."""
 
 PARKED_TASKS_MAX = 100
-"""Tasks whose jobs a partition keeps from the workers that lack them. Those of further ones are sent, and snoozed."""
+"""The lists of parked jobs in a partition. Jobs that would need a further one are sent, and snoozed."""
+
+REFUSALS_MAX = 10_000
+REFUSED_JOBS_MAX = 100_000
+JOB_REFUSERS_MAX = 64
+"""What a queue remembers of jobs that wait for other code: refusals in force, jobs that are refused for their values,
+and the workers that have refused one such job. Beyond that, jobs are only snoozed."""
 
 JOB_RESULT_SIZE_MAX = MIB
 JOB_PROGRESS_SIZE_MAX = 4 * KIB

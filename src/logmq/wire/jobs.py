@@ -85,6 +85,8 @@ class WorkerProfile(Struct, frozen=True, array_like=True):
     """How many jobs it runs at once."""
     tasks: Annotated[frozenset[str], Meta(max_length=WORKER_TASKS_MAX)] | None = None
     """None if it does not list them, and so is sent every job."""
+    instance: int = 0
+    """A random number for its refusals (job_refusals.py), since a worker with other code may have the same name."""
 
     def can_run(self, task: str | None) -> bool:
         """Whether it may be sent a job. One that calls no task goes to any worker, which rejects it."""
@@ -276,7 +278,7 @@ class Ack(Struct, frozen=True, array_like=True):
     keep_ms: int | None = None
     """For EXTEND, what `JobsRequest.keep_ms` is for new locks."""
     json: bytes | None = None
-    """For DONE the result, and for PROGRESS the progress, of a single job."""
+    """For DONE the result, for PROGRESS the progress, and for RETURN with a delay the `Refusal`, of a single job."""
     ran_ms: Sequence[int] = ()
     """For jobs that have waited for a slot at their worker, how long each has run. The broker cannot know that."""
 

@@ -1,11 +1,21 @@
-"""How a task waits for a worker with other code, if it is unknown here or its arguments do not fit."""
+"""How a task waits for a worker with other code, if it is unknown here or its arguments do not fit.
+
+The worker refuses the job, and the broker then parks it and others like it (wire/job_refusals.py).
+"""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+from msgspec.structs import replace
+
+from logmq.api.jobs.reasons import reason_text
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
+from logmq.wire.job_refusals import Refusal, shape_of
+from logmq.wire.job_state import waiting_for_code
+from logmq.wire.jobs import Outcome
 
 if TYPE_CHECKING:
     from logmq.api.jobs.handles import HeldJob
@@ -29,6 +39,17 @@ def next_delay_s(job: HeldJob[Any], reason: str, waited_s: float, wait_max_s: fl
 def can_snooze(job: HeldJob[Any]) -> bool:
     """Whether a job's broker is new enough for that."""
     return bool(job._attempt.result_size_max)
+
+
+def refuse(job: HeldJob[Any], reason: str, delay_s: float, instance: int, *, covers_shape: bool) -> None:
+    """Snooze a job with a `Refusal`. `instance` is 0 if the parent process is of a release that has none."""
+    attempt = job._attempt
+    ack = attempt.ack_for(Outcome.RETURN, round(1000 * delay_s), reason_text(waiting_for_code(reason)))
+    if instance:
+        refusal = Refusal(instance, shape_of(attempt.record.value), covers_shape)
+        ack = replace(ack, json=msgspec.json.encode(refusal))
+    if attempt.claim_outcome(ack):
+        job._handle.submit(attempt)
 
 
 class Waits:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, cast
 from logmq.api.arguments.values import Duration, duration_ms
 from logmq.api.task_queue import failures
 from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
-from logmq.api.task_queue.deployments import Waits, can_snooze, next_delay_s
+from logmq.api.task_queue.deployments import Waits, can_snooze, next_delay_s, refuse
 from logmq.api.task_queue.messages import decode, task_name_in
 from logmq.api.task_queue.middleware import TaskCall, call_in
 from logmq.api.task_queue.returned_jobs import encode_returned
@@ -26,7 +26,8 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import MessageTooLarge
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_DEPLOYMENT_WAIT_S
 from logmq.values.arguments import check_seconds
-from logmq.wire.job_state import missing_task, waiting_for_code
+from logmq.wire.job_refusals import waited_s_in
+from logmq.wire.job_state import missing_task
 from logmq.wire.jobs import Outcome
 from logmq.wire.retries import RetryPolicy
 
@@ -57,8 +58,13 @@ class TaskRunner:
 
     _handlers: Mapping[tuple[str, str], EventHandler] = {}
     """By group and topic. A parent process of an earlier release passes none."""
+    _instance = 0
+    """That of the worker's profile. Such a parent has none either."""
 
-    def __init__(self, tasks: Mapping[str, TaskDefinition[..., Any]], handlers: Sequence[EventHandler]) -> None:
+    def __init__(
+        self, tasks: Mapping[str, TaskDefinition[..., Any]], handlers: Sequence[EventHandler], instance: int
+    ) -> None:
+        self._instance = instance
         self._tasks = tasks
         self._handlers = {(handler.group, handler.topic): handler for handler in handlers}
         self._waits = Waits()
@@ -104,14 +110,14 @@ class TaskRunner:
 
         task = self._tasks.get(call.task)
         if task is None:
-            self._leave_to_other_workers(job, missing_task(call.task))
+            self._leave_to_other_workers(job, missing_task(call.task), covers_shape=True)
             return None
         if self._unchecked_set_up:
             self._check_set_up(task._log)
         try:
             args, kwargs = task._signature.arguments_of(call)
         except TypeError as error:
-            self._leave_to_other_workers(job, str(error))
+            self._leave_to_other_workers(job, str(error), covers_shape=not task._signature.takes_shape_of(call))
             return _nothing() if task._options.rules.is_async else None
         return self._call(job, task, args, kwargs)
 
@@ -185,13 +191,15 @@ class TaskRunner:
             if failure is not None and not isinstance(raised, GeneratorExit):  # the event loop has gone
                 await failures.report_async(task, call, failure)
 
-    def _leave_to_other_workers(self, job: AnyJob, reason: str) -> None:
-        waited_s = self._waits.waited_s(job.topic, job.id)
-        if (delay_s := next_delay_s(job, reason, waited_s, JOB_DEPLOYMENT_WAIT_S)) is not None:
-            _snooze(job, delay_s, waiting_for_code(reason))
-        else:
+    def _leave_to_other_workers(self, job: AnyJob, reason: str, *, covers_shape: bool) -> None:
+        waited_s = max(self._waits.waited_s(job.topic, job.id), waited_s_in(job.raw_headers))
+        if (delay_s := next_delay_s(job, reason, waited_s, JOB_DEPLOYMENT_WAIT_S)) is None:
             self._waits.forget(job.topic, job.id)
             _reject(job, reason)
+        elif can_snooze(job):
+            refuse(job, reason, delay_s, self._instance, covers_shape=covers_shape)
+        else:
+            _snooze(job, delay_s)
 
 
 def _set_up_of(log: TaskClient) -> set[str]:
@@ -282,9 +290,9 @@ def _warn_once_of_lost_results(task: str) -> None:
     _log.warning("the results of task %s are dropped: %s", task, too_old("keep results"))
 
 
-def _snooze(job: AnyJob, delay: Duration, reason: str = "") -> None:
+def _snooze(job: AnyJob, delay: Duration) -> None:
     if can_snooze(job):
-        job._snooze(delay, wait=False, reason=reason)
+        job._snooze(delay, wait=False)
     else:  # an older broker can only retry, which uses an attempt
         job._attempt.policy = None  # the task has not failed, so its own limit does not apply
         job._decide(Outcome.RETRY, wait=False, delay=delay, reason=str(too_old("snooze a job")))

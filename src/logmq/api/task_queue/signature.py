@@ -127,6 +127,14 @@ class TaskSignature:
         decode = partial(self._decode_argument, is_discreet=True) if call.secrets else self._decode_argument
         return self._convert(decode, call.args, call.kwargs)
 
+    def takes_shape_of(self, call: Call) -> bool:
+        """Whether the number and the names of a call's arguments fit, whatever their values."""
+        try:
+            self._parameters_for(len(call.args), *call.kwargs)
+        except TypeError:
+            return False
+        return True
+
     def by_name(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
         """The arguments of a valid call by the names of their parameters, including defaults."""
         bound = self._signature.bind(*args, **kwargs)

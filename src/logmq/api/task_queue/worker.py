@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from itertools import chain
+from secrets import randbits
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from msgspec.structs import replace
@@ -112,7 +113,9 @@ def plan_work(
 
 def task_work_options(topics: Iterable[str], group: str, arguments: WorkArguments, label: Label) -> WorkOptions:
     """Check the arguments of a worker for tasks. Raises: TypeError, ValueError, RequestError."""
-    return work_options(topics, group, label, **arguments)._replace(job_noun="task")
+    options = work_options(topics, group, label, **arguments)
+    profile = replace(options.plan.profile, instance=1 + randbits(62))
+    return options._replace(plan=options.plan._replace(profile=profile), job_noun="task")
 
 
 def _work_on_tasks(
@@ -141,8 +144,8 @@ def _work_on_tasks(
     for handler in handlers:
         topics.setdefault(handler.group, []).append(handler.topic)
 
-    runner = TaskRunner(tasks, handlers)
     options = _options_for_groups(topics, arguments, label)
+    runner = TaskRunner(tasks, handlers, options.plan.profile.instance)
     if tasks and all(handler.group != registry.group for handler in handlers):
         options = _listing_tasks(options, tasks)
     work = _work(runner.run, options, runner.rules_of, [one._options.rules for one in functions])

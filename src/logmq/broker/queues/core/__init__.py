@@ -14,7 +14,8 @@ What it keeps beside its state:
     cancelled_jobs.py     the jobs that were cancelled lately, and who still runs them
     progress.py           what running jobs have reported, in a limited amount of memory
     demand.py             the workers that wait, each with its credit
-    parking.py            keeps jobs from the workers that lack their tasks
+    parking.py            keeps jobs from the workers whose code cannot run them
+    refusals.py           what workers have said that they cannot run
     rate.py               limits the jobs that start per second
     chores.py             background work whose failure is noticed
     holds.py              keeps retention and compaction from deleting unfinished jobs

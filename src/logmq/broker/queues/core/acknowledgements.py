@@ -19,6 +19,7 @@ from logmq.errors import (
     WrongJobState,
 )
 from logmq.model import TopicPartition
+from logmq.wire.job_refusals import refusal_in
 from logmq.wire.jobs import Ack, JobId, JobState, Outcome, Run, RunReport
 
 
@@ -57,9 +58,16 @@ def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes
         elif ack.outcome is Outcome.EXTEND:
             queue.extend(lock, offsets, ack.duration_ms or lock.duration_ms)
         else:
+            _note_refusal(queue, ack)
             outcomes.give_back(lock, offsets, ack.duration_ms, ack.reason)
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)
     queue.wake()
+
+
+def _note_refusal(queue: Queue, ack: Ack) -> None:
+    """A worker may snooze a job because its code cannot run it."""
+    if ack.json and ack.duration_ms and (refusal := refusal_in(ack.json)):
+        queue.parking.refusals.add(JobId(ack.partition, ack.offsets[0]), refusal, ack.duration_ms, ack.reason)
 
 
 def _note_starts(lock: Lock, ack: Ack, now_ms: int) -> None:

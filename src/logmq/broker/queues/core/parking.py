@@ -1,11 +1,12 @@
-"""Keeps jobs from the workers that lack their tasks.
+"""Keeps jobs from the workers whose code cannot run them.
 
-    ready --- a worker that lacks the task gets to the job --> parked, by task
-          <-- a worker that has it asks for jobs -------------
+    ready --- a worker that cannot run the job gets to it --> parked, by `ParkingKey`
+          <-- a worker that can run it asks for jobs --------
 
-A queue does not know the tasks of its jobs, so it looks at the messages that it is about to send to a worker that
-lists its tasks. A parked job is still shown as ready, and keeps its place, its priority and its keys. Parking is not
-stored: a queue that has been loaded finds out again. `serving/unknown_tasks.py` has the parts that take time.
+A worker cannot run a job if it does not list its task, or has refused the job or its shape (refusals.py). A queue does
+not know what its jobs call, so it looks at the messages that it is about to send. A parked job is still shown as ready,
+and keeps its place, its priority and its keys. Parking is not stored: a queue that has been loaded finds out again.
+`serving/unknown_tasks.py` has the parts that take time.
 """
 
 from __future__ import annotations
@@ -14,65 +15,87 @@ from collections.abc import Iterator
 from typing import TypeAlias
 
 from logmq.broker.queues.core.chains import Chains
+from logmq.broker.queues.core.refusals import Refusals
 from logmq.broker.queues.messages.reading import Selection
-from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.values import ParkingKey
 from logmq.limits import PARKED_TASKS_MAX
 from logmq.wire.job_records import task_in
-from logmq.wire.jobs import WorkerProfile
+from logmq.wire.jobs import JobId, WorkerProfile
 
-JobsByTask: TypeAlias = dict[str, list[int]]
+JobsByKey: TypeAlias = dict[ParkingKey, list[int]]
 """Ascending offsets in one partition."""
 
 
 class Parking:
     """Moves the jobs of a queue between `ready` and `parked`. Not thread-safe."""
 
-    def __init__(self, state: QueueState, chains: Chains) -> None:
+    def __init__(self, state: QueueState, chains: Chains, refusals: Refusals) -> None:
         self.is_in_use = False
         """False only if no job is parked."""
         self._state = state
         self._chains = chains
+        self.refusals = refusals
 
-    def unfit_for(self, profile: WorkerProfile, index: int, messages: Selection) -> JobsByTask:
+    def can_run(self, profile: WorkerProfile, index: int, key: ParkingKey) -> bool:
+        """Whether a worker may be sent the jobs of a partition that have this key."""
+        return profile.can_run(key.task) and not self.refusals.refuses(profile.instance, index, key)
+
+    def unfit_for(self, profile: WorkerProfile, index: int, messages: Selection) -> JobsByKey:
         """Those of these jobs that have to be parked instead of being sent to a worker."""
-        unfit: JobsByTask = {}
-        if profile.tasks is None:
+        unfit: JobsByKey = {}
+        refusals = self.refusals
+        if profile.tasks is None and not refusals.is_in_use:
             return unfit
         parked = self._state.partitions[index].parked
         room = PARKED_TASKS_MAX - len(parked)
         for offset, value in zip(messages.found, messages.values(), strict=True):
-            if (task := task_in(value)) is None or task in profile.tasks:
+            if (task := task_in(value)) is None:
                 continue
-            if task in unfit or task in parked:
-                unfit.setdefault(task, []).append(offset)
+            if not refusals.is_in_use and task in (profile.tasks or ()):
+                continue  # the usual case, without the cost of a key
+            key = refusals.key_of(JobId(index, offset), task, value)
+            if self.can_run(profile, index, key):
+                continue
+            if key in unfit or key in parked:
+                unfit.setdefault(key, []).append(offset)
             elif room > 0:
-                unfit[task] = [offset]
+                unfit[key] = [offset]
                 room -= 1
         return unfit
 
-    def park(self, index: int, unfit: JobsByTask) -> None:
+    def park(self, index: int, unfit: JobsByKey) -> None:
         """Park those of these jobs that are ready."""
-        for task, offsets in unfit.items():
+        for key, offsets in unfit.items():
             self._chains.block_followers(index, offsets)  # only blocked jobs lend their exclusive keys
-            self._state.partitions[index].park(task, offsets)
+            parked = self._state.partitions[index].park(key, offsets)
+            if key.shape:
+                self.refusals.note_waiting(index, parked)
             self.is_in_use = True
 
-    def lists(self) -> Iterator[tuple[int, str, RankedList]]:
-        """The parked jobs, each list with its partition and its task."""
+    def keys_for(self, profile: WorkerProfile, index: int) -> list[ParkingKey]:
+        """The keys of a partition's parked jobs that a worker can run."""
+        lists = self._state.partitions[index].parked
+        return [key for key, parked in lists.items() if parked.count and self.can_run(profile, index, key)]
+
+    def find(self, id: JobId) -> ParkingKey | None:
+        """The key under which a job is parked, if it is."""
+        lists = self._state.partitions[id.partition].parked
+        return next((key for key, parked in lists.items() if parked.get(id.offset)), None)
+
+    def lists(self) -> Iterator[tuple[int, ParkingKey, RankedList]]:
+        """The parked jobs, each list with its partition and its key."""
         for index, jobs in list(self._state.partitions.items()) if self.is_in_use else ():
-            for task, parked in list(jobs.parked.items()):
-                yield index, task, parked
+            for key, parked in list(jobs.parked.items()):
+                yield index, key, parked
 
     def tidy(self) -> None:
-        """Drop the empty lists."""
-        for index, task, parked in self.lists():
+        """Drop the empty lists, and the refusals that have expired."""
+        for index, key, parked in self.lists():
             if not parked.count:
-                del self._state.partitions[index].parked[task]
-        self.is_in_use = any(True for _ in self.lists())
-
-
-def parked_tasks_for(profile: WorkerProfile, jobs: PartitionState) -> list[str]:
-    """The tasks of a partition's parked jobs that a worker can run."""
-    return [task for task, parked in jobs.parked.items() if parked.count and profile.can_run(task)]
+                del self._state.partitions[index].parked[key]
+        keys = [key for _, key, _ in self.lists()]
+        self.is_in_use = bool(keys)
+        if self.refusals.is_in_use:
+            self.refusals.tidy(keys)

@@ -21,10 +21,11 @@ from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.demand import Demand, Roster
 from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.owner import StateOwner
-from logmq.broker.queues.core.parking import JobsByTask, Parking, parked_tasks_for
+from logmq.broker.queues.core.parking import JobsByKey, Parking
 from logmq.broker.queues.core.progress import QueueProgress
 from logmq.broker.queues.core.rate import StartRate
 from logmq.broker.queues.core.recorder import UNMOVED_SIZE_MAX
+from logmq.broker.queues.core.refusals import Refusals
 from logmq.broker.queues.messages.arrivals import Arrival
 from logmq.broker.queues.messages.reading import Selection
 from logmq.broker.queues.state.changes import (
@@ -159,7 +160,7 @@ class Queue:
         self.problems: dict[str, str] = {}
         """The latest problem of each kind."""
         self.chains = Chains(state)
-        self.parking = Parking(state, self.chains)
+        self.parking = Parking(state, self.chains, Refusals(context.clock))
         self.waiters: dict[Demand, None] = {}
         """The workers that wait and have credit, in the order in which they are served."""
         self.roster: Roster = {}
@@ -211,6 +212,7 @@ class Queue:
         for chore in self._chores:
             chore.cancel()
         self.chains.forget()
+        self.parking.refusals.forget_jobs()
         _free_in_turns(list(self.state.dedup_ids.shards.values()))
         for memory in (self.state.partitions, self.state.dedup_ids.shards, self.state.endings, self.state.errors):
             memory.clear()
@@ -268,6 +270,8 @@ class Queue:
         owner.after(Buried, self._rejoin_revived)
         owner.after(Purged, lambda _: self._forget_order())
         owner.after(Sought, lambda _: self._forget_order())
+        owner.after(Purged, lambda _: self.parking.refusals.forget_jobs())
+        owner.after(Sought, lambda _: self.parking.refusals.forget_jobs())
 
     def _note_read(self, change: MessagesRead) -> None:
         if change.ready and self.chains.orders is not None:
@@ -281,6 +285,8 @@ class Queue:
 
     def _note_ended(self, index: int, offsets: list[int]) -> None:
         self.chains.leave(index, offsets)
+        if self.parking.refusals.is_in_use:
+            self.parking.refusals.forget(index, offsets)
         if self.job_waiters.by_key:
             self.job_waiters.wake([JobId(index, offset) for offset in offsets])
 
@@ -573,6 +579,12 @@ class Queue:
         """Count the jobs of a lock as taken, and return them as their worker gets them."""
         self.counters.taken += len(messages.found)
         payloads = messages.payloads() if request.wants_values else None
+        if payloads is not None:
+            data = b""
+        elif self.parking.refusals.is_in_use and request.profile.instance:
+            data = self.parking.refusals.with_waits(lock.partition, messages)
+        else:
+            data = messages.data()
         return Taken(
             topic=self.state.topic,
             partition=lock.partition,
@@ -580,7 +592,7 @@ class Queue:
             lock_ms=lock.duration_ms,
             offsets=messages.found,
             attempts=list(map(lock.attempts.__getitem__, messages.found)),
-            data=messages.data() if payloads is None else b"",
+            data=data,
             is_plain=is_plain,
             attempts_max=self.settings.attempts_max,
             payloads=payloads,
@@ -683,13 +695,13 @@ class Queue:
             self.chains.rejoin(index, back)
             self.wake()
 
-    # -- jobs whose tasks some workers lack ----------------------------------------------------------------------------
+    # -- jobs that some workers cannot run -----------------------------------------------------------------------------
 
     def has_worker_for(self, task: str) -> bool:
         """Whether a worker that still takes jobs can run a task."""
         return any(demand.request.profile.can_run(task) for demand in itertools.chain(self.roster, self.waiters))
 
-    def park_locked(self, lock: Lock, unfit: JobsByTask) -> None:
+    def park_locked(self, lock: Lock, unfit: JobsByKey) -> None:
         """Undo a lock from `lock_jobs`, and park those of its jobs that its worker cannot run."""
         if self._rate is not None:
             self._rate.refund(len(lock.attempts))
@@ -702,18 +714,16 @@ class Queue:
         count = min(count, self.capacity())
         for index, jobs in self.state.partitions.items():
             if count > 0 and (partitions is None or index in partitions):
-                for task in parked_tasks_for(request.profile, jobs):
-                    jobs.unpark(task, min(count, self._capacity_of(jobs)))
+                for key in self.parking.keys_for(request.profile, index):
+                    jobs.unpark(key, min(count, self._capacity_of(jobs)))
 
     def _taker_of_parked(self) -> Demand | None:
         """The first waiting worker that can start a parked job."""
-        sources = {
-            index: jobs for index, jobs in self.state.partitions.items() if jobs.parked and self._capacity_of(jobs)
-        }
+        sources = [index for index, jobs in self.state.partitions.items() if jobs.parked and self._capacity_of(jobs)]
         for demand in self.waiters:
             partitions = demand.request.topics[self.state.topic]
-            for index, jobs in sources.items():
-                if (partitions is None or index in partitions) and parked_tasks_for(demand.request.profile, jobs):
+            for index in sources:
+                if (partitions is None or index in partitions) and self.parking.keys_for(demand.request.profile, index):
                     return demand
         return None
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from logmq.broker.queues.core.queue import Queue
-from logmq.wire.jobs import JobId, JobReport, JobState
+from logmq.wire.jobs import JobId, JobReport, JobState, WorkerProfile
 
 
 def wait_reason(queue: Queue, job: JobReport) -> str:
@@ -16,10 +16,12 @@ def wait_reason(queue: Queue, job: JobReport) -> str:
         return ""
 
     task = job.identity().task
-    if lasting := _lasting_obstacles(queue, task):
+    if lasting := _lasting_obstacles(queue, job, task):
         return f"it is ready, but {', and '.join(lasting)}"
-    if passing := _own_obstacle(queue, job.id) or queue.limit_reached(job.id.partition) or _busy_workers(queue, task):
+    if passing := _own_obstacle(queue, job.id) or queue.limit_reached(job.id.partition):
         return f"it is ready, but {passing}"
+    if not any(_can_run(queue, demand.request.profile, job.id, task) for demand in queue.waiters):
+        return "it is ready, but all workers that can run it are busy"
     return "it is ready, and a worker is free for it"
 
 
@@ -33,7 +35,7 @@ def _why_delayed(job: JobReport) -> str:
     return f"{delayed}, since attempt {job.attempts} has failed" if job.attempts else delayed
 
 
-def _lasting_obstacles(queue: Queue, task: str | None) -> list[str]:
+def _lasting_obstacles(queue: Queue, job: JobReport, task: str | None) -> list[str]:
     """Those that somebody has to remove."""
     obstacles = ["its queue is paused"] if queue.state.is_paused else []
     workers = queue.workers().values()
@@ -41,6 +43,8 @@ def _lasting_obstacles(queue: Queue, task: str | None) -> list[str]:
         obstacles.append("no worker serves its queue")
     elif not any(worker.can_run(task) for worker in workers):
         obstacles.append(f"no worker of its queue has the task {task!r}")
+    elif not any(_can_run(queue, worker, job.id, task) for worker in workers):
+        obstacles.append(job.snooze_reason or "no worker of its queue can run it")
     return obstacles
 
 
@@ -53,7 +57,6 @@ def _own_obstacle(queue: Queue, id: JobId) -> str:
     return ""
 
 
-def _busy_workers(queue: Queue, task: str | None) -> str:
-    if any(demand.request.profile.can_run(task) for demand in queue.waiters):
-        return ""
-    return "all workers that can run it are busy"
+def _can_run(queue: Queue, worker: WorkerProfile, id: JobId, task: str | None) -> bool:
+    key = queue.parking.find(id)
+    return worker.can_run(task) if key is None else queue.parking.can_run(worker, id.partition, key)

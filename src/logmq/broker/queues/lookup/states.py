@@ -99,9 +99,8 @@ def waiting_report(
 
 def _snooze_reason(queue: Queue, id: JobId) -> str:
     """That of a parked job is what the worker would have said."""
-    for task, parked in queue.state.partitions[id.partition].parked.items():
-        if parked.get(id.offset):
-            return waiting_for_code(missing_task(task))
+    if (key := queue.parking.find(id)) is not None:
+        return queue.parking.refusals.reason_for(id, key) if key.shape else waiting_for_code(missing_task(key.task))
     return queue.state.snooze_reasons.get(id, "")
 
 

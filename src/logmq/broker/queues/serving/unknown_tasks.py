@@ -46,16 +46,25 @@ class UnknownTasks:
                 return
             step_count *= 2
 
-    def count(self) -> int:
-        """How many parked jobs no worker of the queue can run."""
+    def put_off_count(self) -> int:
+        """How many jobs are snoozed with a reason, are parked after a refusal, or have a task that no worker has."""
         queue = self._queue
-        return sum([parked.count for _, task, parked in queue.parking.lists() if not queue.has_worker_for(task)])
+        lists = [parked for _, key, parked in queue.parking.lists() if key.shape or not queue.has_worker_for(key.task)]
+        if not lists:
+            return len(queue.state.snooze_reasons)
+        count = sum([parked.count for parked in lists])
+        for index, offset in queue.state.snooze_reasons:  # some of them are due, and have been parked
+            jobs = queue.state.partitions[index]
+            count += bool(jobs.delayed.get(offset) or jobs.ready.get(offset))
+        return count
 
     def tidy(self) -> None:
         """Note which tasks are unknown, and fail the jobs that have waited too long. Call it every second or so."""
         queue = self._queue
         queue.parking.tidy()
-        tasks = list(filter(self._is_unknown, dict.fromkeys([task for _, task, _ in queue.parking.lists()])))
+        if queue.parking.refusals.is_in_use:
+            queue.wake()  # a refusal may have expired
+        tasks = list(filter(self._is_unknown, dict.fromkeys([key.task for _, key, _ in queue.parking.lists()])))
         for task in tasks:
             if task not in self._since_s:
                 place = {"group": queue.state.group, "topic": queue.state.topic}
@@ -78,8 +87,8 @@ class UnknownTasks:
         return now_s - self._since_s.get(task, now_s) >= JOB_DEPLOYMENT_WAIT_S and self._is_unknown(task)
 
     async def _fail_overdue(self) -> None:
-        async for index, task, parked in in_turns(list(self._queue.parking.lists())):
-            await self._fail_some(index, task, parked)
+        async for index, key, parked in in_turns(list(self._queue.parking.lists())):
+            await self._fail_some(index, key.task, parked)
 
     async def _fail_some(self, index: int, task: str, parked: RankedList) -> None:
         """Fail those jobs of a list that have themselves been ready for the whole time."""

@@ -13,7 +13,7 @@ from typing import TypeAlias
 from logmq.broker.queues.state.job_list import NEVER, DueList, JobList
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.stretches import Stretch, append_stretch, stretches_within
-from logmq.broker.queues.state.values import Anchor, Destination, Failure, Lock, Range
+from logmq.broker.queues.state.values import Anchor, Destination, Failure, Lock, ParkingKey, Range
 from logmq.wire.jobs import JobState
 
 Jobs: TypeAlias = JobList | RankedList
@@ -63,8 +63,8 @@ class PartitionState:
         """Ready, but behind another job with the same key."""
         self.unreadable = JobList()
         """Ready, but their messages are damaged, or behind an open transaction."""
-        self.parked: dict[str, RankedList] = {}
-        """Ready, but some worker lacks their task. By task."""
+        self.parked: dict[ParkingKey, RankedList] = {}
+        """Ready, but some worker cannot run them."""
         self.cancelled = JobList()
         """From the cursor on: messages that will not become jobs when they are read."""
         self.cancellations = DueList()
@@ -250,15 +250,17 @@ class PartitionState:
         if (entry := self.blocked.pop_one(offset)) is not None:
             self.ready.put(*entry)
 
-    def park(self, task: str, offsets: list[int]) -> None:
-        """Park those of these jobs of a task that are ready."""
-        if task not in self.parked:
-            self.parked[task] = RankedList(JobList(), self.priorities)
-        self.parked[task].add(self.ready.pop(offsets))
+    def park(self, key: ParkingKey, offsets: list[int]) -> list[int]:
+        """Park those of these jobs that are ready, and return them."""
+        if key not in self.parked:
+            self.parked[key] = RankedList(JobList(), self.priorities)
+        jobs = self.ready.pop(offsets)
+        self.parked[key].add(jobs)
+        return jobs.offsets.tolist()
 
-    def unpark(self, task: str, count: int) -> None:
-        """Make the most urgent parked jobs of a task ready."""
-        parked = self.parked[task]
+    def unpark(self, key: ParkingKey, count: int) -> None:
+        """Make the most urgent parked jobs with a key ready."""
+        parked = self.parked[key]
         while count and parked.count:
             offsets, _ = parked.top()[1].front(count)
             self.ready.add(parked.pop(offsets))

@@ -136,6 +136,16 @@ class Block(Struct, frozen=True, array_like=True, gc=False):
     """Parts of the two ranges in which it has no keys. See key_ranges.py."""
 
 
+class ParkingKey(NamedTuple):
+    """All that decides which workers can run a job. It is not stored."""
+
+    task: str
+    shape: str = ""
+    """That of its call, if a worker has refused this job or that shape."""
+    refused_by: tuple[int, ...] = ()
+    """The instances of the workers that have refused the values of its arguments."""
+
+
 class Lock(Struct, array_like=True, eq=False, gc=False):
     """The hold of a worker, or of several that asked together, on some jobs of one partition."""
 

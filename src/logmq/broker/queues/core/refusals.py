@@ -1,0 +1,147 @@
+"""Remembers which jobs the workers of a queue have said that they cannot run, so that parking.py can park them.
+
+A refusal expires, since a worker's children may import newer code, and an import or a validator may fail only for a
+while. The worker then gets the first of the parked jobs, and either runs it, refuses it again, or fails it because it
+has waited for too long. Nothing here is stored. Forgetting it costs some deliveries, and lets jobs wait longer.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.outcomes import shortened
+from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.state.job_list import JobList
+from logmq.broker.queues.state.values import ParkingKey
+from logmq.limits import JOB_REFUSERS_MAX, REFUSALS_MAX, REFUSED_JOBS_MAX
+from logmq.records.records import encode
+from logmq.runtime.clock import Clock
+from logmq.wire.job_refusals import WAITED, Refusal, shape_of
+from logmq.wire.jobs import JobId, records_of
+
+_VALUES_REFUSED_MS = 1_000
+"""One job's values say little about those of the next. So the worker gets another while this one is still snoozed."""
+
+
+class _RefusedJob(NamedTuple):
+    instances: tuple[int, ...]
+    reason: str
+
+
+class Refusals:
+    """The refusals of one queue, and how long their jobs have waited. Not thread-safe."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.is_in_use = False
+        """False only if it remembers nothing."""
+        self._clock = clock
+        self._expiries_ms: dict[tuple[int, Refusal], int] = {}
+        """For each partition apart, so that the first job of each is offered again."""
+        self._shapes: dict[str, str] = {}
+        """The shapes that are refused as a whole, with the reasons."""
+        self._jobs: dict[JobId, _RefusedJob] = {}
+        """The jobs that are refused for their values."""
+        self._since: defaultdict[int, JobList] = defaultdict(JobList)
+        """By partition, the jobs that wait, each with the `_counted_ms` at which it began to."""
+        self._snoozed_until_ms = 0
+        self._uncounted_ms = 0
+
+    def add(self, id: JobId, refusal: Refusal, delay_ms: int, reason: str) -> None:
+        """Note that a worker snoozes a job that it cannot run."""
+        if len(self._expiries_ms) >= REFUSALS_MAX:
+            return
+        self.is_in_use = True
+        now_ms = self._clock.now_ms()
+        self._uncounted_ms += max(0, now_ms - self._snoozed_until_ms)
+        self._snoozed_until_ms = max(self._snoozed_until_ms, now_ms + delay_ms)
+        self.note_waiting(id.partition, [id.offset])
+
+        if refusal.covers_shape:
+            self._shapes[refusal.shape] = shortened(reason, len(self._shapes) + 1)
+        else:
+            self._add_job(id, refusal.instance, reason)
+            delay_ms = min(delay_ms, _VALUES_REFUSED_MS)
+        if not self._is_in_force(id.partition, refusal):  # new jobs must not keep it from expiring
+            self._expiries_ms[id.partition, refusal] = now_ms + delay_ms
+
+    def _add_job(self, id: JobId, instance: int, reason: str) -> None:
+        instances = {instance, *self._refusers_of(id)}
+        has_room = id in self._jobs or len(self._jobs) < REFUSED_JOBS_MAX
+        if has_room and len(instances) <= JOB_REFUSERS_MAX:
+            self._jobs[id] = _RefusedJob(tuple(sorted(instances)), shortened(reason, len(self._jobs) + 1))
+
+    def _refusers_of(self, id: JobId) -> tuple[int, ...]:
+        return self._jobs[id].instances if id in self._jobs else ()
+
+    def _is_in_force(self, index: int, refusal: Refusal) -> bool:
+        return self._expiries_ms.get((index, refusal), 0) > self._clock.now_ms()
+
+    def key_of(self, id: JobId, task: str, value: bytes | None) -> ParkingKey:
+        """Where a job would be parked. That is the same for all workers, or they would move it to and fro."""
+        shape = shape_of(value) if self._shapes or id in self._jobs else ""
+        if id in self._jobs or shape in self._shapes:
+            return ParkingKey(task, shape, self._refusers_of(id))
+        return ParkingKey(task)
+
+    def refuses(self, instance: int, index: int, key: ParkingKey) -> bool:
+        """Whether a worker is not to get these jobs of a partition now."""
+        if self._is_in_force(index, Refusal(instance, key.shape, covers_shape=True)):
+            return True
+        return instance in key.refused_by and self._is_in_force(index, Refusal(instance, key.shape, covers_shape=False))
+
+    def reason_for(self, id: JobId, key: ParkingKey) -> str:
+        """What a worker has said about a parked job, or about another of its shape. It may be empty."""
+        return self._jobs[id].reason if id in self._jobs else self._shapes.get(key.shape, "")
+
+    # -- how long jobs have waited -------------------------------------------------------------------------------------
+
+    def _counted_ms(self) -> int:
+        """A clock that runs only while a refused job is snoozed. It stops in a queue that is paused or unserved."""
+        return min(self._clock.now_ms(), self._snoozed_until_ms) - self._uncounted_ms
+
+    def note_waiting(self, index: int, offsets: list[int]) -> None:
+        """Start to count for those of these jobs that have not waited before."""
+        since = self._since[index]
+        counted_ms = self._counted_ms()
+        for offset in offsets:
+            if since.get(offset) is None:
+                since.put(offset, counted_ms, 0)
+
+    def with_waits(self, index: int, messages: Selection) -> bytes:
+        """The batches of some jobs, in which those that have waited say for how long."""
+        since = self._since[index]
+        if not any(map(since.get, messages.found)):
+            return messages.data()
+        batches = []
+        for record in records_of(messages.data()):
+            headers = record.headers
+            if (entry := since.get(record.offset)) is not None:
+                _, since_ms, _ = entry
+                headers = (*headers, (WAITED, b"%d" % max(0, self._counted_ms() - since_ms)))
+            batches.append(encode([replace(record, headers=headers)]))
+        return b"".join(batches)
+
+    # -- forgetting ----------------------------------------------------------------------------------------------------
+
+    def forget(self, index: int, offsets: list[int]) -> None:
+        """Forget jobs that have ended. One that an operator retries waits anew."""
+        self._since[index].remove(sorted(offsets))
+        for offset in offsets:
+            self._jobs.pop(JobId(index, offset), None)
+
+    def forget_jobs(self) -> None:
+        """Forget all jobs, since some have ended without being named."""
+        self._since.clear()
+        self._jobs.clear()
+
+    def tidy(self, parked: Iterable[ParkingKey]) -> None:
+        """Drop the refusals that have expired, and the shapes that no longer matter."""
+        now_ms = self._clock.now_ms()
+        self._expiries_ms = {one: expiry_ms for one, expiry_ms in self._expiries_ms.items() if expiry_ms > now_ms}
+        needed = {key.shape for key in parked} | {refusal.shape for _, refusal in self._expiries_ms}
+        self._shapes = {shape: reason for shape, reason in self._shapes.items() if shape in needed}
+        self.is_in_use = bool(self._expiries_ms) or any(jobs.count for jobs in self._since.values())

@@ -1,0 +1,61 @@
+"""What a worker and the broker tell each other about a job that waits for other code (docs/adr/0036).
+
+The worker snoozes the job, with a `Refusal` as the `json` of that acknowledgement. An older broker ignores it.
+The broker adds the header `WAITED` when it sends a job that it has held back. The header is not stored.
+Both pass unchanged between a worker and its child processes, whatever their releases.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterable
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import Meta, Struct
+
+WAITED = "logmq-waited-ms"
+_SHAPE_LENGTH = 32
+_DIGITS_MAX = 15
+
+
+class Refusal(Struct, frozen=True):
+    """Says that a worker's code cannot run a job."""
+
+    instance: Annotated[int, Meta(ge=1, le=1 << 62)]
+    """That of the worker's profile."""
+    shape: Annotated[str, Meta(min_length=1, max_length=_SHAPE_LENGTH)]
+    """See `shape_of`."""
+    covers_shape: bool
+    """Whether it cannot run any call of that shape. Otherwise the values of the arguments are what does not fit."""
+
+
+class _Call(Struct):
+    task: str
+    args: list[Any] = []
+    kwargs: dict[str, Any] = {}
+
+
+def shape_of(value: bytes | None) -> str:
+    """A hash of a call's task, its number of positional arguments and the names of the others; empty if it is none."""
+    try:
+        call = msgspec.convert(json.loads(value or b"null"), _Call)  # Django allows NaN
+    except (ValueError, msgspec.ValidationError, RecursionError):
+        return ""
+    shape = ascii((call.task, len(call.args), sorted(call.kwargs)))
+    return hashlib.sha256(shape.encode()).hexdigest()[:_SHAPE_LENGTH]
+
+
+def refusal_in(data: bytes) -> Refusal | None:
+    """The refusal in the `json` of an acknowledgement, if that is one."""
+    try:
+        return msgspec.json.decode(data, type=Refusal)
+    except msgspec.DecodeError:
+        return None
+
+
+def waited_s_in(headers: Iterable[tuple[str, bytes | None]]) -> float:
+    """For how long the broker says that a job has waited for other code."""
+    waited_ms = dict(headers).get(WAITED) or b""
+    return int(waited_ms) / 1000 if waited_ms.isdigit() and len(waited_ms) <= _DIGITS_MAX else 0

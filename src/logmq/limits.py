@@ -135,6 +135,9 @@ JOB_RATE_MAX = 1_000_000
 JOB_ATTEMPTS_MAX = 10_000
 """The highest limit that a group can set on attempts. Kafka's protocol counts them in 15 bits."""
 
+JOB_TIME_LIMITS_KEPT_MAX = 20_000
+"""Jobs whose own time limits a broker remembers, against renewals that were under way when they started."""
+
 JOBS_KEPT_MAX = 1_000_000
 """Running jobs whose locks one broker renews for silent workers. Further ones depend on the workers' own renewals."""
 

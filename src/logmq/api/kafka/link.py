@@ -158,6 +158,8 @@ class KafkaLink(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called by the loop, once."""
         self._transport = cast(asyncio.Transport, transport)
+        # Older versions of uvloop hold smaller writes until the end of the turn, in which a job may freeze the process.
+        self._transport.set_write_buffer_limits(high=0)
         self.peer = transport.get_extra_info("peername") or ()
         with suppress(OSError):  # the connection is gone already
             release_after_fork(self, transport.get_extra_info("socket").fileno())

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import struct
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import groupby
@@ -24,7 +25,7 @@ from typing import Any, cast
 from msgspec import Struct
 
 from logmq.errors import InvalidJobRequest, JobFinished, LockLost, LogMQError, RequestError
-from logmq.limits import JOB_LOCK_MIN_MS, JOBS_KEPT_MAX
+from logmq.limits import JOB_LOCK_MIN_MS, JOB_TIME_LIMITS_KEPT_MAX, JOBS_KEPT_MAX
 from logmq.protocols.jobs import require_work
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.runtime.background import Tasks
@@ -66,6 +67,8 @@ class KeptLocks:
         self._job_count = 0
         self._young: dict[_LockId, float] = {}
         """The locks that have no timer yet, with the loop's time at which it is due. Most end before they get one."""
+        self._own_limits_ms: OrderedDict[tuple[_LockId, int], int] = OrderedDict()
+        """The time limits of the jobs that have started last, by lock and offset. They outlast `_locks`."""
         self._is_arming = False
         self._probed: dict[KafkaContext, int] = {}
         """The connections that may keep locks, each with the shortest lock time that it has had."""
@@ -103,16 +106,34 @@ class KeptLocks:
             for ack in alike:
                 if ack.duration_ms is not None and ack.offsets:
                     self._keep(id, ack.offsets, ack.duration_ms, ack.keep_ms, context)
+                    self._restore_limits(id, ack.offsets)
+
+    def _restore_limits(self, id: _LockId, offsets: list[int]) -> None:
+        """No renewal keeps a job for longer than its own time limit.
+
+        One from before the job's start names a longer limit, or none. It can still be the last that is noted here,
+        since it has its own connection and waits for the disk.
+        """
+        if not self._own_limits_ms or (kept := self._locks.get(id)) is None:
+            return
+        now_s = asyncio.get_running_loop().time()
+        for offset in kept.deadlines_s.keys() & offsets:
+            limit_s = self._own_limits_ms.get((id, offset), inf) / 1000
+            kept.deadlines_s[offset] = min(kept.deadlines_s[offset], now_s + limit_s)
 
     def limit(self, group: str, limits: Iterable[TimeLimit], context: KafkaContext) -> None:
         """Note the time limits of single jobs that start now. A renewal may have moved them to another connection."""
         now_s = asyncio.get_running_loop().time()
         for limit in limits:
-            kept = self._locks.get(_LockId(group, limit.topic, limit.partition, limit.token))
+            id = _LockId(group, limit.topic, limit.partition, limit.token)
+            kept = self._locks.get(id)
             if kept is None or kept.context.session.principal != context.session.principal:
                 continue
             if limit.offset in kept.deadlines_s:
                 kept.deadlines_s[limit.offset] = now_s + limit.keep_ms / 1000
+                self._own_limits_ms[id, limit.offset] = limit.keep_ms
+                if len(self._own_limits_ms) > JOB_TIME_LIMITS_KEPT_MAX:
+                    self._own_limits_ms.popitem(last=False)
 
     def _keep(
         self,

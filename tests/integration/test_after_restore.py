@@ -152,7 +152,7 @@ async def test_a_late_commit_does_not_fit_the_member_that_has_joined_again(broke
     member = GroupMemberClient(cluster, "g", "orders", changes.notify)
     member.read((await cluster.layout("orders", 60, create=True)).id)
     broker.save()
-    staying = asyncio.create_task(member.stay())
+    staying = asyncio.create_task(member.send_heartbeats())
     await changes.until(lambda: member.assigned)
     identity = member._identity()
     await asyncio.to_thread(broker.restore)

@@ -17,7 +17,7 @@ MYSQL_ISOLATION = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"
 """The application may have chosen READ UNCOMMITTED, which applies in autocommit mode too."""
 
 SQLITE_RETRY_S = 0.002
-_SQLITE_PATIENCE_S = 2.0
+_SQLITE_RETRY_FOR_S = 2.0
 _SQLITE_BUSY_TIMEOUT_MS = 5000
 _SQLITE_BUSY_OR_LOCKED = {5, 6, 262}
 """SQLITE_BUSY, SQLITE_LOCKED and SQLITE_LOCKED_SHAREDCACHE."""
@@ -72,7 +72,7 @@ def sqlite_write(execute: Callable[[str], object]) -> Iterator[None]:
 
 
 def _begin_in_a_gap(execute: Callable[[str], object]) -> bool:
-    deadline_s = monotonic() + _SQLITE_PATIENCE_S
+    deadline_s = monotonic() + _SQLITE_RETRY_FOR_S
     while monotonic() < deadline_s:
         try:
             execute("BEGIN EXCLUSIVE")

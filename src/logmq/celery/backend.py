@@ -191,7 +191,7 @@ class Backend(KeyValueStoreBackend):
     ) -> Iterator[logmq.Record[bytes]]:
         """As `_records`, for as long as the topic exists. Raises: _TopicMissing."""
         unanswered = set(pending)
-        patience_end_s = min(deadline_s, time.monotonic() + RETRY_PAUSE_S)
+        look_up_at_s = min(deadline_s, time.monotonic() + RETRY_PAUSE_S)
         interval_end_s = time.monotonic() + interval_s
         with self._results.watch(pending) as next_states:
             while pending:
@@ -204,7 +204,7 @@ class Backend(KeyValueStoreBackend):
                     continue
 
                 # A wait outlasts any outage. A lookup reports one, and it finds a result even with a timeout of 0.
-                if unanswered and time.monotonic() >= patience_end_s:
+                if unanswered and time.monotonic() >= look_up_at_s:
                     while unanswered:
                         record = _by_deadline(deadline_s, partial(self._look_up, unanswered.pop()))
                         if record is not None:

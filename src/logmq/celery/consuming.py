@@ -22,7 +22,7 @@ from logmq.api.jobs.attempt import Attempt
 from logmq.celery.bindings import Bindings
 from logmq.celery.celery_state import waiting_task_count
 from logmq.celery.durable import DurableQueues
-from logmq.celery.errors import RETRY_PAUSE_S, TASK_PATIENCE_S, ConnectionFailed
+from logmq.celery.errors import RETRY_PAUSE_S, TASK_OUTAGE_MAX_S, ConnectionFailed
 from logmq.celery.expiry import QueueExpiry
 from logmq.celery.following import start_thread
 from logmq.celery.messages import has_expired, incoming, start_now
@@ -142,7 +142,7 @@ class JobTaker:
         return True
 
     def _confirm(self, job: logmq.Job[bytes]) -> None:
-        deadline_s = time.monotonic() + TASK_PATIENCE_S
+        deadline_s = time.monotonic() + TASK_OUTAGE_MAX_S
         while True:
             try:
                 return job.done()

@@ -19,9 +19,9 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 RETRY_PAUSE_S = 1.0
-TASK_PATIENCE_S = 3600.0
+TASK_OUTAGE_MAX_S = 3600.0
 """How long a running task waits for the broker. If it gave up, its result and the rest of its chain would be lost."""
-_is_patient = ContextVar("logmq.celery.is_patient", default=False)
+_waits_out_outages = ContextVar("logmq.celery.waits_out_outages", default=False)
 
 
 class ConnectionFailed(OperationalError):
@@ -44,7 +44,7 @@ def translating_errors(function: Callable[P, T]) -> Callable[P, T]:
 
     @functools.wraps(function)
     def translated(*args: P.args, **kwargs: P.kwargs) -> T:
-        deadline_s = time.monotonic() + TASK_PATIENCE_S
+        deadline_s = time.monotonic() + TASK_OUTAGE_MAX_S
         while True:
             try:
                 return function(*args, **kwargs)
@@ -58,7 +58,7 @@ def translating_errors(function: Callable[P, T]) -> Callable[P, T]:
 
 def waiting_out_outages() -> AbstractContextManager[None]:
     """Within this block, wait for the broker for as long as a task would."""
-    return setting(_is_patient, True)
+    return setting(_waits_out_outages, True)
 
 
 def failing_at_once() -> AbstractContextManager[None]:
@@ -82,4 +82,4 @@ def setting(variable: ContextVar[T], value: T) -> Iterator[None]:
 
 
 def _should_wait() -> bool:
-    return is_in_task() or (_is_patient.get() and not is_terminating())
+    return is_in_task() or (_waits_out_outages.get() and not is_terminating())

@@ -40,7 +40,7 @@ SLOW_CALL_S = 2.0
 SLOW_CALLS_MAX = 2
 """Only so many workers go on with a call that has taken this long, so that the others are soon free again."""
 
-WORKER_PATIENCE_S = 1.0
+BUSY_WORKER_WAIT_S = 1.0
 """How long a call waits for a busy worker before it starts another. Most calls take a millisecond."""
 
 WORKER_IDLE_S = 60.0

@@ -21,11 +21,11 @@ import msgspec
 from logmq.schemas import errors
 from logmq.schemas.errors import CheckerUnavailable, InvalidSchema, SchemaTooComplex
 from logmq.schemas.limits import (
+    BUSY_WORKER_WAIT_S,
     SLOW_CALL_S,
     SLOW_CALLS_MAX,
     WORK_TIME_MAX_S,
     WORKER_IDLE_S,
-    WORKER_PATIENCE_S,
     WORKERS_MAX,
 )
 from logmq.schemas.messages import SIZE, Request, Response, framed
@@ -103,7 +103,7 @@ class Workers:
     async def _take(self) -> _Worker:
         async with self._first_in_line:
             with suppress(TimeoutError):
-                async with asyncio.timeout(WORKER_PATIENCE_S):
+                async with asyncio.timeout(BUSY_WORKER_WAIT_S):
                     await self._wait_while_busy(1)
             await self._wait_while_busy(WORKERS_MAX)
             if self._is_closed:

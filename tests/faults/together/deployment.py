@@ -76,7 +76,7 @@ class Deployment:
         self._flags = [storage, *flags]
         self.crashes_s: list[float] = []
         """When a broker that may forget its latest locks was killed."""
-        self.patience_s = PATIENCE_S
+        self.wait_max_s = PATIENCE_S
         self._storage = storage
         self._variables = variables
         self._started: list[BrokerProcess] = []
@@ -158,7 +158,7 @@ class Deployment:
         """Wait until `condition` returns something true, and return that. Raises: AssertionError."""
         began_s = time.monotonic()
         while not (result := condition()):
-            if time.monotonic() - began_s > self.patience_s:
+            if time.monotonic() - began_s > self.wait_max_s:
                 raise AssertionError(f"timed out waiting for {what() if callable(what) else what}")
             self.supervise()
             time.sleep(0.02)

@@ -111,7 +111,7 @@ class Stage:
     def note_failure(self, words: str) -> None:
         """The campaign goes on to find more, but no longer waits long for what may depend on the failed part."""
         self.findings.append(words)
-        self.deployment.patience_s = PATIENCE_S / 8
+        self.deployment.wait_max_s = PATIENCE_S / 8
 
     def may_be_lost(self, asked_s: float, answered_s: float) -> bool:
         """Whether a restore may have undone a request."""
@@ -174,7 +174,7 @@ class Stage:
         self.is_over.set()
         with suppress(logmq.LogMQError):
             self.log.close()
-        deadline_s = time.monotonic() + self.deployment.patience_s
+        deadline_s = time.monotonic() + self.deployment.wait_max_s
         for client in self._clients:
             client.thread.join(deadline_s - time.monotonic())
 

@@ -40,7 +40,7 @@ ROUND_TRIP = Counter(
 def patient_timers(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every task counts as quick, however busy the machine is."""
     monkeypatch.setattr("logmq.api.reading.direct_watch._WAIT_MS", 20_000)
-    monkeypatch.setattr("logmq.api.reading.direct_watch._PATIENCE_S", WAIT_S / 2)
+    monkeypatch.setattr("logmq.api.reading.direct_watch._FALL_BACK_AFTER_S", WAIT_S / 2)
     monkeypatch.setattr("logmq.protocols.kafka.handlers.keys._TIME_MAX_S", 20)
     monkeypatch.setattr("logmq.broker.queues.storing.state_log.QUEUE_WRITE_DELAY_S", 20)
     monkeypatch.setattr("logmq.broker.queues.records.results._GATHER_S", 20)

@@ -33,7 +33,7 @@ TOPIC = "tasks.queue.default"
 def patient_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every job counts as quick, however busy the machine is."""
     monkeypatch.setattr(direct_watch, "_WAIT_MS", 20_000)
-    monkeypatch.setattr(direct_watch, "_PATIENCE_S", 30)
+    monkeypatch.setattr(direct_watch, "_FALL_BACK_AFTER_S", 30)
 
 
 @pytest.fixture
@@ -204,7 +204,7 @@ def test_a_response_that_is_held_back_is_not_waited_for(broker: Broker, take, mo
     with Network(broker.address) as network, logmq.Client(network.address, timeout=3600) as log:
         job = warmed_up_task(log).enqueue()
         finish(take(), 42)
-        monkeypatch.setattr(direct_watch, "_PATIENCE_S", 0.05)
+        monkeypatch.setattr(direct_watch, "_FALL_BACK_AFTER_S", 0.05)
         network.hold(TOPIC.encode(), 1)
         assert job.result() == 42
         assert network.held_count == 1

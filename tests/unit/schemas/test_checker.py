@@ -111,7 +111,7 @@ async def test_work_that_explodes_is_cut_off(checker: SchemaChecker, monkeypatch
 async def test_a_slow_check_holds_up_nobody_and_ends_when_it_is_cancelled(
     checker: SchemaChecker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(workers, "WORKER_PATIENCE_S", 0)
+    monkeypatch.setattr(workers, "BUSY_WORKER_WAIT_S", 0)
     monkeypatch.setattr(workers, "WORK_TIME_MAX_S", 100)
     slow = exploding_check(checker)
     await asyncio.sleep(0)
@@ -125,7 +125,7 @@ async def test_a_slow_check_holds_up_nobody_and_ends_when_it_is_cancelled(
 async def test_slow_checks_leave_a_worker_for_the_others(
     checker: SchemaChecker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name, value in {"WORKERS_MAX": 2, "WORKER_PATIENCE_S": 0, "WORK_TIME_MAX_S": 100, "SLOW_CALL_S": 0}.items():
+    for name, value in {"WORKERS_MAX": 2, "BUSY_WORKER_WAIT_S": 0, "WORK_TIME_MAX_S": 100, "SLOW_CALL_S": 0}.items():
         monkeypatch.setattr(workers, name, value)
     checker._workers._slow_calls = asyncio.Semaphore(1)
     slow = [exploding_check(checker) for _ in range(3)]

@@ -62,7 +62,7 @@ class ClusterClient:
     def __init__(self, seeds: Sequence[Address], timeout_s: float, connect: ConnectTimeout | None = None) -> None:
         self.timeout_s = timeout_s
         self.watchdog = Watchdog(self._waits_in_vain)
-        self.links = Links(self.watchdog, patience_s=full_attempt_s(timeout_s))
+        self.links = Links(self.watchdog, disconnect_after_s=full_attempt_s(timeout_s))
         """For requests that the broker answers without waiting for new messages. All calls share these."""
         self._inquiries = Links(self.watchdog)
         """For asking about silent brokers, which must not wait behind other requests."""

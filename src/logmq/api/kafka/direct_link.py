@@ -93,10 +93,10 @@ class DirectLink:
             with suppress(OSError):
                 socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # that of `SSLSocket` would switch TLS off
 
-    def ask(self, api: RequestType, request: dict[str, Any], timeout_s: float, patience_s: float = inf) -> Any:
+    def ask(self, api: RequestType, request: dict[str, Any], timeout_s: float, fall_back_after_s: float = inf) -> Any:
         """The response to a request. Raises: as `exchange`."""
         data = self.exchange(
-            api.key, api.version, b"\x00" + api.request.write(request), timeout_s, patience_s=patience_s
+            api.key, api.version, b"\x00" + api.request.write(request), timeout_s, fall_back_after_s=fall_back_after_s
         )
         try:
             return api.response.read(response_reader(data))
@@ -115,14 +115,14 @@ class DirectLink:
         timeout_s: float,
         partition: tuple[str, int] | None = None,
         *,
-        patience_s: float = inf,
+        fall_back_after_s: float = inf,
     ) -> bytes:
         """The undecoded response to an encoded request. Raises: CannotConnect, if it was not sent; ConnectionLost.
 
-        With `patience_s`, it gives this link up sooner, and leaves `twin` open.
+        With `fall_back_after_s`, it gives this link up sooner, and leaves `twin` open.
         """
-        limit_s = min(timeout_s, patience_s)
-        connection = self.connected(timeout_s, patience_s)
+        limit_s = min(timeout_s, fall_back_after_s)
+        connection = self.connected(timeout_s, fall_back_after_s)
         self.is_busy = True
         correlation = self._sent_count & 0x7FFFFFFF
         self._sent_count += 1
@@ -143,25 +143,25 @@ class DirectLink:
         self.is_busy = False
         return response
 
-    def connected(self, timeout_s: float, patience_s: float = inf) -> socket.socket:
-        """The socket, which the first call opens. For `patience_s`, see `exchange`. Raises: CannotConnect."""
-        return self._socket or self._connect(min(timeout_s, SUSPICION_S), patience_s)
+    def connected(self, timeout_s: float, fall_back_after_s: float = inf) -> socket.socket:
+        """The socket, which the first call opens. For `fall_back_after_s`, see `exchange`. Raises: CannotConnect."""
+        return self._socket or self._connect(min(timeout_s, SUSPICION_S), fall_back_after_s)
 
-    def _connect(self, timeout_s: float, patience_s: float) -> socket.socket:
+    def _connect(self, timeout_s: float, fall_back_after_s: float) -> socket.socket:
         address = self.address
         try:
             connection = self._socket = socket.socket(socket.AF_INET if len(self._peer) == 2 else socket.AF_INET6)
             release_after_fork(self, connection.fileno())
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            connection.settimeout(min(timeout_s, patience_s))
+            connection.settimeout(min(timeout_s, fall_back_after_s))
             connection.connect(self._peer)  # looking the name up could take longer than any timeout
             if address.tls is not None:
                 connection = self._socket = address.tls.context().wrap_socket(connection, server_hostname=address.host)
             connection.setblocking(False)
             self._poll.register(connection, select.POLLIN)
             if address.login is not None:
-                self.exchange(*SASL_HANDSHAKE, timeout_s, patience_s=patience_s)
-                if self.ask(SASL_AUTHENTICATE, login_request(address.login), timeout_s, patience_s).code:
+                self.exchange(*SASL_HANDSHAKE, timeout_s, fall_back_after_s=fall_back_after_s)
+                if self.ask(SASL_AUTHENTICATE, login_request(address.login), timeout_s, fall_back_after_s).code:
                     raise ConnectionRefusedError("the login was refused")
         except BaseException as error:
             self.end("it could not be opened")

@@ -90,7 +90,7 @@ class KafkaLink(asyncio.Protocol):
         """The socket address that the broker's name was resolved to."""
         self.used_s = monotonic()
         """When the last request was sent."""
-        self.patience_s = 0.0
+        self.disconnect_after_s = 0.0
         """A request with a shorter timeout fails alone, and the connection waits this long for its answer."""
         self.is_open = True
         self.has_answered = False
@@ -132,8 +132,8 @@ class KafkaLink(asyncio.Protocol):
     def exchange(self, key: int, version: int, body: bytes, timeout_s: float) -> asyncio.Future[bytes]:
         """Send an encoded request. Cancelling the future drops its response. Raises: as `ask`."""
         response: asyncio.Future[bytes] = self._loop.create_future()
-        self.post(key, version, body, max(timeout_s, self.patience_s), None, response)
-        if timeout_s < self.patience_s:
+        self.post(key, version, body, max(timeout_s, self.disconnect_after_s), None, response)
+        if timeout_s < self.disconnect_after_s:
             timer = self._loop.call_later(timeout_s, self._time_out, response, timeout_s)
             response.add_done_callback(lambda _: timer.cancel())
         return response
@@ -278,10 +278,10 @@ async def open_link(address: Address, client_id: str, timeout_s: float, watchdog
 
 
 class Links:
-    """One connection to each broker, opened when it is needed. `patience_s` is that of `KafkaLink`."""
+    """One connection to each broker, opened when it is needed. `disconnect_after_s` is that of `KafkaLink`."""
 
-    def __init__(self, watchdog: Watchdog, client_id: str = CLIENT_ID, patience_s: float = 0.0) -> None:
-        self._patience_s = patience_s
+    def __init__(self, watchdog: Watchdog, client_id: str = CLIENT_ID, disconnect_after_s: float = 0.0) -> None:
+        self._disconnect_after_s = disconnect_after_s
         self._watchdog = watchdog
         self._client_id = client_id
         self._open: dict[Address, KafkaLink] = {}
@@ -309,7 +309,7 @@ class Links:
                     if address in self._open:
                         self._open.pop(address).close()
                     link = self._open[address] = await open_link(address, self._client_id, timeout_s, self._watchdog)
-                    link.patience_s = self._patience_s
+                    link.disconnect_after_s = self._disconnect_after_s
                 return link
         except TimeoutError:
             raise ConnectionLost(f"{address} did not answer within {timeout_s:.3g} s") from None

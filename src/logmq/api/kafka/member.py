@@ -96,7 +96,7 @@ class GroupMemberClient:
         self.assigned = frozenset(() if self._is_leaving else self._assignment.get(self._topic_id, ()))
         self.owned |= self.assigned
 
-    async def stay(self) -> None:
+    async def send_heartbeats(self) -> None:
         """Join, and send heartbeats until cancelled. Raises: errors that retrying cannot cure."""
         while True:
             try:

@@ -37,7 +37,7 @@ _KEY_DECODER = msgspec.msgpack.Decoder(KeyResponse)
 _WATCH_ID = 0
 _WAIT_MS = 25
 """A slower job would gain little, and other threads cannot use the link meanwhile."""
-_PATIENCE_S = 0.5
+_FALL_BACK_AFTER_S = 0.5
 """How long the caller waits for each response. The broker holds requests back for a user who has exceeded a quota."""
 _SKIPPED_AFTER_MISS = 16
 """Waits that are left to the event loop after one that was in vain, since the next jobs are probably slow too."""
@@ -63,7 +63,7 @@ class DirectWatch:
         return self._attempt(partial(self._look_up, KeyRequest(topic, key, _WAIT_MS)), wait_s)
 
     def _attempt(self, wait: Callable[[DirectLink], T | None], wait_s: float | None) -> T | None:
-        if wait_s is not None and wait_s < 2 * _PATIENCE_S:  # two late responses must not make the caller late
+        if wait_s is not None and wait_s < 2 * _FALL_BACK_AFTER_S:  # two late responses must not make the caller late
             return None
         if self._waits_to_skip > 0:
             self._waits_to_skip -= 1
@@ -101,4 +101,4 @@ class DirectWatch:
 
     def _ask(self, link: DirectLink, api: int, request: object, decoder: msgspec.msgpack.Decoder[T]) -> T:
         body = _ENCODER.encode(request)
-        return decoder.decode(link.exchange(api, 0, body, self._timeout_s, patience_s=_PATIENCE_S))
+        return decoder.decode(link.exchange(api, 0, body, self._timeout_s, fall_back_after_s=_FALL_BACK_AFTER_S))

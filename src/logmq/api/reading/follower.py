@@ -58,7 +58,7 @@ class Follower:
 
         await self._check_other_members()
         self._member.read(layout.id)
-        self._tasks.start(self._stay())
+        self._tasks.start(self._keep_membership())
         await self._cluster.retry(f"join group {self._group!r}").run(self._joined)
         return True
 
@@ -94,10 +94,10 @@ class Follower:
         if not self._member.has_joined:
             raise ConnectionLost(str(self._member.retry.error or "the group's coordinator does not answer"))
 
-    async def _stay(self) -> None:
+    async def _keep_membership(self) -> None:
         try:
             async with asyncio.TaskGroup() as both:
-                both.create_task(self._member.stay())
+                both.create_task(self._member.send_heartbeats())
                 both.create_task(self._watch_other_members())
         except* LogMQError as errors:
             self._ended = next(one for one in errors.exceptions if isinstance(one, LogMQError))

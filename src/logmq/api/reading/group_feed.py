@@ -136,7 +136,7 @@ class GroupFeed(RecordFeed):
             return
         self._member.read(layout.id)
         if not self._membership:
-            self._membership.start(self._guarded(self._member.stay()))
+            self._membership.start(self._guarded(self._member.send_heartbeats()))
             self._start(self._maintain())
 
     def _restart(self, cursor: PartitionCursor, offset: int | None) -> None:

@@ -49,7 +49,7 @@ class ConditionalSender:
         self._opening = opening
         self._request_limit = request_limit
         self._loop = asyncio.get_running_loop()
-        self._links = Links(cluster.watchdog, patience_s=full_attempt_s(cluster.timeout_s))
+        self._links = Links(cluster.watchdog, disconnect_after_s=full_attempt_s(cluster.timeout_s))
         self._routes: dict[str, tuple[Route, asyncio.Lock]] = {}
         self._slots = asyncio.Semaphore(_CONCURRENCY_MAX)
         self._idle_producers: list[ClientProducer] = []

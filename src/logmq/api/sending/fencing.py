@@ -23,7 +23,7 @@ class FencedSenders:
     def __init__(self, cluster: ClusterClient, new_sender: Callable[[], Sender]) -> None:
         self._cluster = cluster
         self._new_sender = new_sender
-        self._links = Links(cluster.watchdog, patience_s=full_attempt_s(cluster.timeout_s))
+        self._links = Links(cluster.watchdog, disconnect_after_s=full_attempt_s(cluster.timeout_s))
         """Requests for tokens may wait, and must not hold up others."""
         self._to_older_brokers: WeakSet[KafkaLink] = WeakSet()
         """They log each request that they do not know, so they are asked once for each connection."""

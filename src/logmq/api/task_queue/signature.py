@@ -124,7 +124,7 @@ class TaskSignature:
 
     def arguments_of(self, call: Call) -> tuple[list[Any], dict[str, Any]]:
         """Check and decode the arguments of a call. Raises: TypeError."""
-        decode = partial(self._decode_argument, is_discreet=True) if call.secrets else self._decode_argument
+        decode = partial(self._decode_argument, hides_secrets=True) if call.secrets else self._decode_argument
         return self._convert(decode, call.args, call.kwargs)
 
     def takes_shape_of(self, call: Call) -> bool:
@@ -191,7 +191,7 @@ class TaskSignature:
         except Exception as error:  # the user's serializers and validators may raise anything
             problem = f"cannot store {self._describe(parameter)}"
             if _validation_error_in(error) and (kind.declares_secrets or has_secrets(value)):
-                raise TypeError(f"{problem}: {_discreet_reason(error)}") from None
+                raise TypeError(f"{problem}: {_reason_without_secrets(error)}") from None
             raise TypeError(f"{problem}: {_reason(error)}") from error
 
         # Only the worker of a remote task knows the types that it will make of the JSON.
@@ -204,18 +204,18 @@ class TaskSignature:
             _log.warning("%s; %s. A task with strict=True refuses such a value", problem, remedy)
         return Raw(stored)
 
-    def _decode(self, parameter: str, stored: bytes, *, is_discreet: bool = False) -> Any:
+    def _decode(self, parameter: str, stored: bytes, *, hides_secrets: bool = False) -> Any:
         kind = self._type(parameter)
         try:
             return kind.decode(stored)
         except Exception as error:  # the user's validators may raise anything
-            reason = _discreet_reason(error) if is_discreet else _reason(error)
+            reason = _reason_without_secrets(error) if hides_secrets else _reason(error)
             problem = f"what was stored does not fit {kind.name}: {reason}"
             raise TypeError(f"{self._describe(parameter)} has the wrong type: {problem}") from None
 
-    def _decode_argument(self, parameter: str, raw: Raw, *, is_discreet: bool = False) -> Any:
+    def _decode_argument(self, parameter: str, raw: Raw, *, hides_secrets: bool = False) -> Any:
         stored = bytes(raw)
-        value = self._decode(parameter, stored, is_discreet=is_discreet)
+        value = self._decode(parameter, stored, hides_secrets=hides_secrets)
         if parameter in self._reported_drops:
             return value
 
@@ -244,7 +244,7 @@ def _reason(error: Exception) -> str:
     return _problems_of(error, "msg") if _is_validation_error(error) else str(error)
 
 
-def _discreet_reason(error: Exception) -> str:
+def _reason_without_secrets(error: Exception) -> str:
     """The same for a value with secrets, which the text of any error may quote."""
     cause = _validation_error_in(error)
     reason = type(error).__name__ if cause is None else _problems_of(cause, "type")

@@ -107,7 +107,7 @@ class JobStream(Demand):
         """Deliver no more jobs. Acknowledgements are still accepted."""
         self._has_ended = True
         self.set_credit(0)
-        self.withdraw()
+        self.unregister()
         for pending in (self._task, self._timer):
             if pending is not None:
                 pending.cancel()

@@ -19,7 +19,7 @@ from logmq.storage.cluster.view import ClusterView
 
 SETTLED_S = 3.0
 """How long a broker must have been up and not drained before lanes are handed over to it."""
-PATIENCE_S = 3.0
+LEADERLESS_MAX_S = 3.0
 """How long a lane may have no leader before any broker takes it."""
 
 
@@ -54,7 +54,7 @@ class Mover:
         take: dict[int, StoredValue | None] = {}
         if me in candidates:
             for lane, stored in orphans.items():
-                if place(lane, candidates) == me or now_s - self._orphaned_since[lane] >= PATIENCE_S:
+                if place(lane, candidates) == me or now_s - self._orphaned_since[lane] >= LEADERLESS_MAX_S:
                     take[lane] = stored
         begin = {lane: view.heads[lane] for lane, owner in view.owners.items() if owner == me and lane not in led}
         give, receiver = self._give(candidates, led, now_s)

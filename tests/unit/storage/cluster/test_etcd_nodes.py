@@ -53,7 +53,7 @@ def test_what_is_no_address(url: str) -> None:
     assert "secret" not in str(refused.value)
 
 
-def ask(answers: list[ServiceTimeout | None], patience_s: float) -> float:
+def ask(answers: list[ServiceTimeout | None], wait_max_s: float) -> float:
     """The time until one of three nodes answers, given their results in turn."""
 
     async def asking() -> float:
@@ -64,7 +64,7 @@ def ask(answers: list[ServiceTimeout | None], patience_s: float) -> float:
                 raise error
 
         try:
-            await nodes.until_one_answers(one, patience_s)
+            await nodes.until_one_answers(one, wait_max_s)
             return asyncio.get_running_loop().time()
         finally:
             await nodes.close()
@@ -75,16 +75,16 @@ def ask(answers: list[ServiceTimeout | None], patience_s: float) -> float:
 def test_a_start_outlasts_an_election() -> None:
     """No node answers while etcd has no leader."""
     electing = ServiceTimeout("no leader")
-    assert 0 < ask([electing] * 7 + [None], patience_s=5) < 1
+    assert 0 < ask([electing] * 7 + [None], wait_max_s=5) < 1
     with pytest.raises(ServiceTimeout):
-        ask([electing] * 3, patience_s=0)
+        ask([electing] * 3, wait_max_s=0)
     with pytest.raises(ServiceTimeout):
-        ask([electing] * 1000, patience_s=5)
+        ask([electing] * 1000, wait_max_s=5)
 
 
 def test_a_refusal_is_told_at_once() -> None:
     """It is raised after each node was asked once, as one may have a certificate that the others lack."""
     refused = ServiceRefused("etcd refuses this user and password")
-    assert ask([refused, refused, None], patience_s=5) == 0
+    assert ask([refused, refused, None], wait_max_s=5) == 0
     with pytest.raises(ServiceRefused):
-        ask([refused] * 3, patience_s=5)
+        ask([refused] * 3, wait_max_s=5)

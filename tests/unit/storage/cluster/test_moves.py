@@ -9,7 +9,7 @@ import pytest
 from logmq.limits import CLUSTER_HANDOVER_LANES
 from logmq.storage.cluster import moves as moves_module
 from logmq.storage.cluster.formats import LANE_COUNT, Head, encode_head
-from logmq.storage.cluster.moves import PATIENCE_S, SETTLED_S, Mover
+from logmq.storage.cluster.moves import LEADERLESS_MAX_S, SETTLED_S, Mover
 from logmq.storage.cluster.placement import place
 from logmq.storage.cluster.services.services import StoredValue
 from logmq.storage.cluster.view import Announcement, ClusterView
@@ -42,7 +42,7 @@ def test_after_a_while_anybody_takes_it() -> None:
     mover = Mover("a")
     orphaned = view(dict.fromkeys(LANES, "gone"), "ab")
     mover.moves(orphaned, (), 0.0)
-    assert mover.moves(orphaned, (), PATIENCE_S).take.keys() == set(LANES)
+    assert mover.moves(orphaned, (), LEADERLESS_MAX_S).take.keys() == set(LANES)
 
 
 def test_lanes_that_name_this_broker_are_begun() -> None:

@@ -633,7 +633,7 @@ class QueueCoordinator:
         queues = [self.find(group, topic) for topic in demand.request.topics]
         for served in queues:
             served.queue.take_count += 1
-            demand.enroll(served.queue.state.topic, served.queue.roster)
+            demand.register(served.queue.state.topic, served.queue.registered)
             if not demand.credit:
                 served.queue.wake()  # it may have been woken for a job, and lost its credit before it took it
         try:

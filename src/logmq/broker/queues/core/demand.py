@@ -21,7 +21,7 @@ from logmq.wire.jobs import Taken, TakeRequest
 
 _turns = count()
 
-Roster: TypeAlias = dict["Demand", None]
+RegisteredDemands: TypeAlias = dict["Demand", None]
 """The demands that stay at a queue, including those of busy workers."""
 
 
@@ -46,18 +46,18 @@ class Demand(ABC):
         self.turn = next(_turns)
         """The demand with the lowest is served first. It stays the same while a worker only sends heartbeats."""
         self._queues: Sequence[DemandQueue] = ()
-        self._rosters: dict[str, Roster] = {}
+        self._registrations: dict[str, RegisteredDemands] = {}
         self._woken: asyncio.Future[None] | None = None
 
-    def enroll(self, topic: str, roster: Roster) -> None:
-        """Count as a worker of a queue until `withdraw` is called, even without credit."""
-        self._rosters[topic] = roster
-        roster[self] = None
+    def register(self, topic: str, registered: RegisteredDemands) -> None:
+        """Count as a worker of a queue until `unregister` is called, even without credit."""
+        self._registrations[topic] = registered
+        registered[self] = None
 
-    def withdraw(self) -> None:
-        """Undo all calls of `enroll`."""
-        while self._rosters:
-            del self._rosters.popitem()[1][self]
+    def unregister(self) -> None:
+        """Undo all calls of `register`."""
+        while self._registrations:
+            del self._registrations.popitem()[1][self]
 
     def take_last_turn(self) -> None:
         """Let all others be served before it, since it has got jobs, or has only now become free."""

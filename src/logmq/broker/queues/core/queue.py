@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.context import QueueContext
-from logmq.broker.queues.core.demand import Demand, Roster
+from logmq.broker.queues.core.demand import Demand, RegisteredDemands
 from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.parking import JobsByKey, Parking
@@ -163,7 +163,7 @@ class Queue:
         self.parking = Parking(state, self.chains, Refusals(context.clock))
         self.waiters: dict[Demand, None] = {}
         """The workers that wait and have credit, in the order in which they are served."""
-        self.roster: Roster = {}
+        self.registered: RegisteredDemands = {}
         self.take_count = 0
         """The requests for jobs that are in progress, whether or not they wait."""
         self.served_turn = 0
@@ -422,7 +422,7 @@ class Queue:
             found.update(
                 dict.fromkeys(lock.by_worker() if lock.workers else [lock.worker], WorkerProfile(lock.release))
             )
-        for demand in (*self.waiters, *self.roster):
+        for demand in (*self.waiters, *self.registered):
             found[demand.request.worker] = demand.request.profile
         return found
 
@@ -500,16 +500,16 @@ class Queue:
         if not self.waiters:
             return
         lacks_keys = self.lacks_keys and any(jobs.blocked.count for jobs in self.state.partitions.values())
-        taker = self._taker_of_parked() if self.parking.is_in_use else None
-        wanted = self._available(None) + lacks_keys + (taker is not None)  # a take reads the keys
+        for_parked = self._demand_for_parked() if self.parking.is_in_use else None
+        wanted = self._available(None) + lacks_keys + (for_parked is not None)  # a take reads the keys
         if not wanted:
             return
         if (available := min(wanted, self.capacity())) <= 0:
             if self._rate is not None and (wait_s := self._rate.wait_s()):
                 self._set_timer(max(_TIMER_MIN_S, wait_s))
             return
-        if taker is not None:
-            taker.wake()
+        if for_parked is not None:
+            for_parked.wake()
             return
         woken = []
         for demand in self.waiters:
@@ -699,7 +699,7 @@ class Queue:
 
     def has_worker_for(self, task: str) -> bool:
         """Whether a worker that still takes jobs can run a task."""
-        return any(demand.request.profile.can_run(task) for demand in itertools.chain(self.roster, self.waiters))
+        return any(demand.request.profile.can_run(task) for demand in itertools.chain(self.registered, self.waiters))
 
     def park_locked(self, lock: Lock, unfit: JobsByKey) -> None:
         """Undo a lock from `lock_jobs`, and park those of its jobs that its worker cannot run."""
@@ -717,7 +717,7 @@ class Queue:
                 for key in self.parking.keys_for(request.profile, index):
                     jobs.unpark(key, min(count, self._capacity_of(jobs)))
 
-    def _taker_of_parked(self) -> Demand | None:
+    def _demand_for_parked(self) -> Demand | None:
         """The first waiting worker that can start a parked job."""
         sources = [index for index, jobs in self.state.partitions.items() if jobs.parked and self._capacity_of(jobs)]
         for demand in self.waiters:

@@ -185,7 +185,7 @@ class Intake:
     def _has_read_all(self, topic: TopicMetadata) -> bool:
         """Whether it waits at the end of every partition. This is quicker than looking at each."""
         watches_all = self._watch is not None and len(self._watch[1]) == topic.partition_count
-        return watches_all and not self._queue.context.ends.has_news(topic.name)
+        return watches_all and not self._queue.context.ends.has_pending_commit(topic.name)
 
     def _has_backlog(self, topic: TopicMetadata) -> bool:
         return len(self._with_capacity(topic)) < topic.partition_count

@@ -109,7 +109,7 @@ class TopicEnds:
                 for partition in end.watched:
                     self._store.unwatch(partition, self._on_commit)
 
-    def has_news(self, topic: str) -> bool:
+    def has_pending_commit(self, topic: str) -> bool:
         """Whether a commit to a topic has yet to be handed over."""
         return topic in self._ends and bool(self._ends[topic].changed)
 

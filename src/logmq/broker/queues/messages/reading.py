@@ -259,7 +259,7 @@ class Window:
                 return None
             batch = data[position : position + header.size]
             split = Split(header, batch[HEADER_SIZE:])
-            if not split.is_sound():
+            if not split.is_well_formed():
                 return None
             selection.add(batch, split.offsets)
         return selection

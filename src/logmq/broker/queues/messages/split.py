@@ -176,7 +176,7 @@ class Split:
             return None
         return keys
 
-    def is_sound(self) -> bool:
+    def is_well_formed(self) -> bool:
         """Whether all records that the header counts can be decoded, and nothing follows them."""
         count = self.header.record_count
         is_whole = len(self.positions) == count + 1 and self.positions[-1] == len(self.body)

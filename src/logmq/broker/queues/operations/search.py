@@ -83,7 +83,7 @@ class _Matches:
         return _Match(time_ms, self._are_children, self.topic, JobId(index, offset))
 
 
-class _Ties(NamedTuple):
+class _Dependencies(NamedTuple):
     """What makes the jobs of a page wait for other jobs: parents, exclusive keys, or key order."""
 
     exist: bool
@@ -237,15 +237,15 @@ class JobSearch:
         """Finds all jobs first, since changing some of them changes the states of others."""
         children = [_Matches(topic, are_children=True) for topic in topics]
         others = [_Matches(topic, are_children=False) for topic in topics]
-        have_ties = False
+        have_dependencies = False
         for topic, its_children, its_others in zip(topics, children, others, strict=True):
             async for found in self._pages(group, topic, wanted, "" if seen is None else seen.cursor):
                 if is_retry:
                     child_ids = _failed_unstarted(found)
                 else:
-                    ties = await self._ties_of(group, topic, found)
-                    child_ids = set(ties.children)
-                    have_ties |= ties.exist
+                    dependencies = await self._dependencies_of(group, topic, found)
+                    child_ids = set(dependencies.children)
+                    have_dependencies |= dependencies.exist
                 for job in found:
                     (its_children if job.id in child_ids else its_others).add(job)
 
@@ -254,7 +254,7 @@ class JobSearch:
             counts = f"{found_count:,} jobs match now, but only {seen.job_count:,} were counted"
             raise InvalidJobRequest(f"{counts}, so none was changed; count them again")
 
-        if have_ties:
+        if have_dependencies:
             held_as = changeable_states(wanted.job_states(), is_retry=False)
             steps = _newest_first(children + others)
         else:
@@ -262,19 +262,19 @@ class JobSearch:
             steps = _oldest_first(children, others)
         return sum([await self._change(group, topic, ids, sorted(held_as), is_retry) for topic, ids in steps])
 
-    async def _ties_of(self, group: str, topic: str, jobs: list[FoundJob]) -> _Ties:
+    async def _dependencies_of(self, group: str, topic: str, jobs: list[FoundJob]) -> _Dependencies:
         waiting = [job.id for job in jobs if job.waits_for]
         if jobs:
             with suppress(RequestError):  # a coordinator of an earlier release cannot tell
-                return await self._ties(group, topic, waiting)
-        return _Ties(bool(waiting), waiting)
+                return await self._dependencies(group, topic, waiting)
+        return _Dependencies(bool(waiting), waiting)
 
     @routed("queues.ties")
-    async def _ties(self, group: str, topic: str, waiting: list[str]) -> _Ties:
+    async def _dependencies(self, group: str, topic: str, waiting: list[str]) -> _Dependencies:
         queue = self.coordinators.of(group).find(group, topic).queue
         partitions = queue.state.partitions
         children = [str(id) for id in map(JobId.parse, waiting) if not partitions[id.partition].cleared.get(id.offset)]
-        return _Ties(bool(waiting) or queue.settings.is_ordered, children)
+        return _Dependencies(bool(waiting) or queue.settings.is_ordered, children)
 
     @routed("queues.change_found", once=True)
     async def _change(self, group: str, topic: str, ids: list[JobId], states: list[JobState], is_retry: bool) -> int:

@@ -95,7 +95,7 @@ class WorkerOperations:
     async def wait_for_jobs(self, group: str, demand: Demand) -> None:
         """Let a worker's demand receive new jobs until it is woken. There may be jobs for it to `take` then.
 
-        The worker counts as serving its queues until `Demand.withdraw` is called.
+        The worker counts as serving its queues until `Demand.unregister` is called.
         Raises: UnknownQueue, UnknownTopic; NotCoordinator, unless this broker has the group's queues.
         """
         await self.coordinators.of(group).wait_for_jobs(group, demand)

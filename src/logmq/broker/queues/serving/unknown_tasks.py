@@ -80,7 +80,7 @@ class UnknownTasks:
     def _is_unknown(self, task: str) -> bool:
         """A queue that is paused or has no workers keeps its jobs for any length of time."""
         queue = self._queue
-        return bool(queue.roster) and not queue.state.is_paused and not queue.has_worker_for(task)
+        return bool(queue.registered) and not queue.state.is_paused and not queue.has_worker_for(task)
 
     def _is_overdue(self, task: str) -> bool:
         now_s = self._clock.monotonic()

@@ -21,7 +21,7 @@ from etcd3aio.kv import KVService
 from logmq.storage.cluster.services.etcd_nodes import TIMEOUT_S, EtcdNode, Nodes
 from logmq.storage.cluster.services.services import RENEW_TIMEOUTS, ServiceTimeout
 
-_IMPATIENT = 2
+_QUICK_ATTEMPTS = 2
 """Attempts to renew a lease after which a node gets more time to answer, as all of them may be busy."""
 
 
@@ -79,7 +79,7 @@ class EtcdPresence:
     async def _keep_alive(self, node: EtcdNode) -> None:
         """Renew the leases, and forget those that have expired."""
         timeout_s = self._ttl_s / RENEW_TIMEOUTS
-        if self._attempts > _IMPATIENT:
+        if self._attempts > _QUICK_ATTEMPTS:
             timeout_s *= 2
         async with asyncio.timeout(timeout_s):
             for lease in list(self._leases):

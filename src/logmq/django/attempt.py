@@ -19,7 +19,6 @@ from typing import Any, TypeVar
 from asgiref.sync import iscoroutinefunction
 from django.db import connections
 from django.tasks import TaskContext, task_backends
-from django.tasks.exceptions import InvalidTask
 from django.tasks.signals import task_finished, task_started
 from django.utils import timezone, translation
 from django.utils.json import normalize_json
@@ -28,7 +27,6 @@ from msgspec.structs import replace
 import logmq
 from logmq.api.jobs import observing
 from logmq.api.jobs.reasons import printable, reason_text
-from logmq.api.task_queue.deployments import can_snooze, next_delay_s
 from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.worker.databases.django.connections import ending_its_transactions
 from logmq.api.worker.runner import host_of, reporting
@@ -37,7 +35,7 @@ from logmq.api.worker.shared_loop.loops import Caller, LoopOptions
 from logmq.api.worker.signals import is_due_to_signal
 from logmq.diagnostics.log_relay import logger
 from logmq.django.backend import TaskBackend, django_time
-from logmq.django.lookup import check_arguments, import_task
+from logmq.django.deployments import leave_to_other_workers
 from logmq.django.messages import Call, Failure, Result, decode
 from logmq.wire.retries import RetryPolicy, retry_after
 
@@ -64,6 +62,8 @@ class TaskRunner:
     worker_id: str
     time_limit_s: float
     loop_options: LoopOptions
+    instance: int = 0
+    """That of the worker's profile. A parent process of an earlier release passes none."""
 
     def run(self, job: logmq.Job[bytes]) -> None:
         """Run the task in a job, unless it has already succeeded."""
@@ -80,7 +80,7 @@ class TaskRunner:
             return
         translation.deactivate()  # as in a request, whatever an earlier task has left on this thread
         timezone.deactivate()
-        if not _leave_to_other_workers(backend, job, call):
+        if not _despite_outages(partial(leave_to_other_workers, backend, job, call, self.instance)):
             adapter = _Adapter(backend, self, job, replace(earlier, call=call))
             SharedLoopCall(job, Caller(call.task, self.loop_options), adapter).run()
 
@@ -101,30 +101,6 @@ class TaskRunner:
                 _Adapter(backend, self, job, result).fail_in_parent(error)
         finally:
             connections.close_all()
-
-
-def _leave_to_other_workers(backend: TaskBackend, job: logmq.Job[bytes], call: Call) -> bool:
-    """Put a task off if this worker's code cannot run it, as during a deployment. Returns whether it did."""
-    if call.waited_s is None:
-        return False
-    try:
-        check_arguments(import_task(call.task), call)
-    except InvalidTask as error:
-        reason = str(error)
-    else:
-        return False
-
-    store = backend._store
-    waited_s = _despite_outages(partial(store.waited_s, call))
-    if (delay_s := next_delay_s(job, reason, waited_s, backend._options.deployment_wait_s)) is None:
-        return False
-    later = replace(call, waited_s=waited_s + delay_s)
-    if can_snooze(job):
-        _despite_outages(partial(store.save_wait, later))
-        job.snooze(delay_s, wait=False)
-    else:
-        _despite_outages(partial(store.send_again, later, job, delay_s))
-    return True
 
 
 def _call_of(job: logmq.Job[bytes], queue_name: str) -> Call:

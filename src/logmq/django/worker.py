@@ -58,7 +58,10 @@ def plan_backend_work(backend: TaskBackend, queues: list[str], flags: dict[str, 
         is_concurrent=flags["concurrency"] > 1,
         time_limit_s=options.time_limit_s,
     )
-    runner = TaskRunner(backend.alias, queue_names, options.plan.name, options.time_limit_s, loop_options)
+    plan = options.plan
+    runner = TaskRunner(
+        backend.alias, queue_names, plan.name, options.time_limit_s, loop_options, plan.profile.instance
+    )
     options = options._replace(prepare_child=set_up_django, on_killed=runner.on_killed, clean_up_s=CLEAN_UP_S)
     return Work(runner.run, options, application=_Project(backend, queue_names))
 

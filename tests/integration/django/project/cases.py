@@ -445,6 +445,19 @@ class Deployments(WithBroker, SimpleTestCase):
             self.work_for_minutes(3)
         self.assertEqual((finished(result).status, result.errors[0].exception_class), ("FAILED", InvalidTask))
 
+    def test_a_backlog_that_waits_for_other_code_is_parked_and_fails_in_time(self):
+        self.configure(DEPLOYMENT_WAIT=2)
+        results, ends = [jobs.echo.enqueue(number, new=True) for number in range(10)], []
+        self.listen(task_finished, lambda task_result, **_: ends.append(task_result.status))
+        with mock.patch.object(jobs, "echo", jobs.double):
+            work()
+            last = self.queue.job("0-9")
+            self.assertEqual(last.state, "ready")
+            self.assertIn("does not take these arguments", last.snooze_reason)
+            self.broker.move_time(60)
+            self.work_for_minutes(3)
+        self.assertEqual(ends, ["FAILED"] * len(results))
+
     def test_periodic_tasks_follow_the_settings_and_other_schedules_stay(self):
         daily = {"daily": {"task": "jobs.echo", "args": [1], "cron": "0 3 * * *"}}
         self.configure(PERIODIC={**daily, "jobs.urgent": {"every": DAY}})

@@ -19,6 +19,7 @@ from bisect import bisect_right
 from collections.abc import Sequence, Sized
 from contextlib import closing
 from itertools import accumulate
+from math import inf
 
 from logmq.api.jobs.attempt import WAITING, Attempt, note_locked
 from logmq.api.jobs.progress import report_progress
@@ -153,5 +154,7 @@ def _extension(part: list[Attempt], state: WorkerState) -> Ack:
         left_s = state.plan.time_limit_of(first)
     else:
         left_s = max([one or 0 for one in deadlines_s]) - monotonic()
+    if first.ack is None and left_s != inf:  # it may start at any moment, and freeze the worker
+        left_s = min(left_s, state.plan.time_limit_of(first))
     left_ms = keep_ms(min(left_s, state.silence_max_s))
     return Ack(first.topic, first.partition, offsets, Outcome.EXTEND, first.token, first.lock_ms, keep_ms=left_ms)

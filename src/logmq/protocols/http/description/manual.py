@@ -42,7 +42,7 @@ def manual_of(document: Node) -> str:
     )
 
 
-def _calls(document: Node, subject: str) -> list[tuple[str, str, Node]]:
+def calls_about(document: Node, subject: str) -> list[tuple[str, str, Node]]:
     """Method, path and description of each call about a subject."""
     return [
         (method.upper(), path, call)
@@ -56,7 +56,7 @@ def _navigation(document: Node) -> str:
     parts = ['<nav aria-label="Calls">\n']
     for tag in document["tags"]:
         parts.append(f"<h2>{escape(tag['name'])}</h2>\n<ul>\n")
-        for method, path, call in _calls(document, tag["name"]):
+        for method, path, call in calls_about(document, tag["name"]):
             title = escape(f"{method} {path}")
             parts.append(f'<li><a href="#{call["operationId"]}" title="{title}">{escape(call["summary"])}</a></li>\n')
         parts.append("</ul>\n")
@@ -65,7 +65,7 @@ def _navigation(document: Node) -> str:
 
 
 def _subject(document: Node, tag: Node) -> str:
-    calls = "".join(_call(document, *each) for each in _calls(document, tag["name"]))
+    calls = "".join(_call(document, *each) for each in calls_about(document, tag["name"]))
     return f"<h2>{escape(tag['name'])}</h2>\n<p>{_text(tag['description'])}</p>\n{calls}"
 
 
@@ -74,6 +74,7 @@ def _call(document: Node, method: str, path: str, call: Node) -> str:
         f'<section id="{call["operationId"]}">\n'
         f'<h3><span class="method">{method}</span> <code>{escape(path)}</code></h3>\n'
         f"<p><strong>{escape(call['summary'])}.</strong> {_text(call['description'])}</p>\n"
+        f"<p>Rights: {escape(call['x-rights'])}.</p>\n"
         f"{_parameters(call['parameters'])}{_body(call)}"
         f"<h4>Try it</h4>\n<pre>{escape(curl_line(document, method, path))}</pre>\n{_answers(call)}</section>\n"
     )
@@ -83,9 +84,8 @@ def _parameters(parameters: Iterable[Node]) -> str:
     rows = []
     for each in parameters:
         needed = "in the path" if each["in"] == "path" else "required" if each["required"] else ""
-        rows.append(
-            (each["name"], _type(each["schema"]), needed or _default(each["schema"]), each.get("description", ""))
-        )
+        meaning = meaning_of(each | each["schema"])
+        rows.append((each["name"], type_markup(each["schema"]), needed or _default(each["schema"]), meaning))
     return f"<h4>Parameters</h4>\n{_table(rows)}" if rows else ""
 
 
@@ -104,7 +104,7 @@ def _body(call: Node) -> str:
         return ""
     parts = ["<h4>Body</h4>\n"]
     for media_type, content in call["requestBody"]["content"].items():
-        parts.append(f"<p><code>{escape(media_type)}</code> {_type(content.get('schema', {}))}</p>\n")
+        parts.append(f"<p><code>{escape(media_type)}</code> {type_markup(content.get('schema', {}))}</p>\n")
     return "".join(parts)
 
 
@@ -116,7 +116,7 @@ def _answers(call: Node) -> str:
             continue
         parts.append(f"<h4>Response {escape(status)} {escape(answer['description'])}</h4>\n")
         for media_type, content in answer.get("content", {}).items():
-            parts.append(f"<p><code>{escape(media_type)}</code> {_type(content.get('schema', {}))}</p>\n")
+            parts.append(f"<p><code>{escape(media_type)}</code> {type_markup(content.get('schema', {}))}</p>\n")
             if "example" in content:
                 parts.append(f"<pre>{escape(_shown(content['example']))}</pre>\n")
     named = ", ".join(escape(status) for status in problems if status != "default")
@@ -132,12 +132,12 @@ def _types(document: Node) -> str:
         if "properties" in schema:
             parts.append(
                 _table(
-                    (field, _type(each), _default(each), each.get("description", ""))
+                    (field, type_markup(each), _default(each), meaning_of(each))
                     for field, each in schema["properties"].items()
                 )
             )
         else:
-            parts.append(f"<p>{_type(schema)}</p>\n")
+            parts.append(f"<p>{type_markup(schema)}</p>\n")
         parts.append("</section>\n")
     return "".join(parts)
 
@@ -145,21 +145,27 @@ def _types(document: Node) -> str:
 # -- schemas in words --------------------------------------------------------------------------------------------------
 
 
-def _type(schema: Node) -> str:
+def type_markup(schema: Node) -> str:
     """The type described by a schema, as markup."""
     if "$ref" in schema:
         name = escape(schema["$ref"].rpartition("/")[2])
         return f'<a href="#{name}">{name}</a>'
     if "anyOf" in schema:
-        return " or ".join(_type(each) for each in schema["anyOf"])
+        return " or ".join(type_markup(each) for each in schema["anyOf"])
     if "enum" in schema:
         return " or ".join(f"<code>{escape(json.dumps(each))}</code>" for each in schema["enum"])
     if schema.get("type") == "array":
         kinds = schema.get("prefixItems") or [schema.get("items", {})]
-        return f"list of {', '.join(_type(each) for each in kinds)}"
+        return f"list of {', '.join(type_markup(each) for each in kinds)}"
     if schema.get("type") == "object" and isinstance(schema.get("additionalProperties"), dict):
-        return f"object of {_type(schema['additionalProperties'])}"
+        return f"object of {type_markup(schema['additionalProperties'])}"
     return escape(" ".join(filter(None, [schema.get("type", "anything"), _bounds(schema)])))
+
+
+def meaning_of(schema: Node) -> str:
+    """The description of a value. That of an optional one belongs to the alternative that is not null."""
+    described = (each["description"] for each in (schema, *schema.get("anyOf", ())) if "description" in each)
+    return next(described, "")
 
 
 def _bounds(schema: Node) -> str:

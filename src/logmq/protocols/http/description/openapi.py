@@ -106,6 +106,7 @@ def _call(route: ApiRoute, parameters: Sequence[Node], schemas: JsonSchemas) -> 
         "tags": [route.subject],
         "summary": route.summary,
         "description": _description(route),
+        "x-rights": route.rights.words,
         "parameters": parameters,
         "responses": _answers(route, schemas, has_inputs=bool(parameters) or route.call.body is not None),
     }

@@ -56,8 +56,9 @@ def start_report(months: int) -> str:
 
 
 @app.get("/reports/{id:uuid}")
-def poll_report(id: UUID) -> logmq.TaskStatus[list[int]]:
-    return build_report.job(id).status()
+def poll_report(id: UUID) -> dict[str, object]:
+    status = build_report.job(id).status()  # its error has a traceback, which callers must not see
+    return {"state": status.state, "progress": status.progress, "result": status.result}
 
 
 @app.delete("/reports/{id:uuid}")

@@ -70,7 +70,7 @@ def example(source, monkeypatch):
 
 
 def test_it_is_short():
-    assert len([line for line in SOURCE.splitlines() if line]) < 47
+    assert len([line for line in SOURCE.splitlines() if line]) < 48
 
 
 def test_the_mail_and_the_nightly_job(example, api, logmq_own_broker):
@@ -115,7 +115,7 @@ def test_reports_are_polled_and_cancelled(example, api):
             until(lambda: poll(report)["progress"] == 0.5)
             api.sales.put(8)
             until(lambda: poll(report)["state"] == "done")
-            assert poll(report)["result"] == [7, 8]
+            assert poll(report) == {"state": "done", "progress": None, "result": [7, 8]}
 
             endless = browser.post("/reports?months=1000000").json()
             until(lambda: poll(endless)["state"] == "running")

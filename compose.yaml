@@ -7,7 +7,7 @@ services:
     image: logmq
     ports:
       # Anybody who reaches the port may do everything (LOGMQ_INSECURE, below). Create users before you open it to others:
-      # docs/security.md.
+      # docs/running/security.md.
       - "127.0.0.1:8080:8080"
     volumes:
       - data:/var/lib/logmq
@@ -20,7 +20,7 @@ services:
       # The host name that Prometheus, below, uses.
       LOGMQ_HTTP_ALLOWED_HOSTS: logmq
     # Docker also restarts the broker after a failed sync, because it cannot exclude exit codes. Recovery then reads the disk
-    # again before the broker serves anybody: see docs/operations.md.
+    # again before the broker serves anybody: see docs/running/troubleshooting.md.
     restart: unless-stopped
     # Longer than the broker takes to finish its requests.
     stop_grace_period: 30s

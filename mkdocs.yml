@@ -14,89 +14,72 @@ validation:
   anchors: warn
 
 nav:
+  - Overview: README.md
   - Start:
-      - Overview: README.md
-      - Tutorial: docs/tutorial.md
-      - Concepts: docs/concepts.md
-      - Glossary: docs/glossary.md
-      - Optional packages: docs/extras.md
-  - Background jobs:
-      - Overview: docs/queues.md
+      - docs/start/README.md
+      - docs/start/tutorial.md
+      - docs/start/concepts.md
+      - docs/start/installation.md
+  - Jobs:
+      - docs/jobs/README.md
       - docs/jobs/tasks.md
-      - docs/jobs/modules.md
+      - docs/jobs/from-celery.md
       - docs/jobs/workers.md
       - docs/jobs/results.md
-      - docs/jobs/secrets.md
-      - docs/jobs/progress.md
-      - docs/jobs/records.md
-      - docs/jobs/cancelling.md
-      - docs/jobs/retries.md
-      - docs/jobs/waiting.md
-      - docs/jobs/dead-letters.md
-      - docs/jobs/delays.md
-      - docs/jobs/schedules.md
-      - docs/jobs/dependencies.md
-      - docs/jobs/priorities.md
-      - docs/jobs/order.md
-      - docs/jobs/limits.md
-      - docs/jobs/duplicates.md
-      - docs/jobs/middleware.md
-      - docs/jobs/database.md
+      - docs/jobs/failures.md
+      - docs/jobs/timing.md
+      - docs/jobs/order-and-limits.md
+      - docs/jobs/outbox.md
       - docs/jobs/testing.md
-      - docs/jobs/monitoring.md
-      - docs/jobs/incidents.md
       - docs/jobs/production.md
-      - docs/jobs/from-celery.md
   - Events:
-      - Python: docs/python.md
+      - docs/events/README.md
+      - docs/events/sending-and-reading.md
       - docs/events/handlers.md
-      - docs/events/conditions.md
-      - docs/events/tables.md
-      - Coming from Kafka: docs/from-kafka.md
-      - docs/jobs/topics.md
-      - Live streams: docs/streams.md
-      - Readable payloads: docs/payloads.md
-      - Schema registry: docs/schema-registry.md
-  - Integrations and tools:
-      - Celery: docs/celery.md
-      - Django: docs/django.md
-      - Backend for django.tasks: docs/django-backend.md
-      - Flask: docs/jobs/flask.md
-      - FastAPI: docs/jobs/fastapi.md
-      - In your program and its tests: docs/embedded.md
-      - Web console: docs/console.md
-  - Run:
-      - Installation as a service: deploy/README.md
-      - Operations: docs/operations.md
-      - Backup and restore: docs/backup.md
-      - Security: docs/security.md
-      - Behind a proxy: docs/proxy.md
-      - Clusters: docs/cluster.md
-      - Changelog: CHANGELOG.md
+      - docs/events/conditions-and-tables.md
+      - docs/events/kafka-clients.md
+      - docs/events/streams.md
+      - docs/events/schemas.md
+  - Integrations:
+      - docs/integrations/README.md
+      - docs/integrations/django.md
+      - docs/integrations/celery.md
+      - docs/integrations/fastapi.md
+      - docs/integrations/flask.md
+      - docs/integrations/pytest.md
+      - docs/integrations/opentelemetry.md
+  - Running:
+      - docs/running/README.md
+      - docs/running/broker.md
+      - deploy/README.md
+      - docs/running/embedded.md
+      - docs/running/backups.md
+      - docs/running/clusters.md
+      - docs/running/security.md
+      - docs/running/console.md
+      - docs/running/troubleshooting.md
   - Reference:
-      - Which API to use: docs/reference/choosing.md
-      - Python API: docs/reference/python.md
-      - Tasks: docs/reference/tasks.md
-      - Python docstrings: docs/python-reference.md
-      - Command line: docs/reference/cli.md
-      - HTTP: docs/reference/http.md
-      - Text protocol: docs/reference/text-protocol.md
-      - Kafka compatibility: docs/reference/kafka-compatibility.md
-      - Settings: docs/reference/settings.md
-      - Limits: docs/reference/limits.md
-      - Queues: docs/reference/queues.md
-      - Clusters: docs/reference/cluster.md
-      - Celery: docs/reference/celery.md
-      - Django: docs/reference/django.md
-      - Schema registry API: docs/reference/schema-registry.md
-      - Schema compatibility: docs/reference/schema-compatibility.md
-      - Metrics: docs/reference/metrics.md
-      - File formats: docs/reference/formats.md
-  - Understand and change:
-      - Guarantees: docs/guarantees.md
+      - docs/reference/README.md
+      - docs/reference/jobs.md
+      - docs/reference/workers.md
+      - docs/reference/python.md
+      - docs/reference/cli.md
+      - docs/reference/http.md
+      - docs/reference/settings.md
+      - docs/reference/metrics.md
+      - docs/reference/guarantees.md
+      - docs/reference/limits.md
+      - docs/reference/benchmarks.md
+      - docs/reference/kafka-compatibility.md
+      - docs/reference/text-protocol.md
+      - docs/reference/schema-registry.md
+      - docs/reference/schema-compatibility.md
+      - docs/reference/formats.md
+      - docs/reference/clusters.md
+  - Changelog: CHANGELOG.md
+  - Development:
       - Architecture: ARCHITECTURE.md
       - Design decisions: docs/adr/README.md
-      - Benchmarks: docs/benchmarks.md
       - Running the benchmarks: bench/README.md
       - Contributing: CONTRIBUTING.md
       - Reporting a vulnerability: SECURITY.md
@@ -108,7 +91,7 @@ theme:
   font: false  # the site loads nothing from other hosts
   logo: logo.svg
   favicon: logo.svg
-  features: [content.code.copy, navigation.footer, navigation.sections, search.highlight]
+  features: [content.code.copy, navigation.footer, navigation.indexes, search.highlight]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default

@@ -1,4 +1,4 @@
-"""The main tables of docs/benchmarks.md, and the README's, with those rows for which there are results that repeat."""
+"""The main tables of the page of benchmarks, and the README's, with those rows for which there are results."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ from bench.results import Figures
 SCENARIOS = ("steady", "produce", "tasks")
 DURATION_MAX_S = 600
 """For all of them. No round begins that would end later."""
-SPREAD_MAX = 1.5
-"""A rate repeats if its best round is at most so many times its worst."""
 
 _PLACE = re.compile(r"(?<=<!-- headline -->\n\n).*?(?=<!-- end of the headline -->)", re.DOTALL)
 _COLUMNS = ("LogMQ", "with `prefetch`", "LogMQ, slow disk", "Redis", "Celery", "Dramatiq", "taskiq", "SAQ", "streaQ")
@@ -67,15 +65,11 @@ def with_tables(page: str, measured: Mapping[str, Figures]) -> str:
 
 def _markdown(table: Table, measured: Mapping[str, Figures], *, ranges: bool) -> str:
     figures = {row: cells for some in measured.values() for row, cells in some.items()}
-    rows = [row for row in table.rows if row in figures and (not table.is_rate or _repeats(figures[row]))]
+    rows = [row for row in table.rows if row in figures]
     if not rows:
         return ""
 
     names = " ".join(name for name, some in measured.items() if not some.keys().isdisjoint(rows))
     columns = [title for title in _COLUMNS if any(title in figures[row] for row in rows)]
-    mark = f"<!-- results{' with ranges' if ranges else ''}: {names} -->"
-    return f"{mark}\n\n{results.table(figures, [table.title, *columns], rows, ranges=ranges)}\n"
-
-
-def _repeats(cells: Mapping[str, results.Figure]) -> bool:
-    return all(one["max"] <= SPREAD_MAX * one["min"] for one in cells.values())
+    mark = f"<!-- results{' of rates' if table.is_rate else ''}{' with ranges' if ranges else ''}: {names} -->"
+    return f"{mark}\n\n{results.table(figures, [table.title, *columns], rows, ranges=ranges, rates=table.is_rate)}\n"

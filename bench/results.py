@@ -3,7 +3,8 @@
     {"machine": {...}, "versions": {...}, "rounds": 3, "figures": {ROW: {COLUMN: {"median": 2, "min": 1, "max": 4}}}}
 
 In a page, a table follows `<!-- results: NAME... -->`, or `<!-- results with ranges: NAME... -->`. Its first column and
-its header choose the figures, and its other cells are written from the results of these scenarios.
+its header choose the figures, and its other cells are written from the results of these scenarios. A table of
+rates has `results of rates` in its mark, and leaves out those that do not repeat.
 """
 
 from __future__ import annotations
@@ -16,12 +17,16 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 DIRECTORY = ROOT / "bench" / "results"
-PAGES = (ROOT / "docs" / "benchmarks.md", ROOT / "README.md")
+PAGES = (ROOT / "docs" / "reference" / "benchmarks.md", ROOT / "README.md")
+SPREAD_MAX = 1.5
+"""A rate repeats if its best round is at most so many times its worst."""
 
 Figure = dict[str, float]
 Figures = dict[str, dict[str, Figure]]
 
-_TABLE = re.compile(r"(?P<mark><!-- results(?P<ranges> with ranges)?: (?P<names>.+) -->\n\n)(?P<table>(\|.*\n)+)")
+_TABLE = re.compile(
+    r"(?P<mark><!-- results(?P<rates> of rates)?(?P<ranges> with ranges)?: (?P<names>.+) -->\n\n)(?P<table>(\|.*\n)+)"
+)
 
 
 def save(path: Path, results: dict[str, Any]) -> None:
@@ -41,7 +46,7 @@ def columns(figures: Figures) -> list[str]:
     return list(dict.fromkeys(title for cells in figures.values() for title in cells))
 
 
-def table(figures: Figures, header: Sequence[str], rows: Iterable[str], *, ranges: bool) -> str:
+def table(figures: Figures, header: Sequence[str], rows: Iterable[str], *, ranges: bool, rates: bool = False) -> str:
     """A Markdown table. Raises: KeyError: there is no such row or column."""
     titles = header[1:]
     if unknown := set(titles) - set(columns(figures)):
@@ -49,7 +54,7 @@ def table(figures: Figures, header: Sequence[str], rows: Iterable[str], *, range
 
     lines = [_line(header), "|---|" + "--:|" * len(titles) + "\n"]
     for row in rows:
-        cells = [_cell(figures[row].get(title), ranges) for title in titles]
+        cells = [_cell(figures[row].get(title), ranges=ranges, rates=rates) for title in titles]
         lines.append(_line([row, *cells]))
     return "".join(lines)
 
@@ -63,7 +68,7 @@ def with_current_tables(page: str, directory: Path = DIRECTORY) -> str:
             figures |= json.loads((directory / f"{name}.json").read_bytes())["figures"]
         header, _, *body = map(_split, found["table"].splitlines())
         rows = [cells[0] for cells in body]
-        return found["mark"] + table(figures, header, rows, ranges=bool(found["ranges"]))
+        return found["mark"] + table(figures, header, rows, ranges=bool(found["ranges"]), rates=bool(found["rates"]))
 
     return _TABLE.sub(rewrite, page)
 
@@ -76,9 +81,11 @@ def _line(cells: Sequence[str]) -> str:
     return f"| {' | '.join(cells)} |\n"
 
 
-def _cell(figure: Figure | None, ranges: bool) -> str:
+def _cell(figure: Figure | None, *, ranges: bool, rates: bool) -> str:
     if figure is None:
         return ""
+    if rates and figure["max"] > SPREAD_MAX * figure["min"]:
+        return "*unsteady*"
     if ranges and figure.get("min") != figure.get("max"):
         return f"{_number(figure['median'])} ({_number(figure['min'])} to {_number(figure['max'])})"
     return _number(figure["median"])

@@ -1,20 +1,18 @@
 """Builds the site from pages that are written for a git host.
 
 The site has the layout of the repository, so relative links work in both. What a git host shows without a page of its
-own, a source file or a directory listing, becomes a generated page. So does the Python reference.
+own, a source file or a directory listing, becomes a generated page. `generated.py` adds the lists of the reference.
 """
 
 from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterator
 from pathlib import Path
 
+from generated import with_lists
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files, InclusionLevel, set_exclusions
-
-import logmq
 
 ROOT = Path(__file__).parents[1]
 PAGES = ["*.md", "docs/**/*.md", "deploy/*.md", "bench/**/*.md"]
@@ -33,10 +31,9 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     for path in paths:
         site.append(File(path.relative_to(ROOT).as_posix(), str(ROOT), config.site_dir, config.use_directory_urls))
     site.append(File.generated(config, "logo.svg", abs_src_path=str(LOGO)))
-    site.append(File.generated(config, "docs/python-reference.md", content=_python_reference()))
     site.append(File.generated(config, "docs/adr/README.md", content=_decision_list()))
     for page in site.documentation_pages():
-        page.content_string = _unescape_pipes(_link_to_pages(page, site, config))
+        page.content_string = with_lists(_unescape_pipes(_link_to_pages(page, site, config)))
     set_exclusions(site, config)
     return site
 
@@ -76,27 +73,3 @@ def _decision_list() -> str:
         number, title = record.read_text(encoding="utf-8").splitlines()[0].removeprefix("# ").split(". ", 1)
         lines.append(f"{number}. [{title}]({record.name})")
     return "\n".join(lines)
-
-
-def _python_reference() -> str:
-    """Every name that `logmq` exports, as directives for mkdocstrings."""
-    parts = ["# Python docstrings", "This page is generated from the docstrings. [Python](python.md) has examples."]
-    for title, names in _reference_sections():
-        parts.append(f"## {title}")
-        for name in names:
-            has_public_constructor = name.endswith(("Client", "Broker"))
-            parts.append(f"::: logmq.{name}\n    options: {{merge_init_into_class: {has_public_constructor}}}")
-    return "\n\n".join(parts)
-
-
-def _reference_sections() -> Iterator[tuple[str, list[str]]]:
-    names = [name for name in logmq.__all__ if not name.startswith("_")]
-    blocking = ["Client", "Topic", "Subscription", "Buffer", "Transaction", "Log"]
-    asynchronous = [f"Async{name}" for name in blocking]
-    classes = [name for name in names if isinstance(getattr(logmq, name), type)]
-    errors = [name for name in classes if issubclass(getattr(logmq, name), Exception)]
-    yield "Client", blocking
-    yield "Client for asyncio", asynchronous
-    yield "Embedded broker", ["Broker", "testing.Broker"]
-    yield "Results", [name for name in names if name not in {*blocking, *asynchronous, "Broker", *errors}]
-    yield "Errors", errors

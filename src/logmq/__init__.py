@@ -6,7 +6,7 @@
         for message in orders.subscribe(group="billing"):
             print(message.key, message.value)
 
-`logmq.AsyncClient` has the same calls for asyncio. docs/python.md is the manual.
+`logmq.AsyncClient` has the same calls for asyncio. README.md leads to the manual.
 """
 
 from __future__ import annotations

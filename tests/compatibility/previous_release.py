@@ -28,7 +28,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from tests.compatibility import differences
+from tests.compatibility import differences, public_names
 from tests.compatibility.moved_names import update_imports
 from tests.compatibility.unchanged_files import Comparison
 from tests.needs import ROOT, why_missing
@@ -115,14 +115,19 @@ def public_test_files(directory: Path) -> list[Path]:
 
 
 def removed_names(directory: Path) -> set[str]:
-    """The options, metrics and HTTP calls that a release's reference has, but today's lacks.
+    """The commands, options, metrics, HTTP calls and Python names that a release has, but today's checkout lacks.
 
-    Today's own tests make sure that its reference has what exists.
+    Today's own tests make sure that its `public_names.txt` and its reference have what exists.
     """
 
     def names_in(root: Path) -> set[str]:
-        pages = "\n".join(page.read_text() for page in (root / "docs" / "reference").glob("*.md"))
-        return set(_DOCUMENTED_NAME.findall(pages))
+        pages = [*root.glob("docs/reference/*.md"), *root.glob("docs/integrations/*.md")]
+        names = {name for page in pages for name in _DOCUMENTED_NAME.findall(page.read_text())}
+        for name, parts in public_names.recorded(root).items():
+            names.add(name)
+            names.update(f"{name}: {part}" for part in parts)
+            names.update(part for part in parts if part.startswith("--"))  # pages name flags without their commands
+        return names
 
     return names_in(directory) - names_in(ROOT)
 

@@ -13,10 +13,10 @@ from tests.unit.cli.example_lines import run_line
 from logmq.testing import Broker
 
 ROOT = Path(__file__).parents[2]
-PAGES = [f"docs/{name}.md" for name in ("tutorial", "concepts", "python", "reference/cli")]
-_LEFT_OUT = re.compile(
-    r"\b(serve|verify|dump|cluster|(worker|consumer)\.py|kcat|nc|curl|xxd|pip|make|venv|pytest|mkdir|cd)\b"
-)
+PAGES = [
+    f"docs/{name}.md" for name in ("start/tutorial", "start/concepts", "events/sending-and-reading", "reference/cli")
+]
+_LEFT_OUT = re.compile(r"\b(serve|verify|dump|cluster|worker\.py|kcat|nc|curl|xxd|pip|make|venv|pytest|mkdir|cd)\b")
 """Installing, commands for a stopped broker or until Ctrl-C, and other programs, which other tests run."""
 
 
@@ -58,7 +58,8 @@ def test_the_pages_work_in_any_order(
 ) -> None:
     """Between them, the two orders have each page before and after every other. All print what they show."""
     monkeypatch.chdir(tmp_path)
-    sys.modules.pop("mails", None)  # the tutorial's module, with a client of the other test's broker
+    for module in ("mails", "orders", "billing"):  # the tutorial's, with clients of the other test's broker
+        sys.modules.pop(module, None)
     with Broker() as broker:
         monkeypatch.setenv("LOGMQ_SERVER", broker.address)
         for page in pages:

@@ -76,9 +76,9 @@ def test_the_image_finds_a_broker_healthy(tmp_path: Path) -> None:
 README = (ROOT / "README.md").read_text()
 
 
-def blocks(language: str) -> list[str]:
-    """The README's code blocks in a language, in order."""
-    return re.findall(rf"^```{language}\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
+def blocks(language: str, page: str = README) -> list[str]:
+    """A page's code blocks in a language, in order."""
+    return re.findall(rf"^```{language}\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
 
 
 def typed(command: str) -> str:
@@ -96,9 +96,9 @@ def test_the_readmes_first_screen() -> None:
     assert README[: README.index("make test")].count("\n") < 36
 
 
-def test_the_readmes_conversation_happens(tmp_path: Path) -> None:
-    """What is typed into nc in the README gets the answers that stand there, and the file the bytes."""
-    conversation, dump = blocks("console")[1:3]
+def test_the_conversation_with_nc_happens(tmp_path: Path) -> None:
+    """What is typed into nc in the concepts gets the answers that stand there, and the file the bytes."""
+    conversation, dump = blocks("console", (ROOT / "docs/start/concepts.md").read_text())
     lines = iter(conversation.splitlines()[1:])
     with BrokerProcess(tmp_path / "data") as broker, broker.client() as client:
         for command, answer in zip(lines, lines, strict=True):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -17,8 +18,14 @@ from tests.integration.test_examples_together import ROOT, examples
 
 from logmq.testing import Broker
 
-GUIDES = [ROOT / "README.md", *sorted((ROOT / "docs" / "jobs").glob("*.md")), ROOT / "docs" / "events" / "handlers.md"]
+GUIDES = [
+    ROOT / "README.md",
+    *sorted(ROOT.glob("docs/jobs/*.md")),
+    *[ROOT / "docs" / page for page in ("events/handlers.md", "integrations/fastapi.md", "integrations/flask.md")],
+]
 STEPS = {guide: steps for guide in GUIDES if (steps := list(examples(str(guide.relative_to(ROOT)))))}
+WITH_OWN_TESTS = ("testing", "production")
+NAMED = [guide for guide in STEPS if guide.parent.name == "jobs" and guide.stem not in WITH_OWN_TESTS]
 END_OF_STEP = "-- end of step --"
 
 pytestmark = pytest.mark.slow
@@ -45,13 +52,30 @@ def output_of(interpreter: subprocess.Popen[str], code: str) -> str:
     return "".join(lines)
 
 
-@pytest.mark.parametrize("guide", [one for one in STEPS if one.stem != "testing"], ids=lambda path: path.stem)
+def without_a_name(text: str) -> str:
+    """What the guides tell a reader to write whose client has no application name."""
+    text = text.replace('application="shop"', "").replace(" --application shop", "")
+    return re.sub(r"\bshop\b", "tasks", text)
+
+
+@pytest.mark.parametrize("guide", [one for one in STEPS if one.stem not in WITH_OWN_TESTS], ids=lambda path: path.stem)
 def test_the_examples_of_a_guide_work(guide: Path, tmp_path: Path) -> None:
+    follow(STEPS[guide], tmp_path)
+
+
+@pytest.mark.parametrize("guide", NAMED, ids=lambda path: path.stem)
+def test_they_also_work_without_an_application_name(guide: Path, tmp_path: Path) -> None:
+    assert 'logmq.Client(application="shop")' in guide.read_text()
+    steps = [(kind, without_a_name(code), shown and without_a_name(shown)) for kind, code, shown in STEPS[guide]]
+    follow(steps, tmp_path)
+
+
+def follow(steps: list[tuple[str, str, str | None]], tmp_path: Path) -> None:
     """One interpreter runs the Python examples. A worker without a timeout keeps running beside the later steps."""
     program = f"import sys\nfor step in sys.stdin: exec(eval(step)); print({END_OF_STEP!r}, flush=True)"
     with Broker() as server, ExitStack() as terminals:
         interpreter = terminals.enter_context(running([sys.executable, "-c", program], tmp_path, server.address))
-        for kind, code, shown in STEPS[guide]:
+        for kind, code, shown in steps:
             if kind == "python":
                 assert output_of(interpreter, code) == (shown or ""), code
             elif kind != "sh":
@@ -71,6 +95,14 @@ def test_the_tests_of_the_guide_to_testing_pass(tmp_path: Path) -> None:
     (tmp_path / module).write_text(code)
     (tmp_path / tests).write_text("\n".join([first, *[more for _, more, _ in others]]))
     assert "3 passed" in shell("pytest --disable-plugin-autoload -p logmq.pytest_plugin", tmp_path)
+
+
+@pytest.mark.parametrize("framework", ["fastapi", "flask"])
+def test_the_tests_of_a_frameworks_guide_pass(framework: str, tmp_path: Path) -> None:
+    for kind, code, _ in STEPS[ROOT / "docs" / "integrations" / f"{framework}.md"]:
+        if kind.endswith(".py"):
+            (tmp_path / kind).write_text(code)
+    assert " passed" in shell("pytest --disable-plugin-autoload -p logmq.pytest_plugin", tmp_path)
 
 
 def test_no_guide_uses_a_broker_that_loses_its_jobs_at_exit() -> None:

@@ -36,6 +36,10 @@ def test_links_lead_somewhere(document: Path) -> None:
             assert not anchor or anchor in anchors(file), f"{target}#{anchor}"
 
 
+def test_every_block_of_code_is_closed() -> None:
+    assert [one.name for one in DOCUMENTS if one.read_text().count("```") % 2] == []
+
+
 def test_no_document_has_the_markers_of_a_merge() -> None:
     assert [one.name for one in DOCUMENTS if re.search(r"^(<{7}|>{7}) ", one.read_text(), re.MULTILINE)] == []
 
@@ -72,8 +76,8 @@ def test_the_files_that_documents_name_exist() -> None:
 
 
 def test_every_promise_has_its_tests() -> None:
-    """Each promise of docs/guarantees.md names tests."""
-    sections = re.split(r"^## ", (ROOT / "docs" / "guarantees.md").read_text(), flags=re.MULTILINE)
+    """Each promise of docs/reference/guarantees.md names tests."""
+    sections = re.split(r"^## ", (ROOT / "docs/reference/guarantees.md").read_text(), flags=re.MULTILINE)
     promises = [section for section in sections if re.match(r"G\d+\. ", section)]
     assert len(promises) >= 7
     assert all(re.search(r"`tests/[\w/.]+`", promise) for promise in promises)

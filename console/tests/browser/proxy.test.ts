@@ -1,4 +1,4 @@
-/** The recipes of docs/proxy.md, with the real nginx. */
+/** The recipes of docs/running/security.md, with the real nginx. */
 
 import { execFileSync, spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
@@ -12,9 +12,9 @@ import { type Console, openConsole } from "./support/console";
 const PASSWORD = "correct horse battery";
 const ROOT = { Authorization: `Basic ${Buffer.from(`root:${PASSWORD}`).toString("base64")}` };
 const QUEUE = "/groups/tasks/queues/tasks.queue.default";
-const PAGE = readFileSync(join(REPOSITORY, "docs/proxy.md"), "utf8");
+const PAGE = readFileSync(join(REPOSITORY, "docs/running/security.md"), "utf8");
 
-const recipe = (language: string) => PAGE.split("```" + language)[1]!.split("```")[0]!;
+const recipe = (heading: string, language: string) => PAGE.split(`# ${heading}\n`)[1]!.split("```" + language)[1]!.split("```")[0]!;
 
 let broker: Broker;
 let nginx: ChildProcess;
@@ -23,7 +23,8 @@ let url: string;
 beforeAll(async () => {
   broker = await Broker.start(0, ["--authentication", "required"], { root: PASSWORD });
   const env = { PATH: `${dirname(PYTHON)}:${process.env["PATH"]}:/usr/sbin`, LOGMQ_SERVER: String(broker.port), LOGMQ_USER: "root", LOGMQ_PASSWORD: PASSWORD };
-  execFileSync("sh", ["-ec", recipe("sh").replace("add oncall", "add oncall --password-file -")], { env, input: PASSWORD, stdio: "pipe" });
+  const commands = recipe("Add a login that can only look", "sh").replace("add oncall", "add oncall --password-file -");
+  execFileSync("sh", ["-ec", commands], { env, input: PASSWORD, stdio: "pipe" });
 
   await broker.call("POST", "/topics/tasks.queue.default/records", { value: { task: "shop.charge", args: [7] } }, ROOT);
   const { jobs } = await broker.call<{ jobs: { receipt: string }[] }>("POST", `${QUEUE}/take`, {}, ROOT);
@@ -31,7 +32,7 @@ beforeAll(async () => {
   await broker.call("PUT", "/groups/a%2Fb/queues/tasks.queue.default", undefined, ROOT);
 
   const port = await freePort();
-  const location = recipe("nginx").replace("8080", String(broker.port));
+  const location = recipe("Behind a proxy", "nginx").replace("8080", String(broker.port));
   const directories = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path ${name};`).join(" ");
   const http = `access_log off; ${directories} server { listen 127.0.0.1:${port}; ${location} location / { return 404; } }`;
   writeFileSync(join(broker.directory, "nginx.conf"), `daemon off; master_process off; pid nginx.pid; events {} http { ${http} }`);

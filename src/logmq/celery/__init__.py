@@ -1,4 +1,6 @@
-"""Celery on LogMQ: a kombu transport and a result backend, built on `logmq.Client`. docs/celery.md is the manual.
+"""Celery on LogMQ: a kombu transport and a result backend, built on `logmq.Client`.
+
+docs/integrations/celery.md is the manual.
 
     app = Celery("tasks", broker="logmq://127.0.0.1:8080", backend="logmq://127.0.0.1:8080")
 

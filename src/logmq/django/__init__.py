@@ -1,4 +1,6 @@
-"""LogMQ in a Django project: a client for `@mq.task`, and a backend for `django.tasks`. docs/django.md is the manual.
+"""LogMQ in a Django project: a client for `@mq.task`, and a backend for `django.tasks`.
+
+docs/integrations/django.md is the manual.
 
 The worker, its flags, schedules and reloading are those of api/task_queue/. Any worker looks after Django's
 connections: see api/worker/databases/. Here is the rest of what is Django's:

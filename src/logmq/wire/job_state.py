@@ -25,7 +25,7 @@ ENDED_STATES = frozenset({None, JobState.DEAD})
 TaskState: TypeAlias = Literal[
     "ready", "delayed", "waiting", "running", "done", "failed", "cancelled", "expired", "finished"
 ]
-"""The states of a task's job, as docs/glossary.md defines them."""
+"""The states of a task's job, as docs/jobs/results.md defines them."""
 
 QUEUE_STATES = {
     "ready": JobState.READY,

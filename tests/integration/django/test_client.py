@@ -91,7 +91,7 @@ def test_the_project_in_the_guide(python: str, tmp_path: Path) -> None:
         'INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "shop"]\n'
         'DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}}\n'
     )
-    page = (ROOT / "docs" / "django.md").read_text().replace("127.0.0.1:8080", refusing_address())
+    page = (ROOT / "docs/integrations/django.md").read_text().partition("\n## The backend")[0]
     for name, code in re.findall(r'```python title="(.+?)"\n(.*?)```', page, re.DOTALL):
         with (tmp_path / name).open("a") as file:
             file.write(code)

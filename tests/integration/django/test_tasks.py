@@ -65,7 +65,8 @@ def test_the_last_release_works_beside_this_one(python: str, tmp_path: Path, ear
 
 def test_the_project_in_the_manual(python: str, tmp_path: Path) -> None:
     (tmp_path / "shop").mkdir()
-    page = (ROOT / "docs" / "django-backend.md").read_text().replace("127.0.0.1:8080", refusing_address())
+    page = (ROOT / "docs/integrations/django.md").read_text().partition("\n## The backend")[2]
+    page = page.replace("127.0.0.1:8080", refusing_address())
     for name, code in re.findall(r'```python title="(.+?)"\n(.*?)```', page, re.DOTALL):
         (tmp_path / name).write_text(code)
     assert run_django_tests(python, tmp_path, "shop.tests", tmp_path) == 1

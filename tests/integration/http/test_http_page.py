@@ -1,4 +1,4 @@
-"""docs/reference/http.md against a real broker: each call is there, and the lines answer what the page says.
+"""docs/reference/http.md against a real broker: the lines answer what the page says.
 
 `"..."` in an answer stands for any value, for the rest of a list, and as a name for all other fields; `...` in text for
 any text.
@@ -18,10 +18,10 @@ import pytest
 from tests.integration.broker import BrokerProcess
 
 from logmq.protocols.http import problems
-from logmq.protocols.http.routes import API_ROUTES
 
 DOCS = Path(__file__).parents[3] / "docs"
 PAGE = (DOCS / "reference" / "http.md").read_text()
+PAYLOADS = (DOCS / "events" / "schemas.md").read_text().split("## Readable payloads")[1]
 ANY = "..."
 
 
@@ -59,13 +59,6 @@ def differences(shown: Any, found: Any, at: str = "") -> list[str]:
     return [] if shown == found and type(shown) is type(found) else [f"{at}: {shown!r} is {found!r}"]
 
 
-def test_the_page_has_exactly_the_calls_that_exist() -> None:
-    """Each call has a row, with the rights that it needs."""
-    rows = re.findall(r"^\| ((?:`[A-Z]+ /\S+`(?:, )?)+) \| .* \| (.*) \|$", PAGE, re.MULTILINE)
-    found = {call: needs for calls, needs in rows for call in re.findall("`(.*?)`", calls)}
-    assert found == {route.name: route.rights.words for route in API_ROUTES}
-
-
 def subclasses(kind: type[problems.RequestProblem]) -> set[type[problems.RequestProblem]]:
     """All below a class."""
     return {each for below in kind.__subclasses__() for each in {below, *subclasses(below)}}
@@ -80,12 +73,12 @@ def test_error_codes_on_the_page_exist() -> None:
 
 
 @pytest.mark.needs("curl")
-@pytest.mark.parametrize("name", ["reference/http", "payloads"])
-def test_examples_return_what_the_page_shows(tmp_path: Path, name: str) -> None:
+@pytest.mark.parametrize("page", [PAGE, PAYLOADS], ids=["http", "payloads"])
+def test_examples_return_what_the_page_shows(tmp_path: Path, page: str) -> None:
     """They run in order, on a new broker."""
     wrong = []
     with BrokerProcess(tmp_path / "data", "--sync=never") as broker:
-        for line, kind, shown in examples((DOCS / f"{name}.md").read_text()):
+        for line, kind, shown in examples(page):
             found = run(line, broker.port)
             if kind == "json":
                 wrong += [f"{line}{each}" for each in differences(json.loads(shown), json.loads(found or "null"))]

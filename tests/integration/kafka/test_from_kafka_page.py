@@ -1,4 +1,4 @@
-"""The first examples of docs/from-kafka.md print what the page shows."""
+"""The first examples of docs/events/kafka-clients.md print what the page shows."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from tests.integration.broker import BrokerProcess
 
-PAGE = (Path(__file__).parents[3] / "docs" / "from-kafka.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs" / "events" / "kafka-clients.md").read_text()
 
 
 def block(language: str, word: str) -> str:

@@ -1,8 +1,7 @@
-"""The examples of the Python guide and reference print what the pages show, and the reference is complete."""
+"""The examples of the Python guide and reference print what the pages show."""
 
 from __future__ import annotations
 
-import inspect
 import re
 from pathlib import Path
 
@@ -11,8 +10,8 @@ import pytest
 import logmq
 
 DOCS = Path(__file__).parents[3] / "docs"
-GUIDE = (DOCS / "python.md").read_text()
-REFERENCE = "".join((DOCS / "reference" / page).read_text() for page in ("python.md", "tasks.md"))
+GUIDE = (DOCS / "events" / "sending-and-reading.md").read_text()
+REFERENCE = (DOCS / "reference" / "python.md").read_text()
 
 
 def test_the_examples_print_what_follows_them(broker: logmq.Broker, capsys: pytest.CaptureFixture[str]) -> None:
@@ -27,19 +26,3 @@ def test_the_examples_print_what_follows_them(broker: logmq.Broker, capsys: pyte
             assert capsys.readouterr().out == printed, code
     finally:
         names["mq"].close()
-
-
-def test_the_reference_has_every_call_with_its_parameters() -> None:
-    kinds = (logmq.Client, logmq.Topic, logmq.Subscription, logmq.Transaction, logmq.Job, logmq.Worker, logmq.Queue)
-    for kind in kinds:
-        for name, function in inspect.getmembers(kind, inspect.isfunction):
-            if not name.startswith("_"):
-                wanted = list(inspect.signature(function).parameters)[1:]
-                shown = [re.findall(r"(?:^|, )\**(\w+)", one) for one in re.findall(rf"`{name}\((.*?)\)`", REFERENCE)]
-                assert wanted in shown, name
-
-
-def test_the_reference_has_every_exported_name() -> None:
-    """The asynchronous twins are described together."""
-    names = [name for name in logmq.__all__ if not name.startswith(("Async", "__"))]
-    assert [name for name in names if not re.search(rf"`(logmq\.)?{name}\b", GUIDE + REFERENCE)] == []

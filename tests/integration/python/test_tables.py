@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 from tests.integration import users_stage
-from tests.integration.test_examples_together import run_page
 from tests.support.waiting import until
 
 import logmq
@@ -41,13 +40,6 @@ def mq(request: pytest.FixtureRequest, broker: logmq.Broker) -> Iterator[logmq.L
 def prices(mq: logmq.Log, name: str) -> logmq.Topic[Price]:
     mq.create_topic(name, 2, COMPACT)
     return mq.topic(name, Price)
-
-
-def test_the_examples_of_the_guide_work(
-    broker: logmq.Broker, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("LOGMQ_SERVER", broker.address)
-    run_page("docs/events/tables.md", broker.address, capsys, monkeypatch)
 
 
 def test_a_table_is_a_typed_read_only_mapping(prices) -> None:

@@ -24,7 +24,7 @@ def test_tables_agree_with_the_results(page):
 
 
 def test_every_table_of_the_benchmarks_page_is_generated():
-    text = (results.ROOT / "docs" / "benchmarks.md").read_text("utf-8")
+    text = (results.ROOT / "docs" / "reference" / "benchmarks.md").read_text("utf-8")
     assert text.count("\n\n|") == text.count(" -->\n\n|")
 
 

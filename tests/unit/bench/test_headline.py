@@ -1,6 +1,7 @@
 """The main tables have only figures that were stored for publication, and only rates that repeat."""
 
 import os
+import re
 import subprocess
 import sys
 
@@ -17,12 +18,19 @@ def figure(lowest, highest):
 def test_a_rate_that_does_not_repeat_is_left_out():
     steady = {"jobs, 1 group": {"LogMQ": figure(10, 12)}, "jobs, 10 groups": {"LogMQ": figure(10, 20)}}
     assert headline.for_readme({"steady": steady, "tasks": {}}) == (
-        "<!-- results: steady -->\n\n| per second | LogMQ |\n|---|--:|\n| jobs, 1 group | 10 |\n\n"
+        "<!-- results of rates: steady -->\n\n| per second | LogMQ |\n|---|--:|\n| jobs, 1 group | 10 |\n"
+        "| jobs, 10 groups | *unsteady* |\n\n"
     )
 
 
+@pytest.mark.parametrize("page", results.PAGES, ids=lambda page: page.name)
+def test_every_table_of_rates_is_marked_as_one(page):
+    others = re.findall(r"<!-- results(?! of rates).*\n\n((?:\|.*\n)+)", page.read_text("utf-8"))
+    assert [table for table in others if "per second" in table or "MB/s" in table] == []
+
+
 def test_the_page_has_the_stored_results():
-    page = (results.ROOT / "docs" / "benchmarks.md").read_text("utf-8")
+    page = (results.ROOT / "docs" / "reference" / "benchmarks.md").read_text("utf-8")
     assert headline.with_tables(page, {}) != page
     assert headline.with_tables(page, results.stored(headline.SCENARIOS)) == page, "run `python -m bench tables`"
 

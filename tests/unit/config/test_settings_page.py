@@ -27,12 +27,6 @@ def cells(setting: Setting[Any]) -> list[str]:
     return [f"`{setting.name}`", f"`{setting.default_text}`", takes, setting.meaning]
 
 
-def test_the_page_lists_every_broker_setting() -> None:
-    """They are in order, each with its default, values and meaning."""
-    of_topics = {each.default for each in TOPIC_SETTINGS.values()}
-    assert table("The broker") == [cells(each) for each in SETTINGS.values() if each.name not in of_topics]
-
-
 def test_the_page_lists_every_topic_setting() -> None:
     """The page has exactly the topic settings, in order, each with the broker setting that gives its default."""
     assert table("Topics") == [[f"`{each.name}`", *cells(SETTINGS[each.default])] for each in TOPIC_SETTINGS.values()]

@@ -93,7 +93,8 @@ are not affected.
 
 ## APIs
 
-If the broker requires authentication, a client needs these [rights](../security.md#access-rules) for every resource
+If the broker requires authentication, a client needs these
+[rights](../security.md#access-rules) for every resource
 that it names.
 
 | API | Key | Versions | Right | Remarks |
@@ -242,7 +243,8 @@ offsets, the members of classic groups, and deletions. Other protocols show the 
 _PLAIN = """
 ## Plain topics
 
-The offsets of a [plain topic](../concepts.md#the-two-formats) are byte positions, so Kafka clients see gaps between
+The offsets of a [plain topic](../concepts.md#the-two-formats) are byte positions,
+so Kafka clients see gaps between
 them, as in a compacted topic.
 
 | | in a plain topic |

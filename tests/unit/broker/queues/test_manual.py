@@ -6,7 +6,7 @@ from pathlib import Path
 
 from logmq.config.groups import QUEUE_SETTINGS, QueueSetting
 
-MANUAL = Path(__file__).parents[4] / "docs" / "reference" / "queues.md"
+MANUAL = Path(__file__).parents[4] / "docs" / "reference" / "jobs.md"
 
 
 def row_of(setting: QueueSetting) -> str:

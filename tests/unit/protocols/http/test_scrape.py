@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any, cast
 from urllib.parse import quote
 
@@ -21,12 +20,11 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.groups.offsets import StoredOffset
 from logmq.errors import UnknownTopic
 from logmq.model import Bounds, Format, TopicPartition
-from logmq.protocols.http.metrics.families import FAMILIES, TASK_FAMILIES
+from logmq.protocols.http.metrics.families import FAMILIES
 from logmq.protocols.http.metrics.series import group_series, partition_series
 from logmq.security.access import ALL
 from logmq.wire.jobs import JobState
 
-DOCS = Path(__file__).parents[4] / "docs" / "reference" / "metrics.md"
 OPEN_METRICS = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2,*/*;q=0.1"
 """As Prometheus 2 asks."""
 ODD_NAME = 'a "group"\nwith \\ and ä'
@@ -205,25 +203,3 @@ class _Dropping:
         if partition.topic == "orders":
             raise UnknownTopic("orders")
         return self.broker.records.bounds(partition)
-
-
-def test_the_documentation_has_every_metric() -> None:
-    """With labels and meaning, and none that is not served. The kind follows from the name, or from the text above."""
-    text, tables = DOCS.read_text().split("\n## ", 1)
-    families = {**FAMILIES, **TASK_FAMILIES}
-    rows = re.findall(r"^\| `(logmq_\w+)` \| (.*?) ?\| (.*) \|$", tables, re.M)
-    assert {name: (tuple(re.findall(r"\w+", labels)), help) for name, labels, help in rows} == {
-        name: (family.labels, family.help) for name, family in families.items() if name.startswith("logmq_")
-    }
-    histograms = set(re.findall(r"`(logmq_\w+)`", text))
-    for name, family in families.items():
-        kind = "histogram" if name in histograms else "counter" if name.endswith("_total") else "gauge"
-        assert family.kind == kind, name
-
-
-def test_the_documentation_has_the_names_of_the_exporter() -> None:
-    """By their labels. Their meaning is the exporter's."""
-    rows = re.findall(r"^\| (.*) \| (`kafka_.*`) \|$", DOCS.read_text(), re.M)
-    assert {
-        name: tuple(re.findall(r"\w+", labels)) for labels, names in rows for name in re.findall(r"\w+", names)
-    } == {name: family.labels for name, family in FAMILIES.items() if not name.startswith("logmq_")}

@@ -1,0 +1,61 @@
+"""Records the public names in `public_names.txt`, so that later releases can be compared with this one.
+
+    python -m tests.compatibility.public_names
+
+The reference is generated from the code, so a removed name would vanish from it unnoticed. Each line of the file has a
+command, call, metric or the like, and after a colon its flags, parameters or labels.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from docs.generated import command_contexts
+from tests.needs import ROOT
+
+import logmq
+from logmq.config import SETTINGS
+from logmq.protocols.http.description.openapi import openapi_of
+from logmq.protocols.http.metrics.families import FAMILIES, TASK_FAMILIES
+from logmq.protocols.http.routes import API_ROUTES
+
+FILE = Path("tests", "compatibility", "public_names.txt")
+
+
+def recorded(checkout: Path) -> dict[str, list[str]]:
+    """The names of a release, each with its parts. Releases before 0.7.0 have none, and list them in their pages."""
+    if not (checkout / FILE).exists():
+        return {}
+    lines = [line.partition(":") for line in (checkout / FILE).read_text().splitlines()]
+    return {name: parts.split() for name, _, parts in lines}
+
+
+def in_the_code() -> dict[str, list[str]]:
+    return {name: list(parts) for name, parts in _names()}
+
+
+def _names() -> Iterator[tuple[str, Iterable[str]]]:
+    for context in command_contexts():
+        spellings = [one for option in context.command.params for one in (*option.opts, *option.secondary_opts)]
+        yield context.command_path, [one for one in spellings if one.startswith("-")]
+
+    for path, calls in openapi_of(API_ROUTES)["paths"].items():
+        for method, call in calls.items():
+            yield f"{method.upper()} {path}", [one["name"] for one in call["parameters"] if one["in"] != "path"]
+
+    for name, family in {**FAMILIES, **TASK_FAMILIES}.items():
+        yield name, family.labels
+    yield "settings", SETTINGS
+
+    for name in logmq.__all__:
+        yield f"logmq.{name}", []
+        for method, function in inspect.getmembers(getattr(logmq, name), inspect.isfunction):
+            if not method.startswith("_") and function.__module__.startswith("logmq"):
+                yield f"logmq.{name}.{method}", list(inspect.signature(function).parameters)[1:]
+
+
+if __name__ == "__main__":
+    lines = [" ".join([f"{name}:", *parts]) for name, parts in sorted(in_the_code().items())]
+    (ROOT / FILE).write_text("\n".join(lines) + "\n")

@@ -128,7 +128,7 @@ def measure_headline(options: argparse.Namespace) -> None:
     is_trial = options.scale != 1
     measured = results.stored(headline.SCENARIOS, "trial-" if is_trial else "")
     print(f"\n{'A TRIAL, NOT FOR PUBLICATION' if is_trial else 'Stored results'}: {', '.join(measured)}")
-    print(f"\nFor docs/benchmarks.md:\n\n{headline.for_page(measured)}", end="")
+    print(f"\nFor docs/reference/benchmarks.md:\n\n{headline.for_page(measured)}", end="")
     print(f"For the README:\n\n{headline.for_readme(measured)}", end="")
 
 

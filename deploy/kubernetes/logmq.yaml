@@ -100,7 +100,7 @@ spec:
             # The service's names; the one without a dot is always allowed.
             - name: LOGMQ_HTTP_ALLOWED_HOSTS
               value: logmq.$(POD_NAMESPACE),logmq.$(POD_NAMESPACE).svc,logmq.$(POD_NAMESPACE).svc.cluster.local
-            # Limits the cost of requests on S3. An acknowledgement takes up to 0.35 s; see docs/cluster.md.
+            # Limits the cost of requests on S3. An acknowledgement takes up to 0.35 s; see docs/running/clusters.md.
             - name: LOGMQ_CLUSTER_LINGER_MS
               value: "250"
             # Gives full access to anyone who can reach the service. To use logins instead, create the first user with

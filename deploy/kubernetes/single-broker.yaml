@@ -1,6 +1,6 @@
 # One broker without a volume: kubectl apply --filename deploy/kubernetes/single-broker.yaml
 # It backs itself up to a bucket, and a new pod restores that backup. Losing the node loses the last few seconds: see
-# docs/backup.md. Put the bucket's address and keys into the secret. After changing it, run
+# docs/running/backups.md. Put the bucket's address and keys into the secret. After changing it, run
 # `kubectl rollout restart statefulset/logmq`. There is no disruption budget, as it would keep the node from being drained.
 
 apiVersion: v1

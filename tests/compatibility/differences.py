@@ -92,5 +92,6 @@ def _check_fits(difference: Difference, directory: Path) -> None:
 @cache
 def _documented_names() -> set[str]:
     """Decision records describe internals."""
-    pages = [ROOT / "README.md", *(ROOT / "docs").glob("*.md"), *(ROOT / "docs" / "reference").glob("*.md")]
+    pages = [page for page in ROOT.glob("docs/*/*.md") if page.parent.name != "adr"]
+    pages += [ROOT / "README.md", Path(__file__).with_name("public_names.txt")]
     return {name for page in pages for name in re.findall(r"\w+", page.read_text())}

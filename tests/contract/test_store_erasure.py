@@ -78,7 +78,7 @@ async def pass_time(store: LogStore, bench: Bench, duration_ms: int, step_ms: in
 
 
 async def pass_bound(store: LogStore, bench: Bench) -> None:
-    """Let the time pass after which docs/operations.md says that deleted records are gone."""
+    """Let the time pass after which docs/running/broker.md says that deleted records are gone."""
     await pass_time(store, bench, 2 * MINUTE_MS if isinstance(store, LocalStore) else HOUR_MS + 3 * MINUTE_MS)
 
 

@@ -17,7 +17,7 @@ credentials:
 settings:
   LOGMQ_INSECURE: "true"
   # Keeps the requests of three busy brokers under $200 a month on S3. An acknowledgement then takes up to 0.35 s, and longer for
-  # librdkafka's idempotent producers (see docs/cluster.md). Use 20 with an object store that does not charge for requests.
+  # librdkafka's idempotent producers (see docs/running/clusters.md). Use 20 with an object store that does not charge for requests.
   LOGMQ_CLUSTER_LINGER_MS: "250"
 
 # A secret of the type kubernetes.io/tls with the brokers' certificate. It is mounted at /run/tls, and a renewed one needs

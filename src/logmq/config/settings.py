@@ -95,7 +95,7 @@ class Config(Struct, frozen=True):
         None, kinds.ADDRESS, "object store of the cluster, such as s3://bucket/path or file:///shared"
     )
     backup: str | None = _setting(
-        None, kinds.BACKUP, "where to keep a continuous backup, such as s3://bucket/path; see docs/backup.md"
+        None, kinds.BACKUP, "where to keep a continuous backup, such as s3://bucket/path; see docs/running/backups.md"
     )
     backup_restore: bool = _setting(False, kinds.SWITCH, "restore the backup at startup if data_dir is empty")
     backup_protect: bool = _setting(False, kinds.SWITCH, "refuse to take the backup over with a restored data_dir")
@@ -104,7 +104,7 @@ class Config(Struct, frozen=True):
         DAY, kinds.duration(0), "how far back in time the backup can be restored; older history is deleted"
     )
     sync: SyncMode = _setting(
-        SYNC_ALWAYS, kinds.SYNC, "when writes are flushed to disk (fsync); see docs/guarantees.md"
+        SYNC_ALWAYS, kinds.SYNC, "when writes are flushed to disk (fsync); see docs/reference/guarantees.md"
     )
     retention_ms: int | None = _setting(None, kinds.RETENTION_TIME, "age after which old segments are deleted")
     retention_bytes: int | None = _setting(
@@ -153,8 +153,10 @@ class Config(Struct, frozen=True):
     compression_zstd_level: int = _setting(
         3, kinds.level(-131072, 22), "level at which the broker compresses with zstd"
     )
-    key_encoding: str = _setting("auto", kinds.ENCODING, "how keys are decoded for display; see docs/payloads.md")
-    value_encoding: str = _setting("auto", kinds.ENCODING, "how values are decoded for display; see docs/payloads.md")
+    key_encoding: str = _setting("auto", kinds.ENCODING, "how keys are decoded for display; see docs/events/schemas.md")
+    value_encoding: str = _setting(
+        "auto", kinds.ENCODING, "how values are decoded for display; see docs/events/schemas.md"
+    )
     schema_registry: str | None = _setting(
         None, kinds.SITE, "URL of a schema registry to decode records with, instead of the built-in one"
     )

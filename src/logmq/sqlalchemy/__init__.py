@@ -1,4 +1,4 @@
-"""Enqueueing tasks in a transaction of SQLAlchemy 2. docs/jobs/database.md is the manual.
+"""Enqueueing tasks in a transaction of SQLAlchemy 2. docs/jobs/outbox.md is the manual.
 
 outbox.py        `Outbox`, and its relay
 deferred.py      inserts on an `AsyncConnection` without being awaited

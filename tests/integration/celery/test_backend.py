@@ -184,7 +184,7 @@ def test_large_results_pass_through_a_chord(url: str, namespace: str, log: logmq
     """It is enough to raise the limits of the topics that the manual names."""
     with Project(url) as project:
         project.app.backend.mark_as_done("small", 1, only_part(project, project.task("echo").s()))
-        manual = (ROOT / "docs/celery.md").read_text()
+        manual = (ROOT / "docs/integrations/celery.md").read_text()
         for topic in re.findall(r"logmq topic alter celery\.(\S+) --set max.message.bytes=16MiB", manual):
             log.alter_topic(f"{namespace}.{topic}", settings={"max.message.bytes": "16MiB"})
         project.app.backend.mark_as_done("part", "x" * 2_000_000, only_part(project, project.task("echo").s()))

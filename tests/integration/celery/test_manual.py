@@ -1,4 +1,4 @@
-"""The examples of docs/celery.md, run as a user's project."""
+"""The examples of docs/integrations/celery.md, run as a user's project."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def add(x, y):
 @pytest.mark.slow
 def test_a_project_tests_its_tasks_with_the_fixture(tmp_path: Path, with_django: bool) -> None:
     """It imports nothing of LogMQ, and the fixture's broker takes the place of the configured one."""
-    page = (ROOT / "docs/celery.md").read_text().replace("logmq://127.0.0.1:8080", "unused://")
+    page = (ROOT / "docs/integrations/celery.md").read_text().replace("logmq://127.0.0.1:8080", "unused://")
     for name, code in re.findall(r'```python title="(.+?)"\n(.*?)```', page, re.DOTALL):
         (tmp_path / name).write_text(code)
     if with_django:

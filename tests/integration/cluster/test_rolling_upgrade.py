@@ -1,4 +1,4 @@
-"""A cluster is upgraded one broker after the other while its clients go on, as docs/cluster.md promises."""
+"""A cluster is upgraded one broker after the other while its clients go on, as docs/running/clusters.md promises."""
 
 from __future__ import annotations
 

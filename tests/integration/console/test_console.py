@@ -76,7 +76,7 @@ def test_screens() -> None:
 @pytest.mark.needs("console-packages", "chromium", "nginx")
 @pytest.mark.alone
 def test_behind_a_proxy() -> None:
-    """The recipes of docs/proxy.md."""
+    """The recipes of docs/running/security.md."""
     run("vitest", "run", "--project", "browser", PROXY)
 
 

@@ -51,7 +51,7 @@ def test_a_receipt_holds_before_its_message_is_synced(tmp_path):
 def test_the_guide_works(logmq_own_broker, tmp_path, capfd, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("LOGMQ_SERVER", logmq_own_broker.address)
-    run_page("docs/events/conditions.md", logmq_own_broker.address, capfd, monkeypatch)
+    run_page("docs/events/conditions-and-tables.md", logmq_own_broker.address, capfd, monkeypatch)
 
 
 def test_the_command_line_stores_all_lines_or_none(broker, name, tmp_path, capfd, monkeypatch):

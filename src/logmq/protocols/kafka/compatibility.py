@@ -94,7 +94,7 @@ are not affected.
 ## APIs
 
 If the broker requires authentication, a client needs these
-[rights](../security.md#access-rules) for every resource
+[rights](../running/security.md#access-rules) for every resource
 that it names.
 
 | API | Key | Versions | Right | Remarks |
@@ -205,7 +205,7 @@ DIFFERENCES: Mapping[str, Difference] = {
 _SHARE_GROUPS = """
 ## Share groups
 
-A share group (KIP-932) works on LogMQ's [queues](queues.md), which it can share with workers of the other protocols.
+A share group (KIP-932) works on LogMQ's [queues](jobs.md), which it can share with workers of the other protocols.
 Java's `KafkaShareConsumer`, confluent-kafka's `ShareConsumer`, franz-go and Kafka's share tools are tested. A group that
 only Kafka clients have used has Kafka's defaults, so it starts at the end of its topics unless you change that first:
 
@@ -215,7 +215,7 @@ kafka-configs.sh --bootstrap-server localhost:8080 --alter --group mailers \\
 kafka-console-share-consumer.sh --bootstrap-server localhost:8080 --group mailers --topic emails
 ```
 
-All [settings of queues](queues.md#settings) can be set in this way. Delays, back-off, ordering by key and deduplication
+All [settings of queues](jobs.md#settings) can be set in this way. Delays, back-off, ordering by key and deduplication
 apply to share consumers too. These differences from Kafka are deliberate:
 
 | | Kafka | LogMQ |
@@ -227,7 +227,7 @@ apply to share consumers too. These differences from Kafka are deliberate:
 | `fetch.min.bytes` | waits for that many bytes | answers as soon as one record is ready |
 | a request to a broker that is not the partition's leader | NOT_LEADER_OR_FOLLOWER | is served |
 | bounds | locks of 15 to 60 seconds, 2 to 10 deliveries, 200 members | locks of 100 ms to 7 days, 1 to 10,000 deliveries, 10,000 members |
-| retention | deletes records that have not been delivered | [waits for the group](queues.md#retention) |
+| retention | deletes records that have not been delivered | [waits for the group](jobs.md#retention) |
 | the dead-letter topic (KIP-1191) | needs the prefix `dlq.` and `errors.deadletterqueue.group.enable` | can be any topic that the user who sets it may write to, if that user may read the group's topics |
 | a dead letter | has the key and the value only with `errors.deadletterqueue.copy.record.enable`, and never the headers | is a copy of the whole record, unless that setting is `false` |
 """  # noqa: E501 - a table row cannot be wrapped
@@ -243,7 +243,7 @@ offsets, the members of classic groups, and deletions. Other protocols show the 
 _PLAIN = """
 ## Plain topics
 
-The offsets of a [plain topic](../concepts.md#the-two-formats) are byte positions,
+The offsets of a [plain topic](../start/concepts.md#the-two-formats) are byte positions,
 so Kafka clients see gaps between
 them, as in a compacted topic.
 

@@ -175,7 +175,7 @@ class Facts:
         return min(times_s)
 
     def _may_wait_for_itself(self, job: Job) -> bool:
-        """Whether an ancestor in another partition may be skipped in its favour. (reference/queues.md#conditions)"""
+        """Whether an ancestor in another partition may be skipped in its favour. (reference/jobs.md#conditions)"""
         ancestors = list(job.parents)
         for one in ancestors:
             ancestors += [

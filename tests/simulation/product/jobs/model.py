@@ -54,7 +54,7 @@ def violations(history: History, rules: Sequence[Rule] = RULES) -> Iterator[Viol
 
 @rule
 def a_job_waits_until_it_is_due(facts: Facts) -> Findings:
-    """A delay counts on the broker's clock, and only an operator can cut it short. (jobs/delays.md)"""
+    """A delay counts on the broker's clock, and only an operator can cut it short. (jobs/timing.md)"""
     for run in facts.runs:
         job = run.job
         due_s = job.sent_s + job.call.delay_s - facts.settings.skew_s - 0.002
@@ -64,7 +64,7 @@ def a_job_waits_until_it_is_due(facts: Facts) -> Findings:
 
 @rule
 def a_job_waits_for_its_parents(facts: Facts) -> Findings:
-    """It starts when all its parents are done, or with `even_if_failed` have ended. (jobs/dependencies.md)"""
+    """It starts when all its parents are done, or with `even_if_failed` have ended. (jobs/timing.md)"""
     for run in facts.runs:
         job = run.job
         for parent in job.parents:
@@ -75,7 +75,7 @@ def a_job_waits_for_its_parents(facts: Facts) -> Findings:
 
 @rule
 def a_job_can_read_its_parents(facts: Facts) -> Findings:
-    """The broker keeps the results of the parents for as long as the job needs them. (jobs/dependencies.md)"""
+    """The broker keeps the results of the parents for as long as the job needs them. (jobs/timing.md)"""
     for run in facts.runs:
         was_done = any(other.outcome == "return" and other.ended_s <= run.started_s for other in run.job.runs)
         if was_done and facts.was_held_up(run):  # another worker has taken over, so the job needs nothing any more
@@ -86,7 +86,7 @@ def a_job_can_read_its_parents(facts: Facts) -> Findings:
 
 @rule
 def attempts_are_counted_and_spaced(facts: Facts) -> Findings:
-    """A failure uses an attempt and is followed by the back-off. A snooze uses none. (jobs/retries.md, waiting.md)"""
+    """A failure uses an attempt and is followed by the back-off. A snooze uses none. (jobs/failures.md)"""
     settings = facts.settings
     for job in facts.jobs:
         for run, following in pairwise(job.runs):
@@ -104,7 +104,7 @@ def attempts_are_counted_and_spaced(facts: Facts) -> Findings:
 
 @rule
 def a_paused_queue_hands_out_nothing(facts: Facts) -> Findings:
-    """That holds across restarts and failovers, but prefetched jobs go on. (jobs/limits.md)"""
+    """That holds across restarts and failovers, but prefetched jobs go on. (jobs/order-and-limits.md)"""
     for run in facts.runs if not facts.settings.prefetch else ():
         for still in facts.history.stills:
             is_in_pause = still.began_s + _MOMENT_S < run.started_s < still.ended_s
@@ -113,14 +113,14 @@ def a_paused_queue_hands_out_nothing(facts: Facts) -> Findings:
 
 
 def _may_have_waited_at_worker(facts: Facts, run: Run) -> bool:
-    """After an attempt that has lost its worker, a job waits there until it can run alone. (reference/queues.md)"""
+    """After an attempt that has lost its worker, a job waits there until it can run alone. (reference/jobs.md)"""
     was_lost = run.attempt > 1 and any(fault.began_s < run.started_s for fault in facts.history.faults)
     return was_lost or facts.was_held_up(run)
 
 
 @rule
 def the_rate_limit_holds(facts: Facts) -> Findings:
-    """The starts are spread evenly, and an idle period allows no burst. (jobs/limits.md)"""
+    """The starts are spread evenly, and an idle period allows no burst. (jobs/order-and-limits.md)"""
     if (rate := facts.settings.rate_limit) is None or facts.settings.prefetch:
         return
     delivery_s = _MOMENT_S if facts.settings.has_slow_storage else 0.5  # a job may wait for the commit of its lock
@@ -138,7 +138,7 @@ def the_rate_limit_holds(facts: Facts) -> Findings:
 
 @rule
 def an_expired_job_does_not_start(facts: Facts) -> Findings:
-    """It is dropped unless it starts in time. A unique job gets the later expiry of two. (jobs/delays.md)"""
+    """It is dropped unless it starts in time. A unique job gets the later expiry of two. (jobs/timing.md)"""
     for job in facts.jobs:
         if not job.runs or job.call.expires_s is None or job.call.unique or job.operations or facts.settings.prefetch:
             continue
@@ -151,7 +151,10 @@ def an_expired_job_does_not_start(facts: Facts) -> Findings:
 
 @rule
 def a_job_that_has_ended_never_runs_again(facts: Facts) -> Findings:
-    """A confirmed end survives any crash. A cancelled job may be on its way to a worker. (guarantees.md, G10)"""
+    """A confirmed end survives any crash. A cancelled job may be on its way to a worker.
+
+    (reference/guarantees.md, G10)
+    """
     for job in facts.jobs:
         ends = [(one.state, one.answered_s) for one in job.answers if one.state in _FINAL]
         for run in job.runs:
@@ -184,7 +187,10 @@ def _running_at_start_of(facts: Facts, run: Run) -> list[Run]:
 
 @rule
 def a_healthy_worker_keeps_its_job(facts: Facts) -> Findings:
-    """It outlasts a stall or restart of the broker, and the loss of its connections. (reference/python.md#long-jobs)"""
+    """It outlasts a stall or restart of the broker, and the loss of its connections.
+
+    (reference/workers.md#long-jobs)
+    """
     for job in facts.jobs:
         for run, following in pairwise(job.runs):
             had_lock = not facts.may_have_lost_lock(run, following.started_s)
@@ -194,7 +200,7 @@ def a_healthy_worker_keeps_its_job(facts: Facts) -> Findings:
 
 @rule
 def one_at_a_time(facts: Facts) -> Findings:
-    """A job runs on one worker at a time, and so do the jobs with one key. (jobs/order.md, duplicates.md)"""
+    """A job runs on one worker at a time, and so do the jobs with one key. (jobs/order-and-limits.md)"""
     for run in facts.runs:
         for other in _running_at_start_of(facts, run):
             is_shared = any(held in _lock_of(facts, other.job) for held in _lock_of(facts, run.job))
@@ -204,7 +210,7 @@ def one_at_a_time(facts: Facts) -> Findings:
 
 @rule
 def no_more_run_than_a_key_admits(facts: Facts) -> Findings:
-    """At most `max_per_key` jobs with one exclusive key run at once, across all workers. (jobs/order.md)"""
+    """At most `max_per_key` jobs with one exclusive key run at once, across all workers. (jobs/order-and-limits.md)"""
     for run in facts.runs:
         call = run.job.call
         others = [one.job for one in _running_at_start_of(facts, run)]
@@ -215,7 +221,7 @@ def no_more_run_than_a_key_admits(facts: Facts) -> Findings:
 
 @rule
 def no_more_run_than_the_limit(facts: Facts) -> Findings:
-    """`max_in_progress` applies across all workers. (jobs/limits.md)"""
+    """`max_in_progress` applies across all workers. (jobs/order-and-limits.md)"""
     for run in facts.runs:
         others = [one.job for one in _running_at_start_of(facts, run) if one.job.call.queue == run.job.call.queue]
         if len(others) >= (facts.settings.max_in_progress or inf) and not facts.was_held_up(run):
@@ -224,7 +230,7 @@ def no_more_run_than_the_limit(facts: Facts) -> Findings:
 
 @rule
 def message_keys_keep_their_order(facts: Facts) -> Findings:
-    """With key order, a job starts when the earlier jobs of its key have ended. (jobs/order.md)"""
+    """With key order, a job starts when the earlier jobs of its key have ended. (jobs/order-and-limits.md)"""
     for first, second in permutations(facts.jobs, 2) if facts.settings.key_order else ():
         has_same_key = first.call.key and (first.call.queue, first.call.key) == (second.call.queue, second.call.key)
         is_behind = has_same_key and first.place < second.place
@@ -233,7 +239,7 @@ def message_keys_keep_their_order(facts: Facts) -> Findings:
 
 
 def _may_step_aside(facts: Facts, child: Job, other: Job) -> bool:
-    """Whether an ancestor may be skipped in favour of `other`, or of a job behind it. (reference/queues.md)"""
+    """Whether an ancestor may be skipped in favour of `other`, or of a job behind it. (reference/jobs.md)"""
     ancestors = list(child.parents)
     for one in ancestors:
         ancestors += [parent for parent in one.parents if parent not in ancestors]
@@ -243,10 +249,10 @@ def _may_step_aside(facts: Facts, child: Job, other: Job) -> bool:
 
 @rule
 def exclusive_jobs_keep_their_order(facts: Facts) -> Findings:
-    """Within a queue, they run in the order in which they became due. (jobs/order.md)
+    """Within a queue, they run in the order in which they became due. (jobs/order-and-limits.md)
 
     A job starts only when all but `max_per_key` - 1 of those before it have ended. Key order can make a job lend its
-    key to another. (reference/queues.md#conditions)
+    key to another. (reference/jobs.md#conditions)
     """
     for job in facts.jobs:
         ahead = [one for one in facts.jobs if _is_ahead_in_line(facts, one, job) and _overtakes(facts, job, one)]
@@ -277,7 +283,7 @@ def _overtakes(facts: Facts, second: Job, first: Job) -> bool:
 
 @rule
 def urgent_jobs_start_first(facts: Facts) -> Findings:
-    """Within a queue, the ready job with the highest priority starts next. (jobs/priorities.md)"""
+    """Within a queue, the ready job with the highest priority starts next. (jobs/order-and-limits.md)"""
     for urgent, other in permutations(facts.jobs, 2) if not facts.settings.prefetch else ():
         if urgent.call.queue != other.call.queue or urgent.call.priority <= other.call.priority or not other.runs:
             continue
@@ -313,7 +319,7 @@ def _leaves_ready_s(facts: Facts, job: Job) -> float:
 
 @rule
 def a_result_is_that_of_the_call(facts: Facts) -> Findings:
-    """A job has its own result, or a unique call that of a run that began after it. (jobs/duplicates.md)"""
+    """A job has its own result, or a unique call that of a run that began after it. (jobs/order-and-limits.md)"""
     for job in facts.jobs:
         for answer in [answer for answer in job.answers if answer.run and answer.run.job is not job]:
             run = answer.run
@@ -326,7 +332,7 @@ def a_result_is_that_of_the_call(facts: Facts) -> Findings:
 
 @rule
 def a_merged_call_waits_for_its_parents(facts: Facts) -> Findings:
-    """It is checked for duplicates only when they have ended. (reference/queues.md#conditions)"""
+    """It is checked for duplicates only when they have ended. (reference/jobs.md#conditions)"""
     for job in facts.jobs:
         for run in {answer.run: None for answer in job.answers if answer.run and not job.call.dedup_id}:
             if early := [parent for parent in job.parents if run.started_s < facts.earliest_end_s(parent)]:
@@ -335,7 +341,7 @@ def a_merged_call_waits_for_its_parents(facts: Facts) -> Findings:
 
 @rule
 def a_merged_call_keeps_its_parents(facts: Facts) -> Findings:
-    """The run that gives a call its result gets that call's parents from `parents()`. (jobs/dependencies.md)"""
+    """The run that gives a call its result gets that call's parents from `parents()`. (jobs/timing.md)"""
     for job in facts.jobs:
         for doer in {answer.run.job: None for answer in job.answers if answer.run and not job.call.dedup_id}:
             if missed := [parent for parent in job.parents if parent not in doer.parents]:
@@ -344,7 +350,10 @@ def a_merged_call_keeps_its_parents(facts: Facts) -> Findings:
 
 @rule
 def a_duplicate_lives_as_long_as_its_original(facts: Facts) -> Findings:
-    """It is known to those who ask and to its children, but a search finds only recent ones. (jobs/duplicates.md)"""
+    """It is known to those who ask and to its children, but a search finds only recent ones.
+
+    (jobs/order-and-limits.md)
+    """
     for job in [job for job in facts.jobs if len(facts.stand_ins(job)) > 1]:
         purges_s = [purge.began_s for one in facts.stand_ins(job) for purge in one.operations_of("purge")]
         known_until_s = min([_work_ends_s(facts, job) + facts.settings.retention_s - facts.settings.skew_s, *purges_s])
@@ -376,7 +385,10 @@ def _work_ends_s(facts: Facts, job: Job) -> float:
 
 @rule
 def only_duplicates_are_dropped(facts: Facts) -> Findings:
-    """A job is a duplicate only by its unique key, or its deduplication id within the window. (jobs/duplicates.md)"""
+    """A job is a duplicate only by its unique key, or its deduplication id within the window.
+
+    (jobs/order-and-limits.md)
+    """
     for job in facts.jobs:
         for original in {answer.original: None for answer in job.answers if answer.state == "duplicate"}:
             others = facts.stand_ins(job)[1:]
@@ -386,7 +398,7 @@ def only_duplicates_are_dropped(facts: Facts) -> Findings:
 
 @rule
 def waiting_calls_are_merged(facts: Facts) -> Findings:
-    """A task has at most one job waiting for each unique key. (jobs/duplicates.md)"""
+    """A task has at most one job waiting for each unique key. (jobs/order-and-limits.md)"""
     if facts.settings.prefetch or not facts.history.reads_whole_backlog:
         return
     for first, second in combinations(facts.jobs, 2):
@@ -401,14 +413,14 @@ def waiting_calls_are_merged(facts: Facts) -> Findings:
 
 
 def _may_be_behind_a_child(facts: Facts, job: Job) -> bool:
-    """Key order could then keep it behind a job that waits for its duplicate. (reference/queues.md#conditions)"""
+    """Key order could then keep it behind a job that waits for its duplicate. (reference/jobs.md#conditions)"""
     earlier = [one for one in facts.jobs if one.call.queue == job.call.queue and one.place[0] == job.place[0]]
     return bool(job.call.key) and any(one.parents and one.place < job.place for one in earlier)
 
 
 @rule
 def repeated_requests_are_skipped(facts: Facts) -> Findings:
-    """A queue skips a job whose deduplication id repeats that of a job within the window. (jobs/duplicates.md)"""
+    """A queue skips a job whose deduplication id repeats that of a job within the window. (jobs/order-and-limits.md)"""
     for first, second in combinations(facts.jobs, 2):
         is_in_window = second.confirmed_s - first.sent_s < facts.settings.dedup_window_s - facts.settings.skew_s
         if facts.repeats(second, first) and is_in_window and first.runs and second.runs:
@@ -420,7 +432,7 @@ def repeated_requests_are_skipped(facts: Facts) -> Findings:
 
 @rule
 def every_job_ends(facts: Facts) -> Findings:
-    """Once the faults have stopped, every job is done or set aside. (guarantees.md, G10)"""
+    """Once the faults have stopped, every job is done or set aside. (reference/guarantees.md, G10)"""
     for job in facts.jobs:
         for answer in job.answers:
             if answer.asked_s >= facts.history.idle_s and answer.state in _UNFINISHED:
@@ -451,14 +463,14 @@ def _has_task(facts: Facts, worker: str, job: Job) -> bool:
 
 @rule
 def a_job_goes_only_to_workers_with_its_task(facts: Facts) -> Findings:
-    """It waits in the broker, and is not sent to the others. (reference/tasks.md#deployments)"""
+    """It waits in the broker, and is not sent to the others. (reference/jobs.md#deployments)"""
     for line in facts.history.misrouted:
         yield line, []
 
 
 @rule
 def a_wait_ends_with_its_job(facts: Facts) -> Findings:
-    """The broker answers as soon as the job has ended. (reference/tasks.md, reference/http.md)"""
+    """The broker answers as soon as the job has ended. (reference/jobs.md, reference/http.md)"""
     for job in facts.jobs:
         for answer in job.answers:
             has_own_failure = answer.state == "failed" and job.runs and not (job.call.unique or job.operations)
@@ -478,7 +490,7 @@ def a_wait_ends_with_its_job(facts: Facts) -> Findings:
 
 @rule
 def every_end_has_its_cause(facts: Facts) -> Findings:
-    """A job ends by its last attempt, by an operator, by its expiry, or as a parent did. (glossary.md)"""
+    """A job ends by its last attempt, by an operator, by its expiry, or as a parent did. (jobs/results.md)"""
     for job in facts.jobs:
         for answer in job.answers:
             if answer.state in ENDS and answer.answered_s < facts.earliest_s(job, answer.state, answer.asked_s):
@@ -491,7 +503,7 @@ def every_end_has_its_cause(facts: Facts) -> Findings:
 
 @rule
 def a_job_is_known_until_its_record_expires(facts: Facts) -> Findings:
-    """Only then, or after a purge, is it merely `finished` or unknown. (jobs/production.md, reference/queues.md)"""
+    """Only then, or after a purge, is it merely `finished` or unknown. (jobs/production.md, reference/jobs.md)"""
     for job in facts.jobs:
         purges_s = [purge.began_s for one in facts.stand_ins(job) for purge in one.operations_of("purge")]
         known_until_s = min([facts.forgotten_s(job), *purges_s])
@@ -514,7 +526,7 @@ def _may_have_ended_in_search(facts: Facts, job: Job, answer: Answer) -> bool:
 
 @rule
 def answers_agree(facts: Facts) -> Findings:
-    """Once anybody has seen a job end, everybody sees that end, until an operator changes it. (jobs/records.md)"""
+    """Once anybody has seen a job end, everybody sees that end, until an operator changes it. (jobs/results.md)"""
     for job in facts.jobs:
         changes = [one for other in facts.stand_ins(job) for one in other.operations]
         answers = [one for one in job.answers if one.state in (*ENDS, *_UNFINISHED)]
@@ -536,7 +548,7 @@ def answers_agree(facts: Facts) -> Findings:
 
 @rule
 def a_running_job_is_reported_as_running(facts: Facts) -> Findings:
-    """Unless it was cancelled meanwhile. (glossary.md)"""
+    """Unless it was cancelled meanwhile. (jobs/results.md)"""
     for run in facts.runs:
         for answer in run.job.answers:
             is_during_run = run.started_s < answer.asked_s and answer.answered_s < run.ended_s
@@ -547,7 +559,7 @@ def a_running_job_is_reported_as_running(facts: Facts) -> Findings:
 
 @rule
 def the_counts_agree(facts: Facts) -> Findings:
-    """A queue counts its failed jobs as dead. (glossary.md)"""
+    """A queue counts its failed jobs as dead. (jobs/results.md)"""
     for queue, count in facts.history.dead_counts.items():
         jobs = [job for job in facts.jobs if job.call.queue == queue]
         asked_s = facts.history.idle_s
@@ -568,7 +580,7 @@ def nothing_goes_unhandled(facts: Facts) -> Findings:
 
 @rule
 def every_event_is_delivered_in_order(facts: Facts) -> Findings:
-    """A reader skips nothing. A group may get events again after a change of its members. (guarantees.md)"""
+    """A reader skips nothing. A group may get events again after a change of its members. (reference/guarantees.md)"""
     history = facts.history
     for reader in READERS:
         deliveries = [one for one in history.deliveries if one.reader == reader]

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import groupby
 from math import inf
 
 import msgspec
@@ -101,10 +102,12 @@ class JobLinks:
         await self._use_link(group, timeout_s, partial(self._stream, run))
 
     def send_time_limits(self, group: str, limits: list[TimeLimit]) -> None:
-        """Send the limits of jobs that `ask` has just returned, without waiting for the answer."""
-        request = JobsRequest(group, [], None, time_limits=limits)
-        with suppress(ConnectionLost):  # then the broker does not keep their locks
-            self._keepers[limits[0].token].exchange(TAKE_JOBS, 0, encoded(request), self.attempt_s).cancel()
+        """Send the limits of jobs that `ask` has returned, without waiting for the answer."""
+        for link, own in groupby(limits, lambda limit: self._keepers.get(limit.token)):
+            request = JobsRequest(group, [], None, time_limits=list(own))
+            if link is not None:
+                with suppress(ConnectionLost):  # then the broker does not keep their locks
+                    link.exchange(TAKE_JOBS, 0, encoded(request), self.attempt_s).cancel()
 
     async def _use_link(self, group: str, timeout_s: float, use: UseLink) -> JobsResponse:
         self._retire_stale()

@@ -215,9 +215,11 @@ class KafkaSource:
     # -- outcomes, and the end ---------------------------------------------------------------------------------------
 
     def send_time_limits(self, attempts: list[Attempt]) -> None:
-        """Without a stream, the broker learns the limits from the next renewal."""
-        if self._stream is not None:
+        """They go to the connection that has brought the jobs. If that is lost, the next renewal has them."""
+        if self._stream is not None and self._stream.has_started:
             self._stream.send_time_limits(attempts)
+        else:
+            self.worker.links.send_time_limits(self.group, self.worker.state.time_limits(attempts))
 
     def stop(self) -> None:
         """Take no more jobs, and give back those that are on their way."""

@@ -23,7 +23,10 @@ DOCUMENTED = {
 """These are part of Python's public interface, despite their underscore."""
 
 ALLOWED = {
-    "api/waiting.py": ({"_log_destroy_pending"}, "asyncio would log a task that outlives its loop"),
+    "api/waiting.py": (
+        {"_log_destroy_pending", "_interrupt_count"},
+        "asyncio would log a task that outlives its loop, and only its runner tells Ctrl-C from a cancellation",
+    ),
     "api/session/process.py": ({"_inheriting"}, "nothing else tells that a child still imports the main module"),
     "api/worker/databases/django/__init__.py": (
         {"_TestState"},

@@ -55,7 +55,7 @@ task_context: ContextVar[TaskContext] = ContextVar("logmq.current_job")
 
 
 def current_job() -> CurrentJob:
-    """Return the job of the running task, for its `context`, `set_progress`, `is_cancelled` and `is_stopping`.
+    """Return the job of the running task, for its `attempt`, `set_progress`, `is_cancelled` and `is_stopping`.
 
     `done`, `retry`, `reject`, `snooze` and `release` take effect when they are called. An async task can also await
     them, to wait until the broker has stored the outcome.

@@ -4,7 +4,6 @@ outbox.py        `Outbox`, and its relay
 deferred.py      inserts on an `AsyncConnection` without being awaited
 table.py         the table, and the relay's statements
 connection.py    the connection on which they run
-forks.py         keeps a forked process from using its parent's connections
 hidden.py        in tests, the rows that the relay's connection cannot see
 """
 

@@ -18,10 +18,10 @@ from logmq.api.task_queue.enqueueing import BoundTask, checked_calls, enqueueing
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
 from logmq.api.task_queue.outboxes import ClientRelay, NewRow, SendArguments, event_row, job_row
 from logmq.api.task_queue.task import AsyncTask, Task
+from logmq.api.worker.databases.engines import replace_pool_after_fork
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import RequestError
 from logmq.sqlalchemy.deferred import insert_before_commit
-from logmq.sqlalchemy.forks import replace_pool_after_fork
 from logmq.sqlalchemy.hidden import HiddenRows
 from logmq.sqlalchemy.table import OutboxTable, define_table, find_message
 from logmq.values.arguments import check_seconds, checked

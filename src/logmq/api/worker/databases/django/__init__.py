@@ -14,6 +14,7 @@ from functools import cache
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from logmq.api.worker.databases import engines
 from logmq.runtime.threads import shared_property
 from logmq.values.pickles import pickled_in
 
@@ -101,7 +102,7 @@ def after_fork() -> None:
 
 
 class ChildSetUp(NamedTuple):
-    """Sets Django up in a child that is not forked from the worker.
+    """Sets Django up in a child that is not forked from the worker, and keeps it off a fork server's connections.
 
     That happens when it is unpickled. It has to come before the handler, whose module may import models.
     """
@@ -110,6 +111,8 @@ class ChildSetUp(NamedTuple):
     has_fork_server: bool
 
     def __reduce__(self) -> tuple[Any, ...]:
+        if not is_set_up():
+            return _set_up_child, (None, self.has_fork_server, None)
         settings_module = sys.modules["django.conf"].settings.SETTINGS_MODULE
         return _set_up_child, (self.load_program, self.has_fork_server, settings_module)
 
@@ -118,6 +121,7 @@ class ChildSetUp(NamedTuple):
 def _set_up_child(load_program: Callable[[], object] | None, is_forked: bool, settings_module: str | None) -> None:
     if is_forked:  # the fork server may have loaded the program
         after_fork()
+        engines.abandon_inherited(has_fork_server=True)
     if load_program is not None:
         load_program()
     if settings_module is not None and not is_set_up():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import (
     AbstractAsyncContextManager,
     ExitStack,
@@ -47,6 +47,7 @@ class ThreadConnections:
         self._idle: dict[threading.Thread, list[Any]] = {}
         """The database connections of the threads that are between two jobs."""
         self._own = _ThreadState()
+        self._shared_check: Future[None] | None = None
 
     @contextmanager
     def job(self) -> Iterator[None]:
@@ -56,6 +57,7 @@ class ThreadConnections:
         own = self._own
         db.reset_queries()
         _close_old(own.set_up)
+        self._request_shared_check()
         for alias, cache in own.caches.items():
             caches[alias] = cache
         try:
@@ -65,6 +67,16 @@ class ThreadConnections:
             _close_old(own.set_up)
             self._idle[thread] = db.connections.all(initialized_only=True)
             close_caches()
+
+    def _request_shared_check(self) -> None:
+        """Within `asyncio.run`, a blocking job's queries run on the same thread as those of async jobs."""
+        executor = SyncToAsync.single_thread_executor
+        if not getattr(executor, "_threads", True):  # the program has never used it
+            return
+        check = self._shared_check
+        if check is None or check.running() or check.done():
+            with suppress(RuntimeError):  # the main thread has ended, and that thread with it
+                self._shared_check = executor.submit(_check_shared_thread)
 
     def close(self) -> None:
         """With CONN_MAX_AGE they would outlive their threads, and a test's database could not be dropped."""

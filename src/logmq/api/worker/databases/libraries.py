@@ -1,0 +1,132 @@
+"""Wraps the methods in which database libraries wait for a query, so that each call in a job is a `Query`.
+
+psycopg 3 waits in a single method, whoever uses it. psycopg2 is written in C, and MySQL needs the settings for a second
+connection, so their queries are seen in Django and SQLAlchemy. The async drivers for PostgreSQL need no help: they
+cancel a query when its task is cancelled.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+from collections.abc import Callable, Iterator
+from functools import partial, wraps
+from typing import Any, NamedTuple
+
+from logmq.api.worker.databases.queries import Query, current_caller
+from logmq.api.worker.databases.servers import Cancellable, MySQL, Psycopg, Psycopg2
+
+PACKAGES = ("django", "psycopg", "psycopg2", "sqlalchemy")
+"""While none of these is in `imported`, jobs need no attention."""
+imported = sys.modules.keys()
+
+_PQTRANS_ACTIVE = 1
+
+
+def _of_psycopg(connection: Any, *_: object, **__: object) -> Cancellable:
+    """The caller has the connection's lock, so the query is its own even if threads share the connection."""
+    return Psycopg(connection)
+
+
+def _of_django(cursor: Any, sql: object, *_: object, **__: object) -> Cancellable | None:
+    _watch_driver()
+    database = cursor.db
+    connection = database.connection
+    if database.allow_thread_sharing:  # it may be running another thread's query
+        return None
+    if database.vendor == "mysql":
+        return MySQL(connection, connection.thread_id(), str(sql), partial(_connect_like_django, database))
+    return Psycopg2(connection) if database.Database.__name__ == "psycopg2" else None
+
+
+def _connect_like_django(database: Any) -> Any:
+    return database.get_new_connection(database.get_connection_params())
+
+
+def _of_sqlalchemy(dialect: Any, cursor: Any, statement: str, *rest: Any, context: Any = None) -> Cancellable | None:
+    if dialect.driver not in ("psycopg2", "pymysql", "mysqldb"):
+        return None
+    pool = (context or rest[-1]).root_connection.engine.pool
+    if isinstance(pool, sys.modules["sqlalchemy.pool"].StaticPool):  # it may be running another thread's query
+        return None
+    connection = cursor.connection
+    if dialect.driver == "psycopg2":
+        return Psycopg2(connection)
+    return MySQL(connection, connection.thread_id(), statement, partial(_connect_beside, pool))
+
+
+def _connect_beside(pool: Any) -> Any:
+    """The pool itself may be exhausted."""
+    connection = pool.recreate().connect()
+    connection.detach()
+    return connection
+
+
+def _watch_driver(*_: object, **__: object) -> None:
+    """Django and SQLAlchemy import a driver when they first need it, which may be in a job."""
+    watch_imported()
+
+
+class _Methods(NamedTuple):
+    class_name: str
+    names: tuple[str, ...]
+    connection_of: Callable[..., Cancellable | None]
+    """It gets the arguments of a call."""
+
+
+_EXECUTE = ("do_execute", "do_execute_no_params", "do_executemany")
+_unwatched = {
+    "psycopg": _Methods("Connection", ("wait",), _of_psycopg),
+    "django.db.backends.utils": _Methods("CursorWrapper", ("execute", "executemany"), _of_django),
+    "sqlalchemy.engine": _Methods("Engine", ("raw_connection",), _watch_driver),
+    "sqlalchemy.dialects.postgresql.psycopg2": _Methods("PGDialect_psycopg2", _EXECUTE, _of_sqlalchemy),
+    "sqlalchemy.dialects.mysql.mysqldb": _Methods("MySQLDialect_mysqldb", _EXECUTE, _of_sqlalchemy),
+}
+"""By module."""
+_MODULES = tuple(_unwatched)
+
+
+def watch_imported() -> None:
+    """Wrap the methods of the libraries that the program has imported since the last call. Thread-safe."""
+    for module in _MODULES:
+        if module not in sys.modules or (methods := _unwatched.get(module)) is None:
+            continue
+        owner = getattr(sys.modules[module], methods.class_name, None)  # another thread may still be importing it
+        if owner is not None and _unwatched.pop(module, None) is not None:
+            for name in methods.names:
+                setattr(owner, name, _watched(getattr(owner, name), methods.connection_of))
+
+
+def _watched(method: Callable[..., object], connection_of: Callable[..., Cancellable | None]) -> Callable[..., object]:
+    @wraps(method)
+    def call(*arguments: object, **keywords: object) -> object:
+        caller = current_caller()
+        try:
+            connection = None if caller is None else connection_of(*arguments, **keywords)
+        except Exception:  # a closed connection, or another project's backend
+            connection = None
+        if caller is None or connection is None:
+            return method(*arguments, **keywords)
+        with Query(caller, connection):
+            return method(*arguments, **keywords)
+
+    return call
+
+
+def busy_connections() -> Iterator[Cancellable]:
+    """The connections to PostgreSQL that are running a query. `gc.freeze` hides those that a child has inherited."""
+    yield from map(Psycopg, _busy("psycopg", "Connection"))
+    yield from map(Psycopg2, _busy("psycopg2.extensions", "connection"))
+
+
+def unwatched_connections() -> Iterator[Cancellable]:
+    """Those of psycopg 3, if only the running job has imported it."""
+    if "psycopg" in _unwatched:
+        yield from map(Psycopg, _busy("psycopg", "Connection"))
+
+
+def _busy(module: str, class_name: str) -> list[Any]:
+    if (kind := getattr(sys.modules.get(module), class_name, None)) is None:
+        return []
+    connections = [one for one in gc.get_objects() if issubclass(type(one), kind)]
+    return [one for one in connections if one.info.transaction_status == _PQTRANS_ACTIVE]

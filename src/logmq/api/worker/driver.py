@@ -16,7 +16,7 @@ from logmq.api.jobs.handles import log_failure
 from logmq.api.jobs.observing import job_scope
 from logmq.api.jobs.reasons import reason_text
 from logmq.api.waiting import Changes
-from logmq.api.worker import commands
+from logmq.api.worker import commands, databases
 from logmq.api.worker.machine import Machine, Phase
 from logmq.api.worker.options import WorkOptions
 from logmq.api.worker.runner import InterruptHooks, reporting
@@ -310,12 +310,16 @@ class Driver(Generic[S]):
                 _log.info("%s was cancelled, and is asked to stop", attempt)
         if interruption.error is not None and self._options.on_interrupted is not None:
             self._options.on_interrupted(attempt, interruption.error)
+        if interruption.error is not None and attempt.ack is None:  # a job with an outcome may never run again
+            databases.cancel_queries(attempt)
         self.slots.interrupt(attempt, interruption)
 
     def _abandon(self, attempt: Attempt, duration_s: float, failure: str | None) -> None:
         error = None
         if failure is None:
             attempt.give_up(Outcome.RETURN, None, "", "its worker has stopped")
+            if attempt.given_up_because:
+                databases.cancel_queries(attempt)
         else:
             error = with_stack(TimeoutError(f"the job {failure}"), self.slots.stack(attempt))
             attempt.give_up(Outcome.RETRY, None, reason_text(error), f"it had {failure}")

@@ -19,7 +19,7 @@ from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import HeldJob, JobHandle, log_failure
 from logmq.api.jobs.reasons import printable, reason_text
-from logmq.api.worker.databases import django
+from logmq.api.worker import databases
 from logmq.api.worker.exits import is_from_signal_handler
 from logmq.api.worker.options import WorkOptions, WrongHandler, wrong_handler
 from logmq.api.worker.signals import is_due_to_signal
@@ -218,16 +218,16 @@ def reporting() -> Iterator[None]:
 # -- the call itself ---------------------------------------------------------------------------------------------------
 
 
-def call_handler(handler: Callable[[J], object], threads: django.JobThreads, job: J) -> None:
+def call_handler(handler: Callable[[J], object], threads: databases.JobThreads, job: J) -> None:
     """Run a job with a blocking handler. Raises: what it raises; WrongHandler."""
-    with observing.running(job), threads.job():
+    with observing.running(job), databases.blocking_job(job._attempt, threads):
         result_of(handler, job)
 
 
 async def await_handler(handler: Callable[[J], Awaitable[object]], job: J) -> None:
     """Run a job with an asynchronous handler. Raises: what it raises; WrongHandler."""
     with observing.running(job):
-        async with django.async_job():
+        async with databases.async_job(job._attempt):
             await awaitable_of(handler, job)
 
 

@@ -15,6 +15,7 @@ from asgiref.sync import async_to_sync
 
 from logmq.api.jobs import observing
 from logmq.api.jobs.handles import HeldJob
+from logmq.api.worker import databases
 from logmq.api.worker.runner import JobInterrupted, Reaction, host_of
 from logmq.api.worker.shared_loop.loops import Caller, Router
 from logmq.api.worker.stacks import Stack, task_stack, thread_stack, with_stack
@@ -115,6 +116,7 @@ class SharedLoopCall:
 
     async def _await(self, function: Callable[[], Awaitable[T]]) -> T:
         self._on_loop = _CallSite.here()
+        databases.watch_running_loop()
         self._task = cast("asyncio.Task[Any]", asyncio.current_task())
         if self._is_over or self._attempt.is_unwanted:  # as when another job has blocked the loop until now
             raise asyncio.CancelledError

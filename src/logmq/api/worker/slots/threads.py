@@ -19,9 +19,9 @@ from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.blocking import Job
 from logmq.api.session.runner import SessionThread
 from logmq.api.waiting import Changes
+from logmq.api.worker import databases
 from logmq.api.worker.commands import JOB_CANCELLED, Interruption
 from logmq.api.worker.contexts import JobContexts, Variables, living
-from logmq.api.worker.databases import django
 from logmq.api.worker.options import WorkOptions
 from logmq.api.worker.rules import JobRules
 from logmq.api.worker.runner import Runner, call_handler
@@ -44,7 +44,7 @@ class ThreadSlots(SupervisedSlots):
         self._client = client
         self._owner = owner
         self._runner = Runner.in_worker(owner, options)
-        self._django = django.JobThreads()
+        self._django = databases.JobThreads()
         self._call_handler = partial(call_handler, handler, self._django)
         self._variables: Variables = {}
         """Those that the program's set-up has set."""

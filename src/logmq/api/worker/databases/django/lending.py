@@ -13,7 +13,7 @@ from typing import Any
 
 from django import db
 
-_PATIENCE_S = 1.0
+_BORROW_TIMEOUT_S = 1.0
 """A job waits so long for the connections. Only a job that has exceeded its time limit keeps them for longer."""
 
 
@@ -26,10 +26,10 @@ class Loan:
         self._lock = threading.RLock()
 
     @contextmanager
-    def borrowed(self, patience_s: float = -1) -> Iterator[None]:
+    def borrowed(self, timeout_s: float = -1) -> Iterator[None]:
         """Within this block, they are this thread's connections."""
         with ExitStack() as stack:
-            if self._lock.acquire(timeout=patience_s):
+            if self._lock.acquire(timeout=timeout_s):
                 stack.callback(self._lock.release)
             for connection in list(self.connections.values()):
                 stack.enter_context(using(connection))
@@ -38,7 +38,7 @@ class Loan:
     @contextmanager
     def job(self) -> Iterator[None]:
         """A block for a job. Its `on_commit` callbacks run at the end, and its errors spare the test's transaction."""
-        with self.borrowed(_PATIENCE_S), ExitStack() as stack:
+        with self.borrowed(_BORROW_TIMEOUT_S), ExitStack() as stack:
             for connection in list(self.connections.values()):
                 stack.enter_context(_committing(connection))
                 stack.enter_context(_recovering(connection))

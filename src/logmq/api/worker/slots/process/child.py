@@ -24,8 +24,8 @@ from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.blocking import Job
 from logmq.api.jobs.handles import JobHandle
 from logmq.api.jobs.reasons import printable
+from logmq.api.worker import databases
 from logmq.api.worker.contexts import JobContexts, Kept, Lifespan, LifespanTask, Variables, adopt_variables, living
-from logmq.api.worker.databases import django
 from logmq.api.worker.options import ProcessLimits
 from logmq.api.worker.rules import JobRules
 from logmq.api.worker.runner import (
@@ -174,7 +174,7 @@ class Child(JobHandle):
     def __init__(self, plan: ChildPlan, ends: ChildEnds) -> None:
         self.raise_errors = plan.raise_errors
         self.host = self
-        self.interrupts = Interrupts(ends.pipes)
+        self.interrupts = Interrupts(ends.pipes, lambda: self._current)
         self._plan = plan
         codecs = {topic: ValueCodec(topic, kind, int) for topic, kind in plan.value_types.items()}
         self._runner = Runner(self, codecs, ends_worker=lambda _: False, raise_errors=plan.raise_errors)
@@ -191,7 +191,7 @@ class Child(JobHandle):
         self._sending = threading.RLock()
         self._asyncio = asyncio.Runner()
         """All asynchronous jobs share its event loop, so that they can share connections."""
-        self._call_blocking = partial(call_handler, self._call_handler, django.JobThreads())
+        self._call_blocking = partial(call_handler, self._call_handler, databases.JobThreads())
         self._memory = None
         if (size_max := plan.limits.memory_size_max) is not None:
             self._memory = OwnMemory(size_max, is_forked=plan.start_method != "spawn")
@@ -217,8 +217,8 @@ class Child(JobHandle):
     def _set_up(self, stack: ExitStack) -> Variables:
         plan = self._plan
         if plan.start_method == "fork":
-            django.after_fork()
-        stack.callback(django.end_thread)
+            databases.after_fork()
+        stack.callback(databases.end_thread)
         if plan.prepare is not None:
             plan.prepare()
         if plan.start_method == "fork":

@@ -19,13 +19,18 @@ from multiprocessing import Pipe
 from types import FrameType
 from typing import Any, NamedTuple
 
-from logmq.api.worker.commands import Interruption
+from logmq.api.worker.commands import WORKER_STOPS, Interruption
+from logmq.api.worker.databases import ChildQueries
 from logmq.api.worker.runner import JobInterrupted, Reaction
 from logmq.api.worker.slots.process import buffers
 from logmq.api.worker.stacks import Stack, stack_between, with_stack
 from logmq.runtime.threads import unpatched
 from logmq.values.pickles import pickled_in
 
+CLEAN_UP_S = 3.0
+"""How long an interrupted job has to end before it is killed."""
+RELEASE_S = 1.0
+"""The same after the grace period, which leaves little time until the worker itself is killed."""
 _READ_SIZE_MAX = 65536
 
 
@@ -70,12 +75,13 @@ def last_stack(pipes: Pipes) -> str:
 class Interrupts:
     """The child's side. Jobs run on the main thread."""
 
-    def __init__(self, pipes: Pipes) -> None:
+    def __init__(self, pipes: Pipes, running_attempt: Callable[[], object]) -> None:
         self.received: Interruption | None = None
         """A child runs no more jobs after this."""
         self.react: Callable[[Stack], Reaction] | None = None
         """An asynchronous job sets this. It is called with the main thread's stack, in a signal handler."""
         self._pipes = pipes
+        self._queries = ChildQueries(running_attempt, pipes.reason, RELEASE_S)
         self._caller: FrameType | None = None
         """The frame that has called the running job."""
         self._main_thread_id = unpatched("get_ident")()
@@ -95,6 +101,7 @@ class Interrupts:
         self.react = None
         if self.received is not None:  # the signal has overtaken the job
             raise self.failure()
+        self._queries.before_job()
         self._caller = sys._getframe(1)
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
@@ -132,6 +139,8 @@ class Interrupts:
             return
         self.received = received
         unpatched("start_new_thread")(buffers.flush_all, ())  # the job may go on, and be killed
+        is_stopping = received == WORKER_STOPS
+        self._queries.interrupt(RELEASE_S if is_stopping else CLEAN_UP_S)
         if self._caller is None:
             return
 

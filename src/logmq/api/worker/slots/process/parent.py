@@ -36,6 +36,7 @@ from logmq.api.worker.signals import STOPPED_CODES
 from logmq.api.worker.slots.contract import SlotOwner, SupervisedSlots
 from logmq.api.worker.slots.process import buffers
 from logmq.api.worker.slots.process.child import ChildPlan
+from logmq.api.worker.slots.process.interrupts import CLEAN_UP_S, RELEASE_S
 from logmq.api.worker.slots.process.messages import (
     READS_TUPLES,
     SIZE,
@@ -69,10 +70,6 @@ _CHECK_S = 0.5
 _ENDING_CHECK_S = 0.005
 _EXIT_S = 10.0
 """How long a child has for its tear-down and its exit handlers, or to flush after a failed job, before it is killed."""
-_CLEAN_UP_S = 3.0
-"""How long an interrupted job has to end before it is killed."""
-_RELEASE_S = 1.0
-"""The same after the grace period, which leaves little time until the worker itself is killed."""
 _UNKILLABLE_S = 30.0
 """After this, an interrupted job is retried although its process still exists, as it may on a hung file system."""
 
@@ -178,7 +175,7 @@ class ProcessSlots(SupervisedSlots):
     """One child for each slot. The driver is on the event loop of `client`."""
 
     clean_up_s = _UNKILLABLE_S
-    release_s = _RELEASE_S
+    release_s = RELEASE_S
 
     def __init__(
         self,
@@ -460,7 +457,7 @@ class ProcessSlots(SupervisedSlots):
         child = self._busy.get(attempt)
         if child is not None and child.interruption is None and child.kill_at_s == inf:
             child.interruption = interruption
-            clean_up_s = _RELEASE_S if interruption is WORKER_STOPS else _CLEAN_UP_S
+            clean_up_s = RELEASE_S if interruption is WORKER_STOPS else CLEAN_UP_S
             self._expect_end(child, clean_up_s if child.process.interrupt(interruption) else 0)
 
     def abandon(self, attempt: Attempt) -> None:
@@ -539,7 +536,7 @@ class ProcessSlots(SupervisedSlots):
             self._report(attempt, ended.failure.error())
         if child.interruption is not None:
             child.has_job_ended = True
-            child.kill_at_s = monotonic() + _CLEAN_UP_S  # for its tear-down
+            child.kill_at_s = monotonic() + CLEAN_UP_S  # for its tear-down
             return
         child.ready_by_s = monotonic() + _EXIT_S
         child.process.end_job()

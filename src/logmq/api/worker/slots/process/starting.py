@@ -15,6 +15,7 @@ from functools import partial
 from multiprocessing.process import BaseProcess
 from typing import Any, Protocol, cast
 
+from logmq.api.worker import databases
 from logmq.api.worker.commands import Interruption
 from logmq.api.worker.databases import django
 from logmq.api.worker.slots.process import forks, interrupts, orphans
@@ -159,7 +160,7 @@ class Starter:
         self._plan = plan
         self._template = None
         if plan.start_method == "fork":
-            django.before_fork()
+            databases.before_fork()
             self._template = Template(plan)
         self._guard = None
         if sys.executable and not getattr(sys, "frozen", False):  # otherwise there is no interpreter to run it
@@ -204,7 +205,7 @@ class Starter:
         if self._template is not None:
             return self._template.start(ends, check_wait)
         target: Callable[[ChildPlan, ChildEnds], None] = main
-        if django.is_set_up():
+        if django.is_set_up() or self._plan.start_method == "forkserver":
             set_up = django.ChildSetUp(self._plan.load_program, self._plan.start_method == "forkserver")
             target = partial(_main_after, set_up)
         process = multiprocessing.Process(target=target, args=(self._plan, ends), name=PROCESS_NAME)

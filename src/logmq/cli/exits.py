@@ -91,11 +91,12 @@ def _explain_client_error(error: Exception) -> tuple[ExitCode, str] | None:
         ServerError,
         TimedOut,
         Unreachable,
+        start_hint,
     )
 
     match error:
         case CannotConnect():
-            hint = "" if isinstance(error, Unreachable) else "; is it running? start it with: logmq serve"
+            hint = "" if isinstance(error, Unreachable) else start_hint(error)
             return ExitCode.UNREACHABLE, f"{error}{hint}; {_ADDRESS_HINT}"
         case ConnectionLost() | TimedOut():
             return ExitCode.UNREACHABLE, str(error)

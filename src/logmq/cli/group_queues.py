@@ -189,8 +189,8 @@ def jobs(
 def job(name: str, topic: str, id: str, history: bool, server: Address, output: OutputFormat) -> None:
     """Show a job's state, progress, result and error.
 
-    A job is finished if it was done, cancelled, skipped as a duplicate or discarded. For a task, GROUP is tasks, and
-    TOPIC can be the name of its queue:
+    A job is finished if it was done, cancelled, skipped as a duplicate or discarded. For a task, GROUP is the name of
+    its application, tasks by default, and TOPIC can be the name of its queue:
 
     \b
         logmq group job tasks default 0-17

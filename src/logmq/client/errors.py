@@ -21,6 +21,7 @@ A `ServerError` is also an instance of the broker's class for its code, so `exce
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from functools import cache
@@ -87,6 +88,14 @@ class CannotConnect(ClientError):
         super().__init__(f"cannot reach a broker at {server}: {reason}")
         self.server = server
         self.reason = reason
+
+
+def start_hint(error: CannotConnect) -> str:
+    """Advice to append to its message, unless a broker has answered with a certificate that was not accepted."""
+    ssl = sys.modules.get("ssl")
+    if ssl is not None and isinstance(error.__cause__, ssl.SSLCertVerificationError):
+        return ""
+    return "; is it running? start it with: logmq serve"
 
 
 class ConnectionLost(ClientError):

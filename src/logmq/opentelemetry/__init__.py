@@ -1,4 +1,4 @@
-"""Tracing with OpenTelemetry, which needs the extra `opentelemetry`. docs/reference/python.md lists the spans.
+"""Tracing with OpenTelemetry, which needs the extra `opentelemetry`. See docs/integrations/opentelemetry.md.
 
 instrumentor.py  `LogMQInstrumentor`: turns it on and off
 hooks.py         where spans begin and end; `logmq.api.hooks` calls these

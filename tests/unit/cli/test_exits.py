@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import signal
+import ssl
 import subprocess
 import sys
 from pathlib import Path
@@ -150,3 +151,9 @@ def test_the_page_lists_every_code() -> None:
     section = DOCS.read_text().split("\n## Exit codes\n")[1].split("\n## ")[0]
     listed = [int(code) for code in re.findall(r"^\| (\d+) \|", section, re.M)]
     assert listed == [code.value for code in ExitCode]
+
+
+def test_a_wrong_certificate_does_not_suggest_starting_a_broker() -> None:
+    error = client_errors.CannotConnect("mq:8080", "its certificate is for another name")
+    error.__cause__ = ssl.SSLCertVerificationError()
+    assert "logmq serve" not in explain(error)[1]

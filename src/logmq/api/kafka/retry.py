@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from math import inf
 from typing import TypeVar
 
-from logmq.client.errors import CannotConnect, ConnectionLost, OutcomeUnknown, TimedOut, Unreachable
+from logmq.client.errors import CannotConnect, ConnectionLost, OutcomeUnknown, TimedOut, Unreachable, start_hint
 from logmq.client.tls import TlsFileUnusable
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, RetriableError, Unavailable
@@ -55,7 +55,7 @@ def full_attempt_s(timeout_s: float) -> float:
 
 def _with_hint(error: LogMQError) -> str:
     if isinstance(error, CannotConnect):
-        return f"{error}; is it running? start it with: logmq serve"
+        return f"{error}{start_hint(error)}"
     return str(error)
 
 

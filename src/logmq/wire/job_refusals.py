@@ -10,10 +10,12 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterable
-from typing import Annotated, Any
+from typing import Annotated, Any, Generic, TypeVar
 
 import msgspec
 from msgspec import Meta, Struct
+
+T = TypeVar("T")
 
 WAITED = "logmq-waited-ms"
 _SHAPE_LENGTH = 32
@@ -31,16 +33,26 @@ class Refusal(Struct, frozen=True):
     """Whether it cannot run any call of that shape. Otherwise the values of the arguments are what does not fit."""
 
 
-class _Call(Struct):
+class _Call(Struct, Generic[T]):
     task: str
-    args: list[Any] = []
-    kwargs: dict[str, Any] = {}
+    args: list[T] = []
+    kwargs: dict[str, T] = {}
+
+
+_WITHOUT_VALUES = msgspec.json.Decoder(_Call[msgspec.Raw])
+
+
+def _call_in(value: bytes) -> _Call[Any]:
+    try:
+        return _WITHOUT_VALUES.decode(value)
+    except msgspec.DecodeError:
+        return msgspec.convert(json.loads(value), _Call)  # Django allows NaN
 
 
 def shape_of(value: bytes | None) -> str:
     """A hash of a call's task, its number of positional arguments and the names of the others; empty if it is none."""
     try:
-        call = msgspec.convert(json.loads(value or b"null"), _Call)  # Django allows NaN
+        call = _call_in(value or b"null")
     except (ValueError, msgspec.ValidationError, RecursionError):
         return ""
     shape = ascii((call.task, len(call.args), sorted(call.kwargs)))

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from typing import Literal
 
 import pytest
 from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
 
+import logmq
 from logmq.api.task_queue import running
 from logmq.broker.queues.core import acknowledgements, refusals
 
@@ -115,6 +117,33 @@ async def test_a_value_that_no_worker_takes_does_not_hold_up_the_others(simulati
     app.start(app.new)
     await asyncio.sleep(10)
     assert sorted(app.started) == list(range(COUNT))
+
+
+@on_one_broker
+async def test_a_value_that_fits_later_gets_its_turn_behind_many_that_never_do(simulation: Simulation) -> None:
+    """Its task does not see the header with which the broker says how long it has waited."""
+    mq, known = simulation.client(), set()
+
+    @dataclass
+    class Customer:
+        number: int
+
+        def __post_init__(self):
+            if self.number not in known:
+                raise ValueError("unknown customer")
+
+    async def greet(customer):
+        return list(logmq.current_job().headers)
+
+    greet.__annotations__["customer"] = Customer
+    mq.task(name="greet")(greet)
+    remote = simulation.client().remote_task("greet")
+    jobs = [await remote.enqueue({"number": number}) for number in range(150)]
+    working = asyncio.create_task(simulation.work(mq))
+    await asyncio.sleep(4)
+    known.add(149)
+    assert await jobs[-1].result(timeout=62) == []
+    working.cancel()
 
 
 @on_both_engines

@@ -252,11 +252,11 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         if not self._attempt.result_size_max:
             raise too_old(action)
 
-    def _snooze(self, delay: Duration, wait: bool, reason: str = "") -> bool:
-        """As `_decide`. An older broker would ignore the delay. `reason` becomes the job's `snooze_reason`."""
+    def _snooze(self, delay: Duration, wait: bool) -> bool:
+        """As `_decide`. An older broker would ignore the delay."""
         duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
         self._check_broker("snooze a job")
-        return self._decide(Outcome.RETURN, wait, delay, reason)
+        return self._decide(Outcome.RETURN, wait, delay)
 
     def __repr__(self) -> str:
         facts = f"topic={self.topic!r}, id={self.id!r}, attempt={self.attempt}, key={self.key!r}"

@@ -26,7 +26,7 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import MessageTooLarge
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_DEPLOYMENT_WAIT_S
 from logmq.values.arguments import check_seconds
-from logmq.wire.job_refusals import waited_s_in
+from logmq.wire.job_refusals import WAITED, waited_s_in
 from logmq.wire.job_state import missing_task
 from logmq.wire.jobs import Outcome
 from logmq.wire.retries import RetryPolicy
@@ -119,6 +119,8 @@ class TaskRunner:
         except TypeError as error:
             self._leave_to_other_workers(job, str(error), covers_shape=not task._signature.takes_shape_of(call))
             return _nothing() if task._options.rules.is_async else None
+        if job.raw_headers and job.raw_headers[-1][0] == WAITED:  # the task may pass its headers on
+            job.raw_headers = job.raw_headers[:-1]
         return self._call(job, task, args, kwargs)
 
     def _handle_event(self, job: AnyJob, handler: EventHandler) -> Awaitable[None] | None:

@@ -49,6 +49,7 @@ def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes
         if ack.outcome is Outcome.DONE:
             outcomes.done(lock, offsets, results)
         elif ack.outcome is Outcome.RETRY:
+            _note_refusal(queue, ack)
             now_ms = queue.context.clock.now_ms()
             outcomes.retry(lock, offsets, ack.reason or "released by the worker", ack.duration_ms, now_ms)
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)  # see `release_worker`
@@ -65,9 +66,11 @@ def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes
 
 
 def _note_refusal(queue: Queue, ack: Ack) -> None:
-    """A worker may snooze a job because its code cannot run it."""
+    """A worker may snooze a job because its code cannot run it. One that fails or snoozes itself has found its code."""
     if ack.json and ack.duration_ms and (refusal := refusal_in(ack.json)):
         queue.parking.refusals.add(JobId(ack.partition, ack.offsets[0]), refusal, ack.duration_ms, ack.reason)
+    elif queue.parking.refusals.is_in_use and (ack.outcome is Outcome.RETRY or (ack.duration_ms and not ack.reason)):
+        queue.parking.refusals.forget(ack.partition, ack.offsets)
 
 
 def _note_starts(lock: Lock, ack: Ack, now_ms: int) -> None:

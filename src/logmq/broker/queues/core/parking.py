@@ -12,6 +12,7 @@ and keeps its place, its priority and its keys. Parking is not stored: a queue t
 from __future__ import annotations
 
 from collections.abc import Iterator
+from math import ceil
 from typing import TypeAlias
 
 from logmq.broker.queues.core.chains import Chains
@@ -27,6 +28,11 @@ from logmq.wire.jobs import JobId, WorkerProfile
 JobsByKey: TypeAlias = dict[ParkingKey, list[int]]
 """Ascending offsets in one partition."""
 
+_CALLS_PER_ROUND = 60
+_OFFERED_USUAL_MAX = 20
+_OFFERED_MAX = 500
+_GROWTH = 8
+
 
 class Parking:
     """Moves the jobs of a queue between `ready` and `parked`. Not thread-safe."""
@@ -37,6 +43,9 @@ class Parking:
         self._state = state
         self._chains = chains
         self.refusals = refusals
+        self._offered: list[JobId] = []
+        self._pause_count = 0
+        """For how many calls `offer_again` pauses after the jobs that it has offered were taken."""
 
     def can_run(self, profile: WorkerProfile, index: int, key: ParkingKey) -> bool:
         """Whether a worker may be sent the jobs of a partition that have this key."""
@@ -60,7 +69,7 @@ class Parking:
                 continue
             if key in unfit or key in parked:
                 unfit.setdefault(key, []).append(offset)
-            elif room > 0:
+            elif room > (PARKED_TASKS_MAX // 2 if key.refused_by else 0):  # several workers make many such keys
                 unfit[key] = [offset]
                 room -= 1
         return unfit
@@ -89,6 +98,28 @@ class Parking:
         for index, jobs in list(self._state.partitions.items()) if self.is_in_use else ():
             for key, parked in list(jobs.parked.items()):
                 yield index, key, parked
+
+    def offer_again(self) -> None:
+        """Give some of the jobs whose values were refused another turn. Call it every second or so.
+
+        Each gets one about once a minute, unless they are very many. They take at most half of the workers' time.
+        """
+        partitions = self._state.partitions
+        waiting = list(filter(self.refusals.is_waiting, self._offered))
+        if any(partitions[id.partition].ready.get(id.offset) for id in waiting):
+            self._pause_count = min(self._pause_count + 1, _CALLS_PER_ROUND)
+            return
+        if self._pause_count:
+            self._pause_count -= 1
+            return
+
+        # If the last ones have run or failed, the next ones probably will too.
+        ended_count = len(self._offered) - len(waiting)
+        usual_count = min(ceil(self.refusals.value_count / _CALLS_PER_ROUND), _OFFERED_USUAL_MAX)
+        self._offered = self.refusals.expire_values(min(usual_count + _GROWTH * ended_count, _OFFERED_MAX))
+        for id in self._offered:
+            if (key := self.find(id)) is not None:
+                partitions[id.partition].unpark_one(key, id.offset)
 
     def tidy(self) -> None:
         """Drop the empty lists, and the refusals that have expired."""

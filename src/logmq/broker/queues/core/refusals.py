@@ -1,13 +1,13 @@
 """Remembers which jobs the workers of a queue have said that they cannot run, so that parking.py can park them.
 
 A refusal expires, since a worker's children may import newer code, and an import or a validator may fail only for a
-while. The worker then gets the first of the parked jobs, and either runs it, refuses it again, or fails it because it
+while. The worker then gets one of the parked jobs, and either runs it, refuses it again, or fails it because it
 has waited for too long. Nothing here is stored. Forgetting it costs some deliveries, and lets jobs wait longer.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import OrderedDict, defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
@@ -22,9 +22,6 @@ from logmq.records.records import encode
 from logmq.runtime.clock import Clock
 from logmq.wire.job_refusals import WAITED, Refusal, shape_of
 from logmq.wire.jobs import JobId, records_of
-
-_VALUES_REFUSED_MS = 1_000
-"""One job's values say little about those of the next. So the worker gets another while this one is still snoozed."""
 
 
 class _RefusedJob(NamedTuple):
@@ -43,8 +40,8 @@ class Refusals:
         """For each partition apart, so that the first job of each is offered again."""
         self._shapes: dict[str, str] = {}
         """The shapes that are refused as a whole, with the reasons."""
-        self._jobs: dict[JobId, _RefusedJob] = {}
-        """The jobs that are refused for their values."""
+        self._jobs: OrderedDict[JobId, _RefusedJob] = OrderedDict()
+        """The jobs that are refused for their values, in the order of their first refusals."""
         self._since: defaultdict[int, JobList] = defaultdict(JobList)
         """By partition, the jobs that wait, each with the `_counted_ms` at which it began to."""
         self._snoozed_until_ms = 0
@@ -60,11 +57,10 @@ class Refusals:
         self._snoozed_until_ms = max(self._snoozed_until_ms, now_ms + delay_ms)
         self.note_waiting(id.partition, [id.offset])
 
-        if refusal.covers_shape:
-            self._shapes[refusal.shape] = shortened(reason, len(self._shapes) + 1)
-        else:
+        if not refusal.covers_shape:
             self._add_job(id, refusal.instance, reason)
-            delay_ms = min(delay_ms, _VALUES_REFUSED_MS)
+            return
+        self._shapes[refusal.shape] = shortened(reason, len(self._shapes) + 1)
         if not self._is_in_force(id.partition, refusal):  # new jobs must not keep it from expiring
             self._expiries_ms[id.partition, refusal] = now_ms + delay_ms
 
@@ -89,9 +85,7 @@ class Refusals:
 
     def refuses(self, instance: int, index: int, key: ParkingKey) -> bool:
         """Whether a worker is not to get these jobs of a partition now."""
-        if self._is_in_force(index, Refusal(instance, key.shape, covers_shape=True)):
-            return True
-        return instance in key.refused_by and self._is_in_force(index, Refusal(instance, key.shape, covers_shape=False))
+        return instance in key.refused_by or self._is_in_force(index, Refusal(instance, key.shape, covers_shape=True))
 
     def reason_for(self, id: JobId, key: ParkingKey) -> str:
         """What a worker has said about a parked job, or about another of its shape. It may be empty."""
@@ -128,10 +122,23 @@ class Refusals:
     # -- forgetting ----------------------------------------------------------------------------------------------------
 
     def forget(self, index: int, offsets: list[int]) -> None:
-        """Forget jobs that have ended. One that an operator retries waits anew."""
+        """Forget jobs that have run or ended. One that is refused later waits anew."""
         self._since[index].remove(sorted(offsets))
         for offset in offsets:
             self._jobs.pop(JobId(index, offset), None)
+
+    @property
+    def value_count(self) -> int:
+        """How many jobs are refused for their values."""
+        return len(self._jobs)
+
+    def expire_values(self, count: int) -> list[JobId]:
+        """Let the oldest of those refusals expire, and return their jobs."""
+        return [self._jobs.popitem(last=False)[0] for _ in range(min(count, len(self._jobs)))]
+
+    def is_waiting(self, id: JobId) -> bool:
+        """Whether a job was refused, and has neither run nor failed since."""
+        return self._since[id.partition].get(id.offset) is not None
 
     def forget_jobs(self) -> None:
         """Forget all jobs, since some have ended without being named."""

@@ -63,6 +63,7 @@ class UnknownTasks:
         queue = self._queue
         queue.parking.tidy()
         if queue.parking.refusals.is_in_use:
+            queue.parking.offer_again()
             queue.wake()  # a refusal may have expired
         tasks = list(filter(self._is_unknown, dict.fromkeys([key.task for _, key, _ in queue.parking.lists()])))
         for task in tasks:

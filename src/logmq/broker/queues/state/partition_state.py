@@ -258,6 +258,10 @@ class PartitionState:
         self.parked[key].add(jobs)
         return jobs.offsets.tolist()
 
+    def unpark_one(self, key: ParkingKey, offset: int) -> None:
+        """Make a job ready that is parked with this key."""
+        self.ready.add(self.parked[key].pop([offset]))
+
     def unpark(self, key: ParkingKey, count: int) -> None:
         """Make the most urgent parked jobs with a key ready."""
         parked = self.parked[key]

@@ -36,7 +36,10 @@ ALLOWED = {
         {"_connection_pools"},
         "`close_pool` would end the parent's sessions",
     ),
-    "api/worker/databases/engines.py": ({"_ConnectionRecord__pool"}, "nothing else tells the pool of a connection"),
+    "api/worker/databases/engines.py": (
+        {"_ConnectionRecord__pool", "_creator"},
+        "nothing else tells the pool of a connection",
+    ),
     "api/worker/slots/process/forks.py": (
         {
             *("_bootstrap", "_exit_function", "_parent_pid"),

@@ -53,7 +53,7 @@ class HttpSource(JobHandle):
     delivery_lag_s = 0.0
 
     def __init__(self, server: Address, plan: WorkPlan, timeout_s: float, idle_s: float | None) -> None:
-        """`timeout_s` is how long it tries to acknowledge a job. No poll lasts much longer than `idle_s`."""
+        """`timeout_s` is how long it tries to acknowledge a job. Polls are short enough to keep `idle_s`."""
         self.group = plan.group
         self.handle: JobHandle = self
         self.call_soon: Callable[[Callable[[], object]], object] = asyncio.get_running_loop().call_soon_threadsafe
@@ -61,7 +61,7 @@ class HttpSource(JobHandle):
         self._server = server
         self._plan = plan
         self._timeout_s = timeout_s
-        self._poll_s = _POLL_S if idle_s is None else min(max(idle_s, _POLL_S / 10), _POLL_S)
+        self._poll_s = _POLL_S if idle_s is None else min(max(idle_s, _POLL_S) / 10, _POLL_S)
         self._queue = {"group": plan.group, "topic": plan.topics[0]}
         self._credit = 0
         self._is_supplying = False
@@ -117,7 +117,7 @@ class HttpSource(JobHandle):
             self.expects_jobs = False
             self._changes.notify()
         self._has_taken_before = True
-        self._listener.on_delivered(list(map(self._hold, jobs)))
+        self._listener.on_delivered(list(map(self._accept, jobs)))
         return bool(jobs)
 
     async def _take(self, link: HttpLink, wait_s: float) -> list[calls.TakenJob]:
@@ -137,7 +137,7 @@ class HttpSource(JobHandle):
 
     # -- held jobs ---------------------------------------------------------------------------------------------------
 
-    def _hold(self, taken: calls.TakenJob) -> Attempt:
+    def _accept(self, taken: calls.TakenJob) -> Attempt:
         read = from_http(self._queue["topic"], taken.record)
         attempt = Attempt(
             read.topic,

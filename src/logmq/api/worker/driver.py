@@ -237,8 +237,8 @@ class Driver(Generic[S]):
             return
         machine = self._machine
         self._is_busy = True
+        now_s = SYSTEM_CLOCK.monotonic()
         try:
-            now_s = SYSTEM_CLOCK.monotonic()
             if self._stop_events or self._options.stop is not None:
                 self._notice_stop(now_s)
             while True:
@@ -251,6 +251,8 @@ class Driver(Generic[S]):
                     machine.advance(now_s)
                 if not machine.commands:
                     break
+        except Exception as error:  # as when no thread can be started; the next step has the remaining commands
+            self.fail(error)
         finally:
             self._is_busy = False
 

@@ -9,18 +9,19 @@ A job starts when it arrives, or waits in line if it was taken in advance. It ha
                      |           |                         |                            |
                   Release      Finish                    Finish                      Abandon
 
-The worker as a whole goes through four phases. A graceful stop costs no job an attempt:
+The worker as a whole goes through four phases. Stopping does not by itself cost a job an attempt:
 
     WORKING
        | a signal, the program's `stop` event, an error, or nothing left to do
     DRAINING      takes no jobs, and releases those that have not started; the running ones go on
        | all jobs have ended and their outcomes are stored; or the grace period ends; or a second signal
-    INTERRUPTING  asks the remaining jobs to end; a job that ends because of this is released
+    INTERRUPTING  asks the remaining jobs to end; the slot releases a job that ends because of this
        | they have ended, or their time for cleaning up has
     STOPPED       abandons and releases what is left; the driver sends the last outcomes and disconnects
 
 To *release* a job is to give it back to the broker, which hands it out again at once and does not count the attempt.
-Locks are renewed, and time limits apply, in all phases.
+Locks are renewed, and time limits apply, in all phases. The *credit* is the number of jobs that the broker may send,
+and the *supply* is the standing request for them. commands.py explains each command, and `jobs/attempt.py` a job.
 """
 
 from __future__ import annotations
@@ -70,6 +71,7 @@ _REFRESH_S = 20.0
 _SURPLUS_WAIT_S = 0.25
 """How long a job may wait for a slot, although the worker did not ask for it in advance."""
 _HEAD_START_S = 0.05
+"""How long a free slot is offered only to a group that was passed over."""
 _NO_RULES = JobRules()
 
 
@@ -91,7 +93,7 @@ class SlotStatus(Protocol):
     clean_up_s: float
     """How long a job may take to end after its time limit, before it is abandoned."""
     release_s: float
-    """The same after the grace period. It is 0 for threads and coroutines, and a moment for processes."""
+    """The same after the grace period. Threads and coroutines get 0, processes a moment, commands no limit."""
 
     def free_count(self, unused_count: int) -> int:
         """How many of the slots without a job could start one now."""
@@ -170,6 +172,7 @@ class Machine:
         self._idleness: _Idleness | None = None
         self._signal_count = 0
         self._waits_for_outcomes = not options.jobs_await_outcomes
+        """Whether draining includes the broker's answers. The jobs of `logmq work` wait for those themselves."""
         self._has_grace_period_begun = False
 
     def on_time(self, now_s: float) -> None:
@@ -256,7 +259,10 @@ class Machine:
             self.stop_now(now_s)
 
     def _is_drained(self) -> bool:
-        """Closing the client gives up all jobs, which are then not worth waiting for."""
+        """Whether no job runs and no outcome is unanswered.
+
+        If the program closes its client, that gives the running jobs an outcome, and they no longer count.
+        """
         if any(not attempt.given_up_because for attempt in self._running):
             return False
         return not (self._waits_for_outcomes and any(source.has_pending_outcomes for source in self._sources))
@@ -279,7 +285,7 @@ class Machine:
         self._begin_draining()
         self.phase = Phase.STOPPED
         for attempt in list(self._running):
-            self._abandon(attempt, now_s, failure=None)
+            self._abandon(attempt, now_s, failure=None)  # without a failure, it is released
         self.deadlines = Deadlines()
 
     # -- taking ------------------------------------------------------------------------------------------------------

@@ -59,7 +59,7 @@ class InterruptHooks(Protocol):
     def time_out(self, error: Exception) -> None:
         """For a job on a thread: it has reached its time limit. This is called on a new thread."""
 
-    def react(self, own_stack: Stack) -> Reaction:
+    def react(self) -> Reaction:
         """For a job in a child process: it is interrupted. This is called in a signal handler."""
 
 
@@ -171,11 +171,12 @@ class Runner:
 
     def _fail(self, attempt: Attempt, error: BaseException) -> BaseException | None:
         shown = printable(error)
-        is_released = decide_failure(attempt, shown, lambda: self._host.was_signalled)
+        host = self._host
+        is_released = decide_failure(attempt, shown, lambda: host.was_signalled and not host.raised_interruption())
 
         is_ordinary = isinstance(error, Exception | asyncio.CancelledError)
         stops_worker = self._raise_errors or (not is_ordinary and self._ends_worker(error))
-        will_be_raised = stops_worker and self._host.fail(error)
+        will_be_raised = stops_worker and host.fail(error)
         if will_be_raised or is_released:
             return None
         with reporting():

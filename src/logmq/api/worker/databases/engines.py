@@ -34,6 +34,10 @@ def abandon_inherited(*, has_fork_server: bool = False) -> None:
         return
     import sqlalchemy as sa  # noqa: PLC0415 - only if the program uses it
 
+    if sa.__version__.startswith("1."):  # it lacks most of the names below
+        _replace_old_pools(sa.engine.Engine)
+        return
+
     session_class = getattr(sys.modules.get("sqlalchemy.orm"), "Session", None)
     engines, entries, proxies, connections, sessions = _instances(
         sa.Engine, sa.pool.ConnectionPoolEntry, sa.PoolProxiedConnection, sa.Connection, session_class
@@ -49,10 +53,10 @@ def abandon_inherited(*, has_fork_server: bool = False) -> None:
             if not forked_at < entry.starttime <= now:
                 pools_by_entry[entry] = entry._ConnectionRecord__pool
 
-    pools_in_memory = set()
+    pools_in_memory = {pool for entry, pool in pools_by_entry.items() if _has_attached_memory(entry.dbapi_connection)}
     for engine in engines:
         with half_done:
-            if _is_in_memory(engine):
+            if _is_in_memory(engine) or engine.pool in pools_in_memory:
                 pools_in_memory.add(engine.pool)
             elif engine.pool in pools_by_entry.values():
                 _replace_pool(engine)
@@ -62,7 +66,7 @@ def abandon_inherited(*, has_fork_server: bool = False) -> None:
         is_unknown_sqlite = _is_sqlite(entry.dbapi_connection) and pool not in _replaced_pools  # it has no URL
         if entry.dbapi_connection is not None and pool not in pools_in_memory and not is_unknown_sqlite:
             emptied[id(entry.dbapi_connection)] = entry
-            _empty(entry)
+            _empty(entry, pool)
 
     checked_out = {one: entry for one in proxies if (entry := emptied.get(id(_driver_connection(one))))}
     _inherited.append(checked_out)
@@ -71,6 +75,8 @@ def abandon_inherited(*, has_fork_server: bool = False) -> None:
     _end_transactions(connections, sessions, half_done)
     for proxy, entry in checked_out.items():
         proxy.dbapi_connection = _LazyConnection(proxy, entry)
+        if entry.in_use:  # for `driver_connection`
+            entry.dbapi_connection = proxy.dbapi_connection
 
 
 def _instances(*classes: type | None) -> list[list[Any]]:
@@ -120,17 +126,38 @@ def _replace_pool(engine: Any) -> None:
     engine.dispose(close=False)
 
 
+def _replace_old_pools(engine_class: type) -> None:
+    """For SQLAlchemy 1.x. Connections that are checked out stay as they are."""
+    (engines,) = _instances(engine_class)
+    for engine in engines:
+        with suppress(AttributeError):
+            if not _is_in_memory(engine):
+                _replaced_pools.add(engine.pool)
+                engine.pool = engine.pool.recreate()
+
+
+def _has_attached_memory(connection: Any) -> bool:
+    if _is_sqlite(connection):
+        with suppress(connection.Error):
+            cursor = connection.cursor()
+            cursor.row_factory = None
+            return any(name != "temp" and not file for _, name, file in cursor.execute("PRAGMA database_list"))
+    return False
+
+
 def _is_sqlite(connection: object) -> bool:
     return isinstance(connection, getattr(sys.modules.get("sqlite3"), "Connection", ()))
 
 
-def _empty(entry: Any) -> None:
+def _empty(entry: Any, pool: Any) -> None:
     connection = entry.dbapi_connection
     _inherited.append(connection)
     entry.dbapi_connection = None
 
     # While a file is open, SQLite thinks that this process has the parent's locks, and does not take its own.
-    if _is_sqlite(connection) and not entry.in_use:
+    # But a `creator` of the program may return the same connection again.
+    has_own_creator = not str(getattr(pool._creator, "__module__", "")).startswith("sqlalchemy.")
+    if _is_sqlite(connection) and not entry.in_use and not has_own_creator:
         with suppress(connection.Error):
             if not connection.in_transaction:
                 connection.close()
@@ -180,6 +207,8 @@ class _LazyConnection:
         self._entry = entry
 
     def __getattr__(self, name: str) -> Any:
+        if self._entry.dbapi_connection is self:
+            self._entry.dbapi_connection = None
         self._proxy.dbapi_connection = self._entry.get_connection()
         return getattr(self._proxy.dbapi_connection, name)
 

@@ -158,7 +158,7 @@ class SharedLoopCall:
                 error = type(error)(f"{error} while another one blocked the event loop")
             self._adapter.on_timed_out(with_stack(error, stack), was_held_up=was_held_up)
 
-    def react(self, own_stack: Stack) -> Reaction:
+    def react(self) -> Reaction:
         """Cancel an async function. Code that blocks gets the exception too."""
         stack = self._stack()
         is_awaiting = self._task is not None and not self._task.done()

@@ -354,12 +354,15 @@ class Child(JobHandle):
 
     def fail(self, error: BaseException) -> bool:
         """Have the parent stop and raise this error, when the job has ended."""
-        self._failure = Failure.of(printable(error))
+        ack = self._current and self._current.ack
+        was_released_by_signal = self.was_signalled and ack is not None and ack.outcome is Outcome.RETURN
+        if not was_released_by_signal:
+            self._failure = Failure.of(printable(error))
         return True
 
     def set_hooks(self, attempt: Attempt, hooks: InterruptHooks) -> None:
         """Let the running job react to an interruption."""
-        self.interrupts.react = hooks.react
+        self.interrupts.react = lambda _: hooks.react()
 
     def raised_interruption(self) -> BaseException | None:
         """See `Host.raised_interruption`."""

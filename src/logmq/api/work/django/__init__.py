@@ -1,0 +1,1 @@
+"""See connections.py."""

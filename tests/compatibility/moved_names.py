@@ -27,6 +27,8 @@ _RENAMED = {
     r"\.start_time_limit\(hold\)": ".on_timed(hold, now_s, is_timed=True)",
     r"\bProcessExecutor\b": "ProcessSlots",
     r"del child\.hold_of": "del processes.ProcessSlots._on_succeeded",
+    r"django\.attempt import _Attempt": "api.worker.shared_loop.call import SharedLoopCall",
+    r'\b_Attempt(\.|, ")_time_out': r"SharedLoopCall\1time_out",
     r"\bJobRunner\b": "Child",
     r"(?<=import )Hold\b|(?<=is )Hold\b|\bHold(?=\.ack_for)": "Attempt",
     r"\bjob\._hold\b": "job._attempt",

@@ -161,6 +161,7 @@ class Machine:
         self._running: dict[Attempt, _Run] = {}
         self._abandoned: set[Attempt] = set()
         """The jobs that were given up, but whose handlers have not returned."""
+        self._abandoned_max = max(_STUCK_MAX, 2 * options.concurrency)
         self._suspect: Attempt | None = None
         self._results = UnconfirmedResults()
         self._passed_over: dict[str, None] = {}
@@ -416,7 +417,7 @@ class Machine:
         self.commands.append(Abandon(attempt, duration_s, failure))
 
     def _is_stuck(self) -> bool:
-        return len(self._abandoned) >= max(_STUCK_MAX, 2 * self._options.concurrency)
+        return len(self._abandoned) >= self._abandoned_max
 
     def _restart_stuck_timeout(self, now_s: float) -> None:
         self.deadlines.cancel(self._fail_as_stuck)
@@ -424,7 +425,7 @@ class Machine:
             self.deadlines.set(self._fail_as_stuck, now_s + self._options.stuck_timeout_s)
 
     def _fail_as_stuck(self, _: float) -> None:
-        problem = f"{len(self._abandoned)} jobs are stuck past their time limit, so the worker has stopped"
+        problem = f"{self._abandoned_max} jobs are stuck past their time limit, so the worker has stopped"
         advice = "restart it, and use worker processes for jobs that have to be killed"
         self.commands.append(Fail(RuntimeError(f"{problem}; {advice}")))
 

@@ -1,6 +1,8 @@
 """`counted_worker.py ADDRESS KIND` drains a backlog with one slot, and prints the steps of a job as JSON.
 
-They are those of the median job, since some also include timers, or whatever else has happened meanwhile.
+They are those of the median job, since some also include whatever else has happened meanwhile. A worker has several
+periodic checks, which on a busy machine would fall into most jobs. So they are put off while the jobs are counted.
+Setting a timer for a job still counts.
 """
 
 from __future__ import annotations
@@ -17,7 +19,9 @@ from tests.support.steps import Steps
 
 import logmq
 from logmq.api.kafka.link import KafkaLink
+from logmq.api.session import runner
 from logmq.api.session.runner import SessionThread, _ThreadSignal
+from logmq.api.worker import entry
 from logmq.api.worker.machine import Machine
 from logmq.api.worker.slots.process.child import Child
 from logmq.api.worker.slots.process.orphans import Guard
@@ -25,6 +29,9 @@ from logmq.api.worker.slots.process.parent import _Child
 
 ADDRESS, KIND = sys.argv[1:3]
 JOB_COUNT = 40
+PERIOD_MIN_S = 0.1
+"""The shorter timers belong to jobs."""
+NEVER_S = 3600
 STEPS = {
     KafkaLink.post: "requests",
     _ThreadSignal.wait: "thread hops",
@@ -42,8 +49,19 @@ at_starts: list[Counter[str]] = []
 mq = logmq.Client(ADDRESS, application=KIND)
 
 
+def put_off_periodic_checks(loop: asyncio.AbstractEventLoop) -> None:
+    def call_later(delay_s, *arguments, **options):
+        is_put_off = delay_s >= PERIOD_MIN_S and not stop.is_set()
+        return type(loop).call_later(loop, NEVER_S if is_put_off else delay_s, *arguments, **options)
+
+    loop.call_later = call_later
+    runner._POLL_S = entry._OPEN_CHECK_S = NEVER_S  # those of the other threads
+
+
 def profile(frame, event, called) -> None:
     if event == "call" and frame.f_code is Machine._start.__code__:
+        if not at_starts:
+            put_off_periodic_checks(asyncio.get_running_loop())
         at_starts.append(steps.counts.copy())
         if len(at_starts) == JOB_COUNT:
             stop.set()

@@ -7,7 +7,6 @@ import os
 import subprocess
 import threading
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -78,21 +77,6 @@ def test_jobs_that_have_only_raised_exceptions_still_run_together(broker: Broker
 
 
 # -- hanging jobs ------------------------------------------------------------------------------------------------------
-
-
-def test_a_job_that_hangs_in_every_attempt_does_not_stop_the_worker(broker: Broker, name: str, end: Any) -> None:
-    def handle(job: Any) -> None:
-        if job.value == b"hang":
-            end.wait()
-        end.set()
-
-    topic, queue = filled(broker, name, b"hang", b"good", backoff=0)
-    with ThreadPoolExecutor(1) as pool:
-        pool.submit(topic.work, handle, name, time_limit=0.02, stop=end)
-        has_run = end.wait(WAIT_S)
-        end.set()
-    assert has_run
-    assert queue.job("0-0").attempts == 10
 
 
 def test_a_worker_with_too_many_stuck_threads_raises(broker: Broker, name: str, end: Any, caplog: Any) -> None:

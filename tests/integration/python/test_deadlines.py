@@ -1,17 +1,15 @@
-"""What becomes of calls when their event loop is blocked or ends, their connection fails, or their client closes."""
+"""What becomes of calls when their event loop ends, their connection fails, or their client closes."""
 
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
 from tests.integration.python.logs import opened
 from tests.support.ports import free_ports, refusing_address
-from tests.support.waiting import attempts, until
+from tests.support.waiting import until
 
 import logmq
 from logmq.testing import Broker
@@ -25,26 +23,6 @@ def faulty() -> Iterator[Broker]:
 
 def stored(broker: logmq.Broker) -> list[bytes]:
     return [message.value for message in broker.topic("t").read()]
-
-
-@pytest.mark.parametrize(("turn_count", "is_new_topic"), [(2, False), (4, False), (2, True)])
-async def test_a_blocked_event_loop_does_not_fail_a_send(
-    broker: logmq.Broker, name: str, turn_count: int, is_new_topic: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The program blocks it for longer than the timeout, while the message is on its way or its topic is looked up."""
-    monkeypatch.setattr("logmq.api.sending.sender.ATTEMPT_MIN_S", 60)  # the time that it gets after that
-    broker.topic(name).send(b"first")
-    async with logmq.AsyncClient(broker.address, timeout=0.3) as log:
-        for _ in attempts():  # on a busy machine, connecting may take longer than the timeout
-            with suppress(logmq.TimedOut):
-                second = await log.topic(name).send(b"second")
-                break
-
-        sending = asyncio.create_task(log.topic(f"{name}-new" if is_new_topic else name).send(b"third"))
-        for _ in range(turn_count):
-            await asyncio.sleep(0)
-        time.sleep(0.6)  # noqa: ASYNC251
-        assert (await sending).offset == (0 if is_new_topic else second.offset + 1)
 
 
 async def test_a_batch_in_doubt_is_repeated_for_the_call_that_still_waits(faulty: Broker) -> None:

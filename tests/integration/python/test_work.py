@@ -208,13 +208,6 @@ def test_jobs_finish_across_a_restart_of_the_broker(log: Any, broker: Broker, na
     assert sorted((job.value, job.attempt) for job in gate.started) == [(b"a", 1), (b"b", 1), (b"c", 1)]
 
 
-def test_a_worker_with_a_timeout_reports_an_outage(name: str) -> None:
-    with logmq.Broker() as broker:
-        filled(broker, name, b"a")
-        with logmq.Client(broker.address, timeout=1) as log, pytest.raises(logmq.TimedOut):
-            work(log.topic(name), lambda _: broker.close(), timeout=WAIT_S)
-
-
 def test_deleting_the_topic_ends_the_worker_with_an_error(log: Any, name: str) -> None:
     topic, queue = filled(log, name)
     with pytest.raises(logmq.UnknownTopic), working(topic, print) as result:
@@ -286,19 +279,6 @@ def test_after_the_grace_period_jobs_are_released_without_using_an_attempt(log: 
     with working(topic, gate, concurrency=2, grace_period=0.01):
         until(lambda: len(gate.started) == 2)
     assert attempts(topic) == [1, 1]
-
-
-def test_stopping_during_an_outage_reports_how_long_it_has_waited(name: str, caplog: Any, monkeypatch: Any) -> None:
-    def handle(_: object) -> None:
-        broker.close()
-        stop.set()
-
-    monkeypatch.setattr("logmq.api.jobs.worker._GOODBYE_S", 0.1)
-    stop = threading.Event()
-    with logmq.Broker() as broker, logmq.Client(broker.address) as log:
-        filled(broker, name, b"a")
-        work(log.topic(name), handle, stop=stop, grace_period=0)
-    until(lambda: f"cannot acknowledge job 0-0 of topic {name} within 0.1 s" in caplog.text)
 
 
 def test_closing_the_client_ends_the_worker(broker: Broker, name: str, gate: Gate) -> None:

@@ -172,6 +172,20 @@ def test_a_thread_is_abandoned_at_its_time_limit_and_its_late_end_is_ignored():
     assert (play.end("a"), play.wait(9), play.jobs["b"].renewed_until_s) == ([], [], 20)
 
 
+def test_a_job_that_hangs_in_every_attempt_does_not_stop_the_worker():
+    play = Play(time_limit=10)
+    for number in range(1, 11):
+        assert play.deliver("a", number) + play.wait(10) == ["Start a", "Interrupt a", "AbandonAndRetry a"]
+    assert (play.wait(86_400), play.machine.credit(), play.deliver("b")) == ([], 1, ["Start b"])
+
+
+def test_a_time_limit_applies_during_the_grace_period():
+    play = Play(time_limit=10, grace_period=25)
+    play.deliver("a")
+    play.event("on_signal")
+    assert (play.wait(10), play.machine.phase) == (["Interrupt a", "AbandonAndRetry a"], Phase.STOPPED)
+
+
 def test_a_process_keeps_its_slot_and_its_lock_until_it_has_ended():
     play = Play(time_limit=10, **PROCESSES)
     play.deliver("a")

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import select
 import socket
-import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from tests.support.waiting import attempts
 from tests.unit.protocols.kafka.kafka_session import decode_response, encode_request
 
 PATIENCE_S = 60.0
@@ -63,10 +63,9 @@ class Wire:
 
 
 def poll(ask: Callable[[], T], is_done: Callable[[T], object], interval_s: float = 0.01) -> T:
-    """Ask until the answer is final, and return it. Raises: TimeoutError."""
-    deadline_s = time.monotonic() + PATIENCE_S
-    while not is_done(answer := ask()):
-        if time.monotonic() > deadline_s:
-            raise TimeoutError(f"the answer is still {answer} after {PATIENCE_S} s")
-        time.sleep(interval_s)
+    """Ask until the answer is final, and return it. Raises: AssertionError."""
+    answer = None
+    for _ in attempts(PATIENCE_S, pause_s=interval_s, failure=lambda: f"the answer is still {answer}"):
+        if is_done(answer := ask()):
+            break
     return answer

@@ -24,6 +24,7 @@ from tests.faults.small_disk import small_disk
 from tests.integration.broker import MIB, BrokerProcess, logmq, run
 from tests.integration.cluster.processes import Etcd
 from tests.integration.cluster.tcp_proxy import TcpProxy
+from tests.support.waiting import until
 
 from logmq.storage.cluster.inspection import look
 
@@ -156,13 +157,15 @@ class Deployment:
 
     def until(self, condition: Callable[[], Any], what: str | Callable[[], str]) -> Any:
         """Wait until `condition` returns something true, and return that. Raises: AssertionError."""
-        began_s = time.monotonic()
-        while not (result := condition()):
-            if time.monotonic() - began_s > self.wait_max_s:
-                raise AssertionError(f"timed out waiting for {what() if callable(what) else what}")
-            self.supervise()
-            time.sleep(0.02)
-        return result
+
+        def check() -> Any:
+            if not (result := condition()):
+                self.supervise()
+            return result
+
+        return until(
+            check, self.wait_max_s, failure=lambda: f"timed out waiting for {what() if callable(what) else what}"
+        )
 
     def call(self, method: str, path: str, body: object = None) -> Any:
         """Make an HTTP request as a superuser, again if it has to be retried. Returns the JSON of the response."""

@@ -5,6 +5,7 @@ import time
 from urllib.request import urlopen
 
 from tests.integration.broker import BrokerProcess
+from tests.support.waiting import attempts
 
 from logmq import Broker
 
@@ -19,12 +20,12 @@ def backup_of(broker: BrokerProcess | Broker) -> dict:
 def wait_until(broker: BrokerProcess | Broker, state: str = "ok") -> dict:
     """Wait for a state of the backup; for `ok`, until it has everything that was stored before this call."""
     began = time.monotonic()
-    while (waited_s := time.monotonic() - began) < 60:
+    for _ in attempts(60, failure=lambda: backup_of(broker)):
+        waited_s = time.monotonic() - began
         found = backup_of(broker)
         if found["state"] == state and (state != "ok" or found["lag_s"] <= waited_s):
-            return found
-        time.sleep(0.02)
-    raise AssertionError(found)
+            break
+    return found
 
 
 def values(path, topic: str) -> list[str]:

@@ -13,6 +13,7 @@ from tests.integration.backup.backup_state import QUICK, backup_of, values, wait
 from tests.integration.broker import MIB, BrokerProcess, environment, logmq, run, serve_command
 from tests.integration.cluster.processes import Seaweed
 from tests.integration.cluster.tcp_proxy import TcpProxy
+from tests.support.waiting import until
 
 from logmq import Broker
 
@@ -56,9 +57,7 @@ def test_after_kill_9_under_load_the_backup_and_a_one_off_copy_have_whole_transa
         broker.ask(b"CREATE a format=batch", b"CREATE b format=batch")
         client = threading.Thread(target=transact_until_cut_off, args=(broker.port, acknowledged))
         client.start()
-        while not acknowledged:
-            assert client.is_alive()
-            time.sleep(0.01)
+        until(lambda: acknowledged)
         assert logmq("backup", "--to", str(tmp_path / "copy"), f"--server={broker.port}")[0] == 0
         promised = len(acknowledged)
         wait_until(broker)
@@ -97,14 +96,14 @@ def test_a_restore_that_is_killed_again_and_again_finishes(tmp_path):
         broker.ask(*[b"PRODUCE t %d" % number + b"x" * 1_000_000 for number in range(200)])
     command = [sys.executable, "-m", "logmq", "restore", "--from", str(tmp_path / "backup")]
     command += ["--data-dir", str(tmp_path / "new")]
+    restored = tmp_path / "new" / "t.log"
     for size in (0, 40 * MIB, 100 * MIB):
         with subprocess.Popen(command, env=environment()) as process:
-            while not (tmp_path / "new" / "t.log").exists() or (tmp_path / "new" / "t.log").stat().st_size < size:
-                time.sleep(0.001)
+            until(lambda size=size: restored.exists() and restored.stat().st_size >= size, pause_s=0.001)
             process.kill()
         assert (tmp_path / "new" / "restoring").exists()
     assert run(command)[0] == 0
-    assert (tmp_path / "new" / "t.log").read_bytes() == (tmp_path / "data" / "t.log").read_bytes()
+    assert restored.read_bytes() == (tmp_path / "data" / "t.log").read_bytes()
     assert logmq("verify", "--data-dir", str(tmp_path / "new"))[0] == 0
 
 

@@ -6,7 +6,6 @@ import json
 import signal
 import subprocess
 import sys
-import time
 
 import httpx
 import pytest
@@ -119,9 +118,10 @@ def test_a_killed_migration_resumes(place: Place) -> None:
     ]
     objects = place.data / "objects" / "wal"
     with subprocess.Popen(command, env=environment(), stderr=subprocess.DEVNULL) as process:
-        while sum(file.stat().st_size for file in objects.glob("*/[!.]*")) < 10_000_000:
+        for _ in attempts(pause_s=0.01):
+            if sum(file.stat().st_size for file in objects.glob("*/[!.]*")) >= 10_000_000:
+                break
             assert process.poll() is None, "it was through before it was killed"
-            time.sleep(0.01)
         process.send_signal(signal.SIGKILL)
     for _ in attempts(20, pause_s=0.5, failure="the lease of the killed command does not end"):
         code, printed = place.migrate("to-cluster")

@@ -17,6 +17,7 @@ from typing import Any
 import httpx
 import pytest
 from tests.integration.broker import BrokerProcess
+from tests.support.waiting import until
 
 from logmq.limits import HTTP_HALF_CLOSED_S, MIB
 from logmq.records.records import varint
@@ -80,8 +81,7 @@ def readers_of(broker: BrokerProcess, stack: ExitStack) -> None:
         reader = stack.enter_context(socket.create_connection(("127.0.0.1", broker.port)))
         target = f"/topics/t/{call}&offset=earliest&value_encoding=avro:empties.avsc"
         reader.sendall(f"GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
-    while broker.cpu_s() < busy_s:
-        time.sleep(0.05)
+    until(lambda: broker.cpu_s() >= busy_s)
 
 
 @pytest.mark.slow

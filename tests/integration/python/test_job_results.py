@@ -254,8 +254,7 @@ def test_a_cancelled_asynchronous_handler_is_cancelled(log, name: str, caplog: p
 def in_child(job: logmq.Job[bytes]) -> None:
     if job.value == b"until stopping":
         job.set_progress("started")
-        while not job.is_stopping:
-            time.sleep(0.01)
+        until(lambda: job.is_stopping)
         job.set_result(["stopped", job.is_cancelled])
         return
     try:

@@ -22,12 +22,15 @@ from logmq.testing import Broker
 pytestmark = pytest.mark.slow
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="it needs /proc")
 
+ROOT = Path(__file__).parents[3]
 WAIT_S = 30
 METHODS = ["fork", "spawn", "forkserver"]
 PRELUDE = """
 import asyncio, atexit, logging, multiprocessing, os, signal, subprocess, sys, threading, time, logmq
 from contextlib import contextmanager, suppress
 from pathlib import Path
+sys.path.append({root!r})
+from tests.support.waiting import until
 
 def say(*words):
     os.write(1, " ".join(map(str, words)).encode() + b"\\n")
@@ -49,7 +52,7 @@ def app(broker: Broker, name: str, tmp_path: Path) -> Callable[..., list[str]]:
     """Makes the command for a program with this text, and `main` as its main part."""
 
     def make(text: str, main: str, method: str = "fork") -> list[str]:
-        prelude = PRELUDE.format(method=method, address=broker.address, name=name)
+        prelude = PRELUDE.format(root=str(ROOT), method=method, address=broker.address, name=name)
         return script(tmp_path, f"{prelude}{textwrap.dedent(text)}\nif __name__ == '__main__':\n    {main}")
 
     return make
@@ -497,8 +500,7 @@ def test_a_last_attempt_runs_again_only_if_the_stop_has_caused_its_failure(
         def handle(job):
             for process in {{worker, os.getpid()}}:
                 os.kill(process, signal.SIGTERM)
-            while not job.is_stopping:
-                time.sleep(0.01)
+            until(lambda: job.is_stopping)
             {failure}
     """
     lines_of(app(text, f"work(handle, processes={processes})"))
@@ -514,8 +516,7 @@ def test_a_child_that_dies_during_a_stop_is_excused_only_by_that_signal(
         worker = os.getpid()
         def handle(job):
             os.kill(worker, signal.SIGTERM)
-            while not job.is_stopping:
-                time.sleep(0.01)
+            until(lambda: job.is_stopping)
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
             signal.raise_signal(signal.{end})
     """
@@ -550,8 +551,7 @@ def test_a_job_stops_its_worker_with_a_signal_to_its_parent(
         signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell may have started this in the background
         def handle(job):
             os.kill(os.getppid(), signal.{number})
-            while not job.is_stopping:
-                time.sleep(0.01)
+            until(lambda: job.is_stopping)
     """
     lines_of(app(text, "work(handle, timeout=None)", method))
     assert counts(queue) == (1, 0, 0, 0)
@@ -669,8 +669,7 @@ def test_a_worker_that_waits_for_a_fork_reports_that_and_gives_up(
     text = f"""{SHORT_LIMITS}
     starting._START_MAX_S, starting._FIRST_ROUNDS_MAX = 2, 1
     def hang():
-        while not Path("ended").exists():
-            time.sleep(0.05)
+        until(Path("ended").exists)
         os._exit(0)
     atexit.register(Path("ended").touch)
     """

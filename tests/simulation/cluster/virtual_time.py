@@ -28,8 +28,13 @@ class _Selector(selectors.SelectSelector):
     def select(self, timeout: float | None = None) -> list[Any]:
         if timeout is None:
             raise RuntimeError("nothing will ever happen: every task waits for another")
-        self._busy_turns = 0 if timeout > 0 else self._busy_turns + 1
-        self.now += max(0.0, timeout) if self._busy_turns < _BUSY_TURNS_MAX else _BUSY_TURN_S
+        if timeout > 0:
+            self._busy_turns = 0
+            self.now += timeout
+        else:
+            self._busy_turns += 1
+            if self._busy_turns >= _BUSY_TURNS_MAX:
+                self.now += _BUSY_TURN_S
         return []
 
 

@@ -14,7 +14,6 @@ from random import Random
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
-from weakref import WeakSet
 
 from tests.simulation.parties import PartyClock, PartyLoop, party_of
 
@@ -37,21 +36,21 @@ class ShufflingLoop(PartyLoop):
         self.busy_s = 0.0
         """A broker's task that yields to other work waits for up to this long."""
         self._delay_probability = random.choice([0.05, 0.2, 0.5])
-        self._started: WeakSet[asyncio.Task[Any]] = WeakSet()
 
     def call_soon(self, callback: Callable[..., Any], *arguments: Any, context: Any = None) -> asyncio.Handle:
         task = getattr(callback, "__self__", None)
-        if isinstance(task, asyncio.Task):
-            is_yielding = self.busy_s and not arguments and task in self._started
-            if is_yielding and (party := party_of(context)) and party.name.startswith("broker"):
-                return self.call_later(self.random.random() * self.busy_s, callback, context=context)
-            if task in self._started and self.random.random() < self._delay_probability:
-                return self.call_later(self.delay_s(), callback, *arguments, context=context)
-            self._started.add(task)
-        return super().call_soon(callback, *arguments, context=context)
+        if not isinstance(task, asyncio.Task):
+            return self.add_call(callback, arguments, context)
 
-    def call_soon_threadsafe(self, callback: Callable[..., Any], *arguments: Any, context: Any = None) -> Any:
-        return self.call_soon(callback, *arguments, context=context)
+        if not hasattr(task, "has_started"):
+            task.has_started = True
+        elif self.busy_s and not arguments and (party := party_of(context)) and party.name.startswith("broker"):
+            return self.add_timer(self.time() + self.random.random() * self.busy_s, callback, arguments, context)
+        elif self.random.random() < self._delay_probability:
+            return self.add_timer(self.time() + self.delay_s(), callback, arguments, context)
+        return self.add_call(callback, arguments, context)
+
+    call_soon_threadsafe = call_soon
 
     def run_in_executor(self, _executor: Any, function: Callable[..., Any], *arguments: Any) -> Any:
         async def later() -> Any:

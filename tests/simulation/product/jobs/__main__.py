@@ -43,7 +43,10 @@ def main() -> int:
             print(*reports.values(), sep="\n\n")
             return 1
         print(f"Seed {seed}: {len(outcome.history.jobs)} jobs, nothing found", file=sys.stderr)
+        del outcome
         gc.collect()
+        if seed == arguments.seed:
+            gc.freeze()  # the imported modules, which each collection would search again
     return 0
 
 

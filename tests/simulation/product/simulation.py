@@ -7,7 +7,7 @@
         await asyncio.sleep(3600)             # takes no real time
         await simulation.hosts[0].cut_power()
 
-Nothing here has threads, so only `AsyncClient` and async tasks work.
+Nothing here has real threads, so only `AsyncClient` works. slots.py simulates those of a worker, and its processes.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import inspect
 import json
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
@@ -30,11 +31,13 @@ from tests.simulation.network import Network
 from tests.simulation.parties import Party, current_party
 from tests.simulation.product.brokers import PORT, Host, Services, cluster, single_broker
 from tests.simulation.product.repeatability import repeatable
+from tests.simulation.product.slots import SimulatedProcesses, SimulatedThreads
 
 import logmq
 from logmq.api.session.runner import SessionThread
 from logmq.api.task_queue.worker import plan_work
-from logmq.api.worker.entry import work_on_loop
+from logmq.api.worker.driver import Driver
+from logmq.api.worker.entry import sources_on_loop
 from logmq.config import Config
 from logmq.runtime.sources import RANDOM, on_this_thread
 
@@ -95,19 +98,32 @@ class Simulation:
         self._clients.append(client)  # or the garbage collector would close it, at a moment that no seed decides
         return client
 
-    async def work(self, mq: logmq.AsyncClient, queues: Iterable[str] | None = None, **options: Any) -> None:
+    async def work(
+        self,
+        mq: logmq.AsyncClient,
+        queues: Iterable[str] | None = None,
+        groups: Iterable[str] | None = None,
+        **arguments: Any,
+    ) -> None:
         """`mq.work`, with its driver on this event loop, and without the threads for schedules and outboxes."""
-        work = plan_work(mq._tasks, None, None, queues, {"name": current_party().name, **options})
+        work = plan_work(mq._tasks, None, None, queues, {"name": current_party().name, **arguments}, groups=groups)
         for handler in work.event_handlers:
             await handler.prepare(mq._session())
         for topic in work.task_topics:
             await mq._tasks.prepare_async(mq._session(), topic)
 
-        async def run_task(job: Any) -> None:
-            if (running := work.handler(job)) is not None:
-                await running
-
-        await work_on_loop(run_task, work.options_in(mq._session()), mq._session)
+        options = work.options_in(mq._session())
+        if options.processes is None:
+            new_slots = partial(SimulatedThreads, work.handler, options)
+        else:
+            new_slots = partial(SimulatedProcesses, work.handler, options, self.random)
+        driver = Driver(options, sources_on_loop(options, mq._session), new_slots)
+        try:
+            await driver.run()
+        finally:
+            await driver.slots.wait()
+        if driver.error is not None:
+            raise driver.error
 
     async def http(self, method: str, target: str, body: Any = None) -> Response:
         """Make a request to any of the brokers, on a connection of its own. Raises: ConnectionError."""

@@ -11,27 +11,28 @@ import argparse
 import gc
 import sys
 
-import pytest
 from tests.simulation.product.jobs.campaign import run_seed
 from tests.simulation.product.jobs.known_faults import KNOWN_FAULTS, known_fault_of
 from tests.simulation.product.jobs.planted_bugs import PLANTED_BUGS
 
 
 def main() -> int:
-    plants = {bug.name: bug.plant for bug in PLANTED_BUGS}
+    plants = {bug.name: bug for bug in PLANTED_BUGS}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("seed", type=int)
     parser.add_argument("--count", type=int, default=1)
     parser.add_argument("--find", choices=[*plants, *(fault.name for fault in KNOWN_FAULTS)], metavar="NAME")
     arguments = parser.parse_args()
 
+    seeds = range(arguments.seed, arguments.seed + arguments.count)
     wanted = arguments.find
     if wanted in plants:
-        plants[wanted](pytest.MonkeyPatch())
-        wanted = None
+        found = next(plants[wanted].find_in(seeds), None)
+        print("No seed finds it" if found is None else f"Seed {found} finds it")
+        return int(found is not None)
     shows_all = arguments.count == 1 and arguments.find is None
 
-    for seed in range(arguments.seed, arguments.seed + arguments.count):
+    for seed in seeds:
         outcome = run_seed(seed)
         reports = {}
         for violation in outcome.violations:

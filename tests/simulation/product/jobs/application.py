@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+import traceback
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import count
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from pydantic import BaseModel
 from tests.simulation.parties import Party, current_party
 from tests.simulation.product.jobs.history import History, Job, Period, Run
-from tests.simulation.product.jobs.program import DAY_S, NEW_TASK, TASKS, Call, Program
+from tests.simulation.product.jobs.orders import HANDLER_GROUP, Orders
+from tests.simulation.product.jobs.program import CHANGES, DAY_S, GRACE_S, NEW_TASK, TASKS, Call, Program, Step
 from tests.simulation.product.simulation import Simulation
+from tests.simulation.product.slots import Child, Crash, Thread, block_on, current_slot
 
 import logmq
+
+Result = tuple[int, int]
+"""The number of the job, and the index of the run that has returned it."""
 
 GROUP = "tasks"
 _PATIENCE_S = 1_000_000
@@ -25,6 +32,28 @@ _CANCELLATION_S = 0.05
 
 def topic_of(queue: str) -> str:
     return f"tasks.queue.{queue}"
+
+
+def _task_function(run: Callable[[int], Awaitable[Result]], *, is_blocking: bool, is_old: bool) -> Callable[..., Any]:
+    async def old(number: int) -> Result:
+        return await run(number)
+
+    async def new(number: int, *, is_express: bool = False) -> Result:
+        return await run(number)
+
+    def old_blocking(number: int) -> Result:
+        return block_on(run(number))
+
+    def new_blocking(number: int, *, is_express: bool = False) -> Result:
+        return block_on(run(number))
+
+    if is_blocking:
+        return old_blocking if is_old else new_blocking
+    return old if is_old else new
+
+
+def _keywords_of(call: Call) -> dict[str, bool]:
+    return {"is_express": True} if call.has_new_argument else {}
 
 
 class Process(NamedTuple):
@@ -66,22 +95,24 @@ class Application:
         self._settings = program.settings
         self._history = history
         self._worker_numbers = count(1)
-        self._is_deploying = "deployment" in program.features
+        self._undeployed = [feature for feature in program.features if feature in CHANGES]
+        self.orders = Orders(history, simulation.random)
         self._parties: list[Party] = []
         self.web = self.process("web")
 
-    def process(self, name: str, *, is_outdated: bool = False) -> Process:
+    def process(self, name: str, lacks: Sequence[str] = ()) -> Process:
         settings, random = self._settings, self._simulation.random
         wrong_by_s = random.choice([0, -40, 40, -1800, 1800]) if "wrong clocks" in self._features else 0
         mq = self._simulation.client(timeout=_PATIENCE_S)
         tasks = {}
 
-        async def run(number: int) -> tuple[int, int]:
-            return await self._run(self._history.jobs[number], tasks)
+        def run(number: int) -> Awaitable[Result]:
+            return self._run(self._history.jobs[number], tasks)
 
         for task in TASKS:
+            is_blocking = not {"threads", "processes"}.isdisjoint(self._features) and random.random() < 0.75
             # An outdated worker does not run the new task, but can still ask about its jobs.
-            client = self._simulation.client(timeout=_PATIENCE_S) if is_outdated and task == NEW_TASK else mq
+            client = self._simulation.client(timeout=_PATIENCE_S) if "new task" in lacks and task == NEW_TASK else mq
             tasks[task] = client.task(
                 name=task,
                 queue=settings.queues[0],
@@ -89,7 +120,7 @@ class Application:
                 max_attempts=settings.max_attempts,
                 backoff=settings.backoff_s,
                 time_limit=settings.time_limit_s,
-            )(run)
+            )(_task_function(run, is_blocking=is_blocking, is_old="new argument" in lacks))
         self._parties.append(party := self._simulation.party(name, wrong_by_s))
         return Process(party, mq, tasks)
 
@@ -114,6 +145,8 @@ class Application:
             dedup_window=settings.dedup_window_s,
             result_retention=settings.retention_s,
         )
+        if "handlers" in self._features:
+            await self.orders.set_up(mq)
 
     # -- enqueueing ----------------------------------------------------------------------------------------------------
 
@@ -128,9 +161,10 @@ class Application:
         for job in jobs:
             history.note(f"enqueue {job.call}", job)
         if len(jobs) == 1:
-            handles = [await self._task_for(jobs[0]).enqueue(calls[0].number)]
+            handles = [await self._task_for(jobs[0]).enqueue(calls[0].number, **_keywords_of(calls[0]))]
         else:
-            handles = await self.web.mq.enqueue_many([self._task_for(job).bind(job.call.number) for job in jobs])
+            bound = [self._task_for(job).bind(job.call.number, **_keywords_of(job.call)) for job in jobs]
+            handles = await self.web.mq.enqueue_many(bound)
 
         for job, handle in zip(jobs, handles, strict=True):
             job.confirmed_s = history.now_s()
@@ -158,8 +192,7 @@ class Application:
 
     # -- the task ------------------------------------------------------------------------------------------------------
 
-    async def _run(self, job: Job, tasks: dict[str, logmq.AsyncTask]) -> tuple[int, int]:
-        """The result says which run of which job has returned it."""
+    async def _run(self, job: Job, tasks: dict[str, logmq.AsyncTask]) -> Result:
         history, index = self._history, len(job.runs)
         if history.is_closed:
             raise asyncio.CancelledError
@@ -168,28 +201,40 @@ class Application:
         history.note(f"{job} starts on {run.worker}, attempt {run.attempt}", job)
 
         behaviour = job.call.script[index] if index < len(job.call.script) else "return"
-        outcome = "interrupted"
+        random, slot = self._simulation.random, current_slot.get()
+        if isinstance(slot, Thread):
+            slot.on_abandoned = partial(self._end, run, "interrupted")
+        hang_s = random.choice([self._settings.time_limit_s + 2, DAY_S])
         try:
             if job.parents and "read parents" in self._features:
                 await self._read_parents(run, tasks)
-            await asyncio.sleep(DAY_S if behaviour == "hang" else job.call.duration_s)
-            outcome = behaviour
+            await asyncio.sleep(hang_s if behaviour == "hang" else job.call.duration_s)
         except logmq.LogMQError as error:
-            outcome = "raise"
-            run.lacks_parents = not isinstance(error, logmq.TimedOut)
-            history.note(f"{job} cannot read its parents: {error}", job)
+            if not isinstance(error, logmq.TimedOut):
+                self._miss_parents(run, str(error))
+            self._end(run, "raise")
             raise
-        finally:
-            self._end(run, outcome)
+        except asyncio.CancelledError:
+            self._end(run, "interrupted")
+            if isinstance(slot, Child) and not history.is_closed:
+                with history.occupying_slot("clean-up", run.worker) as run.clean_up:
+                    await asyncio.sleep(random.choice([0, 0.5, DAY_S]))
+            raise
+        except Exception:
+            history.errors.append(traceback.format_exc())
+            raise
+        self._end(run, "return" if behaviour == "hang" else behaviour)
 
         if behaviour == "reject" or (behaviour == "raise" and run.attempt >= self._settings.max_attempts):
             self.on_failure(job)
         if behaviour == "raise":
-            raise RuntimeError("as planned")
+            raise Crash if isinstance(slot, Child) and random.random() < 0.5 else RuntimeError("as planned")
         if behaviour == "snooze":
             raise logmq.Snooze(self._settings.snooze_s)
-        if behaviour == "reject":
+        if behaviour == "reject" and slot is None:
             await logmq.current_job().reject("as planned")
+        elif behaviour == "reject":
+            logmq.current_job().reject("as planned", wait=False)  # a blocking wait would need a real thread
         return job.call.number, index
 
     def _end(self, run: Run, outcome: str) -> None:
@@ -207,27 +252,38 @@ class Application:
             handles = await tasks[name].aparents() if parents else []
             statuses = [await handle.status() for handle in handles]
             if len(statuses) != len(parents):
-                run.lacks_parents = True
-                history.note(f"{job} finds {len(statuses)} of its parents {parents}", job)
+                self._miss_parents(run, f"it finds {len(statuses)} of {parents}")
                 continue
             for parent, status in zip(parents, statuses, strict=True):
-                if status.state == "finished" and status.ended is not None and status.ended.task != name:
+                if status.state == "finished" and status.ended is not None and self._may_repeat_other_task(parent):
                     continue  # it was skipped for the deduplication id of another task's job, and so has no result
                 history.answer(parent, "parents", asked_s, status.state, status.result, remark=f"to {job}")
-                run.lacks_parents |= status.state == "finished"
+                if status.state == "finished":
+                    self._miss_parents(run, f"{parent} is merely finished")
+
+    def _may_repeat_other_task(self, job: Job) -> bool:
+        others = [other.call for other in self._history.jobs if other.call.task != job.call.task]
+        return job.call.dedup_id is not None and any(call.dedup_id == job.call.dedup_id for call in others)
+
+    def _miss_parents(self, run: Run, reason: str) -> None:
+        if run.outcome == "running":  # nothing is kept for an abandoned thread
+            run.lacks_parents = True
+            self._history.note(f"{run.job} cannot read its parents: {reason}", run.job)
 
     # -- workers -------------------------------------------------------------------------------------------------------
 
     def start_worker(self, queues: Sequence[str]) -> None:
         history, settings = self._history, self._settings
-        is_outdated = self._is_deploying and self._simulation.random.random() < 0.6
-        party, mq, _ = self.process(f"worker-{next(self._worker_numbers)}", is_outdated=is_outdated)
-        if is_outdated:
-            history.outdated_workers.add(party.name)
+        lacks = self._undeployed
+        party, mq, _ = self.process(f"worker-{next(self._worker_numbers)}", lacks)
+        history.lacks[party.name] = lacks
+        options = {**self._slot_options(party), "prefetch": settings.prefetch, "grace_period": GRACE_S}
+        if "handlers" in self._features:
+            self.orders.declare_handler(mq, lacks)
+            options["groups"] = [HANDLER_GROUP]
         stop = asyncio.Event()
 
         async def work() -> None:
-            options = {"concurrency": settings.concurrency, "prefetch": settings.prefetch, "grace_period": 2}
             async with mq:
                 while not stop.is_set():
                     with suppress(logmq.TimedOut):  # weeks have passed while it was starting
@@ -235,26 +291,74 @@ class Application:
                         assert stop.is_set()
 
         history.workers += [Period(queue, party.name, history.now_s()) for queue in queues]
-        history.note(f"{party.name} starts on {', '.join(queues)}" + (f", without {NEW_TASK}" if is_outdated else ""))
+        history.note(f"{party.name} starts on {', '.join(queues)}" + (f", without {lacks}" if lacks else ""))
         self.workers.append(Worker(party, party.start(work()), stop, queues))
 
-    def finish_deployment(self) -> None:
-        """The workers that start from now on have all tasks."""
-        self._is_deploying = False
+    def _slot_options(self, worker: Party) -> dict[str, Any]:
+        random = self._simulation.random
+        if "processes" not in self._features or ("threads" in self._features and random.random() < 0.5):
+            return {"concurrency": self._settings.concurrency}
+        return {
+            "processes": self._settings.concurrency,
+            "max_jobs_per_process": random.choice([None, None, 1, 3]),
+            "lifespan": partial(self._history.occupying_slot, "start", worker.name),
+        }
+
+    async def deploy(self, step: Step) -> None:
+        """Replace the workers, one after another, by those of a release with one more change."""
+        self._undeployed = self._undeployed[1:]
+        starts_first = self._simulation.random.random() < 0.6
+        for worker in list(self.workers):
+            if starts_first:
+                self.start_worker(worker.queues)
+            await self.wait_for_long_job(worker, 2 + step.seconds / 3)
+            await self.stop_worker(worker)
+            if not starts_first:
+                self.start_worker(worker.queues)
+
+    async def wait_for_long_job(self, worker: Worker, timeout_s: float) -> None:
+        """Few stops would otherwise meet a job that outlasts the grace period."""
+        history = self._history
+        for _ in range(round(timeout_s / 0.25)):
+            await asyncio.sleep(0.25)
+            runs = [run for job in history.jobs for run in job.runs if run.worker == worker.party.name]
+            if any(run.started_s + run.job.call.duration_s > history.now_s() + GRACE_S for run in runs):
+                return
+
+    async def finish_deployment(self) -> None:
+        """New workers have all changes from now on. The old ones stay, unless they could put a job off for ever."""
+        self._undeployed = []
+        for worker in list(self.workers):
+            if "new argument" in self._history.lacks[worker.party.name]:
+                await self.stop_worker(worker)
 
     async def stop_worker(self, worker: Worker) -> None:
+        """Stop it gracefully, unless it has been stopped or killed already."""
+        if worker not in self.workers:
+            return
+        history, name = self._history, worker.party.name
         self._forget(worker)
+        history.stops[name] = Period("stop", name, history.now_s())
+        history.note(f"{name} is told to stop")
         worker.stop.set()
         await worker.working
-        self._simulation.network.kill(worker.party)
+        history.stops[name].ended_s = history.now_s()
+        history.note(f"{name} has stopped")
+        self._exit(worker, silence_s=0)
 
     def kill_worker(self, worker: Worker, silence_s: float) -> None:
         self._forget(worker)
+        self._exit(worker, silence_s)
+
+    def _exit(self, worker: Worker, silence_s: float) -> None:
         self._simulation.network.kill(worker.party, silence_s)
         for job in self._history.jobs:
             for run in job.runs:
                 if run.worker == worker.party.name:
                     self._end(run, "killed")
+        for period in self._history.other_work:
+            if period.subject == worker.party.name:
+                period.ended_s = min(period.ended_s, self._history.now_s())
 
     def _forget(self, worker: Worker) -> None:
         if worker.working.done():

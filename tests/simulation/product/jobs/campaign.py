@@ -6,6 +6,8 @@ operating.py     the operator
 faults.py        what goes wrong
 questions.py     every way of asking about a job
 events.py        subscriptions and long polls beside the tasks
+orders.py        a declared handler beside the tasks
+snapshots.py     the comparison of each snapshot of a queue with its state
 history.py       what all these have done and seen
 model.py         the rules that a history has to follow; facts.py has what they know about a job's end
 known_faults.py  the violations that the product still has
@@ -28,26 +30,26 @@ from tests.simulation.parties import current_party
 from tests.simulation.product.jobs import model
 from tests.simulation.product.jobs.application import Application
 from tests.simulation.product.jobs.events import Events
+from tests.simulation.product.jobs.facts import PUT_OFF_S
 from tests.simulation.product.jobs.faults import Faults
 from tests.simulation.product.jobs.history import History, Job, Period
 from tests.simulation.product.jobs.operating import Operator
-from tests.simulation.product.jobs.program import Phase, Program, Step, generate
+from tests.simulation.product.jobs.program import NEW_TASK, Phase, Program, Step, generate
 from tests.simulation.product.jobs.questions import Questions
+from tests.simulation.product.jobs.snapshots import checking_snapshots
 from tests.simulation.product.jobs.tiny_limits import PARENT_WAIT_S, TinyLimits
 from tests.simulation.product.simulation import Simulation, simulate
 
 from logmq.config import Config
+from logmq.wire.job_state import missing_task
 
-_CLUSTER_EVERY = 10
-"""A cluster takes about six times the processor time of a single broker."""
-_DEPLOYMENT_EVERY = 4
 _CONFIG = Config(
     retention_check_interval_ms=1000,
     checkpoint_interval_ms=5000,
     consumer_session_timeout_ms=6000,
     consumer_heartbeat_interval_ms=2000,
 )
-_STANDSTILL_S = PARENT_WAIT_S + 30
+_STANDSTILL_S = max(PARENT_WAIT_S, PUT_OFF_S) + 30
 """At the end, the run stops waiting for its jobs when nothing has changed for so long."""
 
 
@@ -69,9 +71,8 @@ class Outcome(NamedTuple):
 
 
 def run_seed(seed: int) -> Outcome:
-    random = Random(seed)
-    broker_count = 3 if seed % _CLUSTER_EVERY == _CLUSTER_EVERY - 1 else 1
-    program = generate(random, broker_count, is_deployment=seed % _DEPLOYMENT_EVERY == _DEPLOYMENT_EVERY - 1)
+    program = generate(seed)
+    random = Random(f"run {seed}")
     settings = program.settings
     limits = TinyLimits(random)
     history = History(settings, lambda: asyncio.get_running_loop().time(), not limits.has_short_read_ahead)
@@ -82,7 +83,7 @@ def run_seed(seed: int) -> Outcome:
         finally:
             history.close()
 
-    with TemporaryDirectory() as directory, limits.in_force(), _noting_tracebacks(history):
+    with TemporaryDirectory() as directory, limits.in_force(), _noting_tracebacks(history), checking_snapshots(history):
         try:
             simulate(
                 main,
@@ -154,20 +155,23 @@ class _Run:
                 self._background.append(asyncio.ensure_future(self._questions.wait_for(job)))
         if "events" in features:
             await self._events.send()
+        if "handlers" in features:
+            await self._application.orders.send(self._application.web.mq)
 
     async def _work_despite_faults(self, phase: Phase) -> None:
         if phase.workers_start_s:
             for worker in list(self._application.workers):
-                await self._faults.stop_worker(worker)
-        await asyncio.gather(self._start_workers(phase.workers_start_s), _follow(phase.faults, self._faults.do))
+                await self._application.stop_worker(worker)
+        await asyncio.gather(self._run_workers(phase), _follow(phase.faults, self._faults.do))
 
-    async def _start_workers(self, pause_s: float) -> None:
+    async def _run_workers(self, phase: Phase) -> None:
         """Some workers serve only one of the queues, so the others may have a backlog."""
         settings, random = self._program.settings, self._simulation.random
-        await asyncio.sleep(pause_s)
+        await asyncio.sleep(phase.workers_start_s)
         while len(self._application.workers) < settings.worker_count:
             serves_all = random.random() < 0.7
             self._application.start_worker(settings.queues if serves_all else [random.choice(settings.queues)])
+        await _follow(phase.deployments, self._application.deploy)
 
     async def _skip(self, seconds: float) -> None:
         await asyncio.sleep(self._simulation.random.uniform(0, 5))
@@ -180,8 +184,8 @@ class _Run:
         """The faults have stopped. Let all jobs end, and ask about each in every way."""
         history, application = self._history, self._application
         await asyncio.gather(*self._alerts)
-        application.finish_deployment()
-        current = [worker for worker in application.workers if worker.party.name not in history.outdated_workers]
+        await application.finish_deployment()
+        current = [worker for worker in application.workers if not history.lacks[worker.party.name]]
         if not any(worker.queues == history.settings.queues for worker in current):
             application.start_worker(history.settings.queues)
         last_due_s = max(job.confirmed_s + job.call.delay_s for job in history.jobs)
@@ -198,6 +202,8 @@ class _Run:
             await self._faults.do(Step(0, "restart"))
             await self._questions.ask_everything()
         await self._questions.ask_for_failures()
+        if history.orders:
+            await application.web.party.start(application.orders.note_failures(application.web.mq))
 
     async def _wait_until_idle(self) -> None:
         history, last_seen, changed_s = self._history, None, 0.0
@@ -205,6 +211,9 @@ class _Run:
             queues = await self._operator.queues()
             history.dead_counts = {name: queue.dead for name, queue in queues.items()}
             unfinished_count = sum(queue.ready + queue.delayed + queue.running for queue in queues.values())
+            if history.orders:
+                web = self._application.web
+                unfinished_count += await web.party.start(self._application.orders.unfinished_count(web.mq))
             if not unfinished_count and self._events.are_all_delivered():
                 return
 
@@ -230,13 +239,13 @@ class _Tracebacks(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         if record.exc_info and not self._history.is_closed and current_party().name.startswith("broker"):
             self._history.errors.append(self.format(record))
-        if "for a worker with other code" in record.getMessage():
+        if missing_task(NEW_TASK) in record.getMessage():
             self._history.misrouted.append(f"{current_party().name}: {record.getMessage()}")
 
 
 @contextmanager
 def _noting_tracebacks(history: History) -> Iterator[None]:
-    """A traceback in a broker's log is an error, as is a job that a worker cannot run. Other lines are dropped."""
+    """A traceback in a broker's log is an error, as is a job whose task a worker lacks. Other lines are dropped."""
     logger, handler = logging.getLogger("logmq"), _Tracebacks(history)
     logger.addHandler(handler)
     logger.propagate = False

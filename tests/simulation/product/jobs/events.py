@@ -9,12 +9,13 @@ from itertools import count
 from typing import Any
 
 from tests.simulation.product.jobs.application import Application
-from tests.simulation.product.jobs.history import Delivery, Event, History
+from tests.simulation.product.jobs.history import Delivery, Event, History, LateReceipt
 from tests.simulation.product.simulation import Simulation
 
 import logmq
 
 READERS = ("subscription", "long poll", "HTTP worker")
+POLLER = "curl"
 _TOPIC = "events"
 _QUEUE = f"/groups/hooks/queues/{_TOPIC}"
 _POLL_MS = 20_000
@@ -32,7 +33,7 @@ class Events:
         settings = {"retention.ms": "none"}
         await self._application.web.mq.create_topic(_TOPIC, self._partition_count, settings)
         readers = [*map(self._poll, range(self._partition_count)), self._work_over_http()]
-        party = self._application.process("curl").party
+        party = self._application.process(POLLER).party
         return [*map(party.start, readers), asyncio.ensure_future(self._keep_subscribing())]
 
     async def send(self) -> None:
@@ -80,13 +81,27 @@ class Events:
                 offset = record["offset"] + 1
 
     async def _work_over_http(self) -> None:
+        """It lets some locks expire, and tries their receipts when it gets those jobs again."""
         http = self._simulation.http
+        expired: dict[str, str] = {}
         while True:
             asked_s = self._history.now_s()
             taken = await self._answer_of(http("POST", f"{_QUEUE}/take?timeout_ms={_POLL_MS}&lock_ms=3000&count=10"))
             for job in taken.get("jobs", ()):
                 self._note("HTTP worker", 0, job["record"], asked_s if job["attempt"] == 1 else None)
+                if job["id"] in expired:
+                    await self._send_late(expired[job["id"]], asked_s)
+                elif self._simulation.random.random() < 0.2:
+                    expired[job["id"]] = job["receipt"]
+                    continue
                 await self._answer_of(http("POST", f"{_QUEUE}/done", {"receipt": job["receipt"]}))
+
+    async def _send_late(self, receipt: str, taken_again_s: float) -> None:
+        outcome = self._simulation.random.choice(["done", "retry", "reject", "extend"])
+        with suppress(ConnectionError):
+            status, _ = await self._simulation.http("POST", f"{_QUEUE}/{outcome}", {"receipt": receipt})
+            self._history.late_receipts.append(LateReceipt(receipt, taken_again_s, self._history.now_s(), status))
+            self._history.note(f"{outcome} with the old receipt {receipt} has the status {status}", about="events")
 
     async def _answer_of(self, request: Coroutine[Any, Any, Any]) -> dict[str, Any]:
         """Empty, and after a pause, if the request has failed."""

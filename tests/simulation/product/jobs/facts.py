@@ -6,14 +6,20 @@ do not ask what state a job is in, but from when on it may be in that state.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import cache
 from math import inf
 
 from tests.simulation.product.jobs.history import History, Job, Period, Run
-from tests.simulation.product.jobs.program import DAY_S
+from tests.simulation.product.jobs.program import DAY_S, GRACE_S, NEW_TASK
 from tests.simulation.product.jobs.tiny_limits import PARENT_WAIT_S
 
 ENDS = ("done", "failed", "cancelled", "expired")
+MOMENT_S = 1.5
+"""Within this time a broker has acted on a change, and a job that it has handed out has reached its worker."""
+TURNS_S = 0.25
+"""Within this time a worker has acted on what it knows."""
+PUT_OFF_S = 60
 _RECOVERY_S = 12
 """For so long after a fault, besides the lock time, clients may still be reconnecting and jobs be backing off."""
 _RECONNECTION_S = 6
@@ -32,15 +38,26 @@ class Facts:
         self.jobs = history.jobs
         self.runs = sorted((run for job in self.jobs for run in job.runs), key=lambda run: run.started_s)
         self._faults_of_brokers = [fault for fault in history.faults if fault.subject.startswith(_NOT_CLIENTS)]
+        self._faults_of_workers = [fault for fault in history.faults if fault.subject in history.lacks]
+        self._busy = [Period("run", run.worker, run.started_s, run.ended_s) for run in self.runs] + history.other_work
+        self.arrived_s = cache(self._arrived_s)
         self.stand_ins = cache(self._stand_ins)
         self.parent_lost_s = cache(self._parent_lost_s)
 
     # -- faults --------------------------------------------------------------------------------------------------------
 
-    def is_calm(self, start_s: float, end_s: float) -> bool:
-        """Whether no fault, nor the recovery from one, falls into this time."""
-        start_s -= self.settings.lock_s + _RECOVERY_S
-        return not any(fault.overlaps(start_s, end_s) for fault in self.history.faults)
+    def is_calm(self, start_s: float, end_s: float, *clients: str) -> bool:
+        """Whether no fault of a broker, a worker or these clients, nor the recovery from one, falls into this time."""
+        return not self.has_fault(start_s - self.settings.lock_s - _RECOVERY_S, end_s, *clients)
+
+    def has_fault(self, start_s: float, end_s: float, *clients: str) -> bool:
+        faults = self._faults_of_brokers + self._faults_of_workers
+        faults += [fault for fault in self.history.faults if fault.subject in clients]
+        return any(fault.overlaps(start_s, end_s) for fault in faults)
+
+    def was_suspended(self, worker: str, start_s: float, end_s: float) -> bool:
+        faults = [fault for fault in self.history.faults if fault.overlaps(start_s, end_s)]
+        return any(fault.subject == "everyone" or (fault.kind, fault.subject) == ("freeze", worker) for fault in faults)
 
     def are_brokers_calm(self, start_s: float, end_s: float) -> bool:
         """The same for the faults of brokers and their storage. In a cluster, lanes move for a while after one."""
@@ -49,8 +66,31 @@ class Facts:
 
     def may_have_lost_lock(self, run: Run, by_s: float) -> bool:
         """A lock is lost only if a running broker cannot hear its worker, or a crash comes before it is stored."""
+        if self._may_have_left_unheard(run, by_s):
+            return True
         taken_s = self._earliest_taken_s(run)
-        return any(self._may_cost_lock(fault, run) for fault in self._faults_for(run) if fault.overlaps(taken_s, by_s))
+        near = [fault for fault in self._faults_for(run) if fault.overlaps(taken_s - _RECONNECTION_S, by_s)]
+        if len(near) == 1 and self._is_harmless_alone(near[0], run):
+            return False
+        return any(self._may_cost_lock(fault, run) for fault in near if fault.overlaps(taken_s, by_s))
+
+    def _may_have_left_unheard(self, run: Run, by_s: float) -> bool:
+        """Whether faults may have kept the outcome from the broker until the grace period of a stop was over."""
+        stop = self.history.stops.get(run.worker)
+        if stop is None or by_s < stop.began_s + GRACE_S:
+            return False
+        times = [(run.ended_s, run.ended_s + _LOCK_STORED_S), (stop.began_s, stop.ended_s)]
+        faults = self._faults_for(run)
+        return all(any(one.overlaps(start_s - _RECONNECTION_S, end_s) for one in faults) for start_s, end_s in times)
+
+    def _is_harmless_alone(self, fault: Period, run: Run) -> bool:
+        """A lock outlasts a short silence, and a suspension within the time limit. (reference/workers.md#long-jobs)"""
+        if fault.subject != run.worker or fault.kind == "kill":
+            return False
+        if fault.ended_s - fault.began_s < self.settings.lock_s / 4:
+            return True
+        limit_s = self.arrived_s(run) + self.settings.time_limit_s - MOMENT_S
+        return fault.kind == "freeze" and run.started_s < fault.began_s and fault.ended_s < limit_s
 
     def _may_cost_lock(self, fault: Period, run: Run) -> bool:
         if fault.subject in {run.worker, "everyone"}:
@@ -79,10 +119,78 @@ class Facts:
         return self._faults_of_brokers + [fault for fault in self.history.faults if fault.subject == run.worker]
 
     def was_worker_disturbed(self, start_s: float, end_s: float) -> bool:
-        """Whether a worker may have held a job in this time that it never started."""
-        workers = {worker.subject for worker in self.history.workers if worker.began_s <= end_s}
-        faults = [fault for fault in self.history.faults if fault.overlaps(start_s - _RECOVERY_S, end_s)]
-        return any(fault.subject in workers or fault.overlaps(start_s, end_s) for fault in faults)
+        """Whether a fault may have made a worker hold a job in this time that it never started."""
+        is_recovering = any(fault.overlaps(start_s - _RECOVERY_S, end_s) for fault in self._faults_of_workers)
+        return is_recovering or self.has_fault(start_s, end_s)
+
+    # -- workers -------------------------------------------------------------------------------------------------------
+
+    def busy_workers(self, start_s: float, end_s: float) -> set[str]:
+        return {period.subject for period in self._busy if period.overlaps(start_s, end_s)}
+
+    def _workers_with_other_work(self, start_s: float, end_s: float) -> set[str]:
+        """Those in which a handler has taken a free slot in this time, or the child in such a slot may have died."""
+        return {period.subject for period in self.history.other_work if start_s <= period.began_s <= end_s}
+
+    def _arrived_s(self, run: Run) -> float:
+        """From when on its job may have been at the worker, unless it `was_held_up`.
+
+        A job waits there only while the worker is busy: if it is prefetched (jobs/workers.md), has to run alone after
+        an attempt that has lost its worker (reference/jobs.md), or has lost its slot to a handler (decision 35).
+        """
+        was_tried = run.attempt > 1 or run.job.operations_of("retry")
+        may_run_alone = was_tried and self.has_fault(run.job.sent_s - _RECOVERY_S, run.started_s)
+        if not (self.settings.prefetch or may_run_alone):
+            since_s = run.started_s - MOMENT_S
+            return since_s if run.worker in self._workers_with_other_work(since_s, run.started_s) else run.started_s
+        periods = [period for period in self._busy if period.subject == run.worker]
+        periods += [replace(fault, ended_s=fault.ended_s + _RECONNECTION_S) for fault in self._faults_for(run)]
+        since_s = run.started_s
+        for period in sorted(periods, key=lambda period: -period.ended_s):
+            if period.ended_s + MOMENT_S >= since_s:
+                since_s = min(since_s, period.began_s)
+        return max(since_s, run.job.sent_s)
+
+    def may_be_held_unstarted(self, job: Job, start_s: float, end_s: float) -> bool:
+        """Whether a healthy worker may have had a job in this time, without running it.
+
+        A busy one may have prefetched it. One that begins to stop, or has lost the slot for it, releases it. One with
+        older code puts it off.
+        """
+        start_s -= MOMENT_S
+        if self.settings.prefetch and self.busy_workers(start_s, end_s):
+            return True
+        if self._workers_with_other_work(start_s, end_s):
+            return True
+        is_stopping = any(start_s <= stop.began_s <= end_s for stop in self.history.stops.values())
+        return is_stopping or self.may_be_put_off(job, start_s, end_s)
+
+    def may_be_put_off(self, job: Job, start_s: float, end_s: float) -> bool:
+        """Such a job is offered again within a minute. (reference/jobs.md#deployments)"""
+        start_s = max(job.sent_s, start_s - PUT_OFF_S - MOMENT_S)
+        return job.call.has_new_argument and self.has_worker_without("new argument", start_s, end_s)
+
+    def has_worker_without(self, change: str, start_s: float, end_s: float) -> bool:
+        workers = [worker for worker in self.history.workers if change in self.history.lacks[worker.subject]]
+        periods = workers + [self.history.stops[one.subject] for one in workers if one.subject in self.history.stops]
+        return any(period.overlaps(start_s, end_s) for period in periods)
+
+    def can_run(self, worker: str, job: Job) -> bool:
+        needs = {"new task": job.call.task == NEW_TASK, "new argument": job.call.has_new_argument}
+        return not any(needs.get(change) for change in self.history.lacks[worker])
+
+    def grace_end_s(self, worker: str) -> float:
+        stop = self.history.stops.get(worker)
+        return inf if stop is None else stop.began_s + GRACE_S
+
+    def may_be_released(self, run: Run) -> bool:
+        return run.outcome == "interrupted" and run.cleaned_up_s > self.grace_end_s(run.worker) - TURNS_S
+
+    def may_have_timed_out(self, run: Run) -> bool:
+        """A worker may be suspended after it has started the time, and before it calls the task."""
+        is_late = run.ended_s > run.started_s + self.settings.time_limit_s - TURNS_S
+        has_begun_late = self.was_suspended(run.worker, run.started_s - TURNS_S, run.started_s)
+        return run.outcome == "interrupted" and (is_late or has_begun_late)
 
     # -- who does a job's work -----------------------------------------------------------------------------------------
 
@@ -148,16 +256,16 @@ class Facts:
             return [operation.began_s for operation in job.operations_of("cancel", "purge")]
         if state == "expired":
             attempts = [run for run in job.runs if run.outcome in {"return", "raise"}]
-            if not job.operations and any(self.is_calm(run.started_s, run.ended_s + 1) for run in attempts):
+            has_started = any(self.is_calm(run.started_s, run.ended_s + 1) for run in attempts)
+            if has_started and not job.operations_of("retry", "hurry"):
                 return []  # it has started in time, and so keeps all its retries
             deadline_s = job.sent_s + job.call.delay_s + (job.call.expires_s or inf) - _TICK_S
             return [deadline_s - self.settings.skew_s]
         return [run.ended_s for run in job.runs if run.ended_s >= since_s and self.is_final_failure(run)]
 
     def is_final_failure(self, run: Run) -> bool:
-        """An attempt that is interrupted may have exceeded its time limit."""
         is_last = run.attempt >= self.settings.max_attempts
-        return run.outcome == "reject" or (is_last and run.outcome in {"raise", "interrupted"})
+        return run.outcome == "reject" or (is_last and (run.outcome == "raise" or self.may_have_timed_out(run)))
 
     def _parent_lost_s(self, job: Job) -> float:
         """From when on a job may fail because nothing says how one of its parents has ended."""

@@ -105,13 +105,11 @@ class Faults:
             self._network.lose_answers(party, min(seconds, 3))
             await asyncio.sleep(min(seconds, 3))
 
-    async def _stop_worker(self, worker: Worker, _seconds: float) -> None:
-        await self.stop_worker(worker)
+    async def _stop_worker(self, worker: Worker, seconds: float) -> None:
+        """It happens among the faults, but excuses nothing."""
+        await self._application.wait_for_long_job(worker, seconds / 3)
+        await self._application.stop_worker(worker)
         self._application.start_worker(worker.queues)
-
-    async def stop_worker(self, worker: Worker) -> None:
-        with self.during("stop", worker.party.name):
-            await self._application.stop_worker(worker)
 
     async def _kill_worker(self, worker: Worker, seconds: float) -> None:
         silence_s = self._random.choice([0, seconds])

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from bisect import insort
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
@@ -23,9 +24,15 @@ class Run:
     started_s: float
     ended_s: float = inf
     outcome: str = "running"
-    """Then "return", "raise", "reject", "snooze", "interrupted" or "killed"."""
+    """Then "return", "raise", "reject", "snooze", "interrupted" or "killed". An abandoned thread is interrupted."""
+    clean_up: Period | None = None
+    """In a child process, from its interruption until it has ended or is killed."""
     lacks_parents: bool = False
     """Whether it has asked for its parents, and has not learnt how one of them ended."""
+
+    @property
+    def cleaned_up_s(self) -> float:
+        return self.ended_s if self.clean_up is None else self.clean_up.ended_s
 
 
 class Answer(NamedTuple):
@@ -105,6 +112,27 @@ class Delivery(NamedTuple):
     received_s: float
 
 
+class LateReceipt(NamedTuple):
+    """The receipt of an earlier attempt, which a worker has sent while it held the job again."""
+
+    receipt: str
+    taken_again_s: float
+    answered_s: float
+    status: int
+
+
+@dataclass
+class Order:
+    """An event for the declared handler."""
+
+    number: int
+    key: str
+    has_new_type: bool
+    sent_s: float
+    handlings: list[Period] = field(default_factory=list)
+    has_failed: bool = False
+
+
 class Line(NamedTuple):
     time_s: float
     text: str
@@ -125,12 +153,19 @@ class History:
     """The part of each pause from its confirmation until the operator asked to resume."""
     workers: list[Period] = field(default_factory=list)
     """One for each queue of each worker, with the queue as its `kind`."""
-    outdated_workers: set[str] = field(default_factory=set)
-    """The names of those that lack `NEW_TASK`."""
+    stops: dict[str, Period] = field(default_factory=dict)
+    """By worker, from the request for a graceful stop until `work` has returned. It is no fault."""
+    other_work: list[Period] = field(default_factory=list)
+    """When a slot of a worker was occupied by a handler, by a clean-up, or by the start of a child process."""
+    lacks: dict[str, Sequence[str]] = field(default_factory=dict)
+    """By worker, those of the `CHANGES` that its release does not have."""
     misrouted: list[str] = field(default_factory=list)
-    """What workers have logged about jobs that they could not run."""
+    """What workers have logged about jobs whose tasks they lack."""
     events: list[Event] = field(default_factory=list)
     deliveries: list[Delivery] = field(default_factory=list)
+    late_receipts: list[LateReceipt] = field(default_factory=list)
+    orders: list[Order] = field(default_factory=list)
+    snapshot_errors: list[str] = field(default_factory=list)
     dead_counts: dict[str, int] = field(default_factory=dict)
     """By queue, at the end."""
     errors: list[str] = field(default_factory=list)
@@ -146,6 +181,14 @@ class History:
         """Add a line to the story. It is about a job, about "events", or about the whole system."""
         if not self.is_closed:
             self._lines.append(Line(self.now_s(), text, about))
+
+    @contextmanager
+    def occupying_slot(self, kind: str, worker: str) -> Iterator[Period]:
+        self.other_work.append(period := Period(kind, worker, self.now_s()))
+        try:
+            yield period
+        finally:
+            period.ended_s = min(period.ended_s, self.now_s())
 
     def note_downtime(self, host: str, began_s: float, ended_s: float) -> None:
         """Add a time in which a broker did not listen. In a cluster, one may also leave by itself."""

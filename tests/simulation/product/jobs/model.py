@@ -12,13 +12,11 @@ from itertools import combinations, pairwise, permutations
 from math import inf
 from typing import NamedTuple
 
-from tests.simulation.product.jobs.events import READERS
-from tests.simulation.product.jobs.facts import ENDS, Facts
-from tests.simulation.product.jobs.history import Answer, History, Job, Run
-from tests.simulation.product.jobs.program import NEW_TASK
+from tests.simulation.product.jobs.events import POLLER, READERS
+from tests.simulation.product.jobs.facts import ENDS, MOMENT_S, TURNS_S, Facts
+from tests.simulation.product.jobs.history import Answer, History, Job, Period, Run
+from tests.simulation.product.jobs.questions import ASKER
 
-_MOMENT_S = 1.5
-"""Within this time a broker has acted on a change, and a job that it has handed out has reached its worker."""
 _PROMPT_S = 4
 """Whatever is woken at all is woken within this time."""
 _FINAL = ("done", "cancelled", "expired", "duplicate")
@@ -90,7 +88,7 @@ def attempts_are_counted_and_spaced(facts: Facts) -> Findings:
     settings = facts.settings
     for job in facts.jobs:
         for run, following in pairwise(job.runs):
-            if job.operations or not facts.is_calm(run.started_s, following.started_s):
+            if facts.may_be_released(run) or not _is_undisturbed(facts, job, run.started_s, following.started_s):
                 continue
             if run.outcome == "return" or facts.is_final_failure(run):
                 yield f"{job} has run again after its end", [job]
@@ -102,33 +100,34 @@ def attempts_are_counted_and_spaced(facts: Facts) -> Findings:
                 yield f"{job} should have made attempt {attempt} next, after {pause_s} s", [job]
 
 
+def _is_undisturbed(facts: Facts, job: Job, start_s: float, end_s: float) -> bool:
+    """Whether neither a fault nor the operator may have changed a job's attempts or its due time."""
+    is_retried = any(one.began_s <= end_s and start_s <= one.ended_s for one in job.operations_of("retry", "hurry"))
+    return not is_retried and facts.is_calm(start_s, end_s)
+
+
 @rule
 def a_paused_queue_hands_out_nothing(facts: Facts) -> Findings:
     """That holds across restarts and failovers, but prefetched jobs go on. (jobs/order-and-limits.md)"""
-    for run in facts.runs if not facts.settings.prefetch else ():
+    for run in facts.runs:
         for still in facts.history.stills:
-            is_in_pause = still.began_s + _MOMENT_S < run.started_s < still.ended_s
-            if is_in_pause and still.subject == run.job.call.queue and not _may_have_waited_at_worker(facts, run):
+            is_in_pause = still.began_s + MOMENT_S < facts.arrived_s(run) and run.started_s < still.ended_s
+            if is_in_pause and still.subject == run.job.call.queue and not facts.was_held_up(run):
                 yield f"{run.job} has started while its queue was paused", [run.job]
-
-
-def _may_have_waited_at_worker(facts: Facts, run: Run) -> bool:
-    """After an attempt that has lost its worker, a job waits there until it can run alone. (reference/jobs.md)"""
-    was_lost = run.attempt > 1 and any(fault.began_s < run.started_s for fault in facts.history.faults)
-    return was_lost or facts.was_held_up(run)
 
 
 @rule
 def the_rate_limit_holds(facts: Facts) -> Findings:
-    """The starts are spread evenly, and an idle period allows no burst. (jobs/order-and-limits.md)"""
-    if (rate := facts.settings.rate_limit) is None or facts.settings.prefetch:
+    """Workers get jobs at even intervals, and an idle period allows no burst. (jobs/order-and-limits.md)"""
+    if (rate := facts.settings.rate_limit) is None:
         return
-    delivery_s = _MOMENT_S if facts.settings.has_slow_storage else 0.5  # a job may wait for the commit of its lock
+    delivery_s = MOMENT_S if facts.settings.has_slow_storage else 0.5  # a job may wait for the commit of its lock
     for queue in facts.settings.queues:
         runs = [run for run in facts.runs if run.job.call.queue == queue]
         for (index, first), (last_index, last) in combinations(enumerate(runs), 2):
-            is_too_soon = last.started_s - first.started_s < (last_index - index) / rate - delivery_s
-            if is_too_soon and facts.is_calm(first.started_s, last.started_s):
+            start_s = min(map(facts.arrived_s, runs[index : last_index + 1]))
+            is_too_soon = last.started_s - start_s < (last_index - index) / rate - delivery_s
+            if is_too_soon and facts.is_calm(start_s, last.started_s):
                 yield f"{last_index - index + 1} jobs have started faster than {rate} a second", [first.job, last.job]
                 return
 
@@ -140,12 +139,15 @@ def the_rate_limit_holds(facts: Facts) -> Findings:
 def an_expired_job_does_not_start(facts: Facts) -> Findings:
     """It is dropped unless it starts in time. A unique job gets the later expiry of two. (jobs/timing.md)"""
     for job in facts.jobs:
-        if not job.runs or job.call.expires_s is None or job.call.unique or job.operations or facts.settings.prefetch:
+        calls = [job, *(other for other in facts.jobs if facts.share_unique_key(job, other))]
+        if not job.runs or any(one.call.expires_s is None or one.operations_of("retry", "hurry") for one in calls):
             continue
         run = job.runs[0]
-        deadline_s = job.confirmed_s + job.call.delay_s + job.call.expires_s + facts.settings.skew_s
-        was_held_up = any(fault.overlaps(deadline_s, deadline_s + _MOMENT_S) for fault in facts.history.faults)
-        if run.attempt == 1 and run.started_s > deadline_s + _MOMENT_S and not was_held_up:
+        deadline_s = max(one.confirmed_s + one.call.delay_s + one.call.expires_s for one in calls)
+        deadline_s += facts.settings.skew_s
+        was_taken = facts.may_be_held_unstarted(job, deadline_s, deadline_s + MOMENT_S)
+        was_held_up = facts.has_fault(deadline_s, deadline_s + MOMENT_S)
+        if run.attempt == 1 and facts.arrived_s(run) > deadline_s + MOMENT_S and not (was_taken or was_held_up):
             yield f"{job} has started {run.started_s - deadline_s:.1f} s after it had expired", [job]
 
 
@@ -159,7 +161,7 @@ def a_job_that_has_ended_never_runs_again(facts: Facts) -> Findings:
         ends = [(one.state, one.answered_s) for one in job.answers if one.state in _FINAL]
         for run in job.runs:
             for state, ended_s in ends:
-                is_late = run.started_s > ended_s + (_MOMENT_S if state == "cancelled" else 0)
+                is_late = run.started_s > ended_s + (MOMENT_S if state == "cancelled" else 0)
                 if is_late and not facts.was_held_up(run):
                     yield f"{job} has started after it was {state}", [job]
                     break
@@ -178,10 +180,15 @@ def _lock_of(facts: Facts, job: Job) -> list[object]:
     return held
 
 
+def _last_moment_s(run: Run) -> float:
+    """A job in a child keeps its lock while it cleans up. Killing it takes a few turns. (reference/workers.md)"""
+    return max(run.ended_s, run.cleaned_up_s - TURNS_S)
+
+
 def _running_at_start_of(facts: Facts, run: Run) -> list[Run]:
     """The runs that were still under way, and certainly had their locks."""
     earlier = facts.runs[: facts.runs.index(run)]
-    under_way = [one for one in earlier if one.ended_s > run.started_s]
+    under_way = [one for one in earlier if _last_moment_s(one) > run.started_s]
     return [one for one in under_way if not facts.may_have_lost_lock(one, run.started_s)]
 
 
@@ -196,6 +203,24 @@ def a_healthy_worker_keeps_its_job(facts: Facts) -> Findings:
             had_lock = not facts.may_have_lost_lock(run, following.started_s)
             if run.outcome == "return" and had_lock and not facts.may_have_lost_lock(following, following.started_s):
                 yield f"{job} has run again, although {run.worker} had finished it", [job]
+
+
+@rule
+def only_the_current_attempt_ends_a_job(facts: Facts) -> Findings:
+    """An older receipt is refused (reference/jobs.md), and a stuck thread's outcome ignored (reference/workers.md).
+
+    A crash of the broker may undo the later attempt.
+    """
+    for late in facts.history.late_receipts:
+        if late.status < 300 and facts.are_brokers_calm(late.taken_again_s - _PROMPT_S, late.answered_s):
+            yield f"the receipt {late.receipt} of an earlier attempt has got the status {late.status}", []
+
+    for run in {answer.run: None for job in facts.jobs for answer in job.answers if answer.run}:
+        job = run.job
+        is_replaced = any(one.attempt > run.attempt and one.started_s < run.ended_s for one in job.runs)
+        is_certain = not job.operations_of("retry", "hurry") and facts.are_brokers_calm(job.sent_s, inf)
+        if run.outcome != "return" or (is_replaced and is_certain):
+            yield f"{job} has the result of attempt {run.attempt}, which had been given up", [job]
 
 
 @rule
@@ -272,7 +297,7 @@ def _is_ahead_in_line(facts: Facts, first: Job, second: Job) -> bool:
         return True
 
     lead_s = (second.sent_s + other.delay_s) - (first.confirmed_s + one.delay_s)
-    is_due_first = lead_s > (_MOMENT_S + facts.settings.skew_s if one.delay_s else 0)
+    is_due_first = lead_s > (MOMENT_S + facts.settings.skew_s if one.delay_s else 0)
     was_read = (is_in_one_partition and first.place < second.place) or facts.history.reads_whole_backlog
     return is_due_first and was_read and facts.are_brokers_calm(first.sent_s, second.runs[0].started_s)
 
@@ -284,14 +309,16 @@ def _overtakes(facts: Facts, second: Job, first: Job) -> bool:
 @rule
 def urgent_jobs_start_first(facts: Facts) -> Findings:
     """Within a queue, the ready job with the highest priority starts next. (jobs/order-and-limits.md)"""
-    for urgent, other in permutations(facts.jobs, 2) if not facts.settings.prefetch else ():
+    for urgent, other in permutations(facts.jobs, 2):
         if urgent.call.queue != other.call.queue or urgent.call.priority <= other.call.priority or not other.runs:
             continue
-        if not _has_task(facts, other.runs[0].worker, urgent):
+        if not facts.can_run(other.runs[0].worker, urgent):
             continue
         taken_s = other.runs[0].started_s
-        was_ready = _ready_s(facts, urgent) + _MOMENT_S < taken_s and _leaves_ready_s(facts, urgent) > taken_s + 0.5
-        if was_ready and facts.is_calm(taken_s - _MOMENT_S, taken_s + _MOMENT_S):
+        was_ready = _ready_s(facts, urgent) + MOMENT_S < facts.arrived_s(other.runs[0])
+        was_ready &= _leaves_ready_s(facts, urgent) > taken_s + 0.5
+        is_held = facts.may_be_held_unstarted(urgent, facts.arrived_s(other.runs[0]), taken_s + MOMENT_S)
+        if was_ready and not is_held and facts.is_calm(taken_s - MOMENT_S, taken_s + MOMENT_S):
             yield f"{other} has started while the more urgent {urgent} was ready", [urgent, other]
 
 
@@ -399,7 +426,7 @@ def only_duplicates_are_dropped(facts: Facts) -> Findings:
 @rule
 def waiting_calls_are_merged(facts: Facts) -> Findings:
     """A task has at most one job waiting for each unique key. (jobs/order-and-limits.md)"""
-    if facts.settings.prefetch or not facts.history.reads_whole_backlog:
+    if not facts.history.reads_whole_backlog:
         return
     for first, second in combinations(facts.jobs, 2):
         if not facts.share_unique_key(first, second) or not (first.runs and second.runs):
@@ -408,7 +435,9 @@ def waiting_calls_are_merged(facts: Facts) -> Findings:
         is_plain &= not any(_may_be_behind_a_child(facts, job) for job in (first, second))
         runs = first.runs[0], second.runs[0]
         both_waited = all(run.attempt == 1 and run.started_s > second.confirmed_s + _PROMPT_S for run in runs)
-        if is_plain and both_waited and not facts.was_worker_disturbed(second.sent_s, second.confirmed_s + _PROMPT_S):
+        arrival = second.sent_s, second.confirmed_s + _PROMPT_S
+        was_taken = facts.was_worker_disturbed(*arrival) or facts.may_be_held_unstarted(first, *arrival)
+        if is_plain and both_waited and not was_taken:
             yield f"{first} and {second} have both waited with one unique key, and both run", [first, second]
 
 
@@ -442,30 +471,29 @@ def every_job_ends(facts: Facts) -> Findings:
 
 @rule
 def an_idle_worker_gets_a_ready_job(facts: Facts) -> Findings:
-    """The next job goes to whichever worker is free. (jobs/workers.md)"""
+    """The next job goes to whichever worker is free and has its code, also a new one. (jobs/workers.md)"""
+    for job in facts.jobs:
+        for worker in _idle_workers(facts, job, _ready_s(facts, job), _leaves_ready_s(facts, job)):
+            yield f"{job} was ready for {_PROMPT_S} s while {worker} was idle", [job]
+
+
+def _idle_workers(facts: Facts, job: Job, ready_s: float, taken_s: float) -> Iterator[str]:
+    """Those that should have taken a job that was ready between these times."""
     history, settings = facts.history, facts.settings
-    for job in facts.jobs if not (settings.prefetch or settings.max_in_progress or settings.rate_limit) else ():
-        start_s = _ready_s(facts, job)
+    for worker in history.workers:
+        start_s = max(ready_s, worker.began_s + MOMENT_S)
         end_s = start_s + _PROMPT_S
-        is_paused = any(one.subject == job.call.queue and one.overlaps(start_s, end_s) for one in history.pauses)
-        if _leaves_ready_s(facts, job) <= end_s or is_paused or not facts.is_calm(start_s, end_s):
+        if worker.kind != job.call.queue or min(taken_s, worker.ended_s) <= end_s or not facts.is_calm(start_s, end_s):
             continue
-        busy = {run.worker for run in facts.runs if run.started_s <= end_s and start_s <= run.ended_s}
-        for worker in history.workers:
-            is_serving = worker.kind == job.call.queue and worker.began_s < start_s and end_s < worker.ended_s
-            if is_serving and worker.subject not in busy and _has_task(facts, worker.subject, job):
-                yield f"{job} was ready for {_PROMPT_S} s while {worker.subject} was idle", [job]
-
-
-def _has_task(facts: Facts, worker: str, job: Job) -> bool:
-    return job.call.task != NEW_TASK or worker not in facts.history.outdated_workers
-
-
-@rule
-def a_job_goes_only_to_workers_with_its_task(facts: Facts) -> Findings:
-    """It waits in the broker, and is not sent to the others. (reference/jobs.md#deployments)"""
-    for line in facts.history.misrouted:
-        yield line, []
+        if any(pause.subject == job.call.queue and pause.overlaps(start_s, end_s) for pause in history.pauses):
+            continue
+        rivals = facts.jobs if settings.rate_limit else []  # a job that is put off counts as a start
+        if any(facts.may_be_put_off(one, start_s, end_s) for one in [job, *rivals]):
+            continue
+        busy = facts.busy_workers(start_s, end_s)
+        is_held_back = busy and (settings.prefetch or settings.max_in_progress or settings.rate_limit)
+        if worker.subject not in busy and not is_held_back and facts.can_run(worker.subject, job):
+            yield worker.subject
 
 
 @rule
@@ -475,14 +503,108 @@ def a_wait_ends_with_its_job(facts: Facts) -> Findings:
         for answer in job.answers:
             has_own_failure = answer.state == "failed" and job.runs and not (job.call.unique or job.operations)
             if answer.way in {"result", "long poll"} and (answer.run or has_own_failure):
-                start_s = max(answer.asked_s, (answer.run or job.runs[-1]).ended_s)
-                if answer.answered_s > start_s + _PROMPT_S and facts.is_calm(start_s, start_s + _PROMPT_S):
+                start_s = max(answer.asked_s, (answer.run or job.runs[-1]).cleaned_up_s)
+                if answer.answered_s > start_s + _PROMPT_S and facts.is_calm(start_s, start_s + _PROMPT_S, ASKER):
                     yield f"{answer.way} has returned {answer.answered_s - start_s:.1f} s after {job} had ended", [job]
 
     idle_s = facts.history.idle_s
-    for job in facts.history.awaited if facts.is_calm(idle_s, idle_s) else ():
+    for job in facts.history.awaited if facts.is_calm(idle_s, idle_s, ASKER) else ():
         if any(answer.state in ENDS and answer.answered_s + _PROMPT_S < idle_s for answer in job.answers):
             yield f"result has not returned, although {job} has ended", [job]
+
+
+# -- workers and deployments -------------------------------------------------------------------------------------------
+
+
+@rule
+def a_worker_runs_no_more_jobs_than_it_has_slots(facts: Facts) -> Findings:
+    """Tasks and handlers share them. A stuck thread does not count. (reference/workers.md, events/handlers.md)"""
+    handlings = [one for order in facts.history.orders for one in order.handlings]
+    periods = [Period("run", run.worker, run.started_s, run.ended_s) for run in facts.runs] + handlings
+    for new in periods:
+        count = sum(one.subject == new.subject and one.began_s <= new.began_s < one.ended_s for one in periods)
+        is_suspended = facts.was_suspended(new.subject, new.began_s - TURNS_S, new.began_s + TURNS_S)
+        if count > facts.settings.concurrency and not is_suspended:
+            yield f"{new.subject} runs {count} jobs at {new.began_s:.3f}", facts.jobs
+
+
+@rule
+def a_job_is_interrupted_only_for_a_reason(facts: Facts) -> Findings:
+    """Its time limit or the grace period has passed, it is cancelled, or its lock is lost. (reference/workers.md)"""
+    for run in facts.runs:
+        if run.outcome != "interrupted" or facts.may_have_timed_out(run) or facts.may_be_released(run):
+            continue
+        by_s = run.ended_s + TURNS_S
+        if facts.earliest_s(run.job, "cancelled") > by_s and not facts.may_have_lost_lock(run, by_s):
+            yield f"{run.job} was interrupted after {run.ended_s - run.started_s:.3f} s", [run.job]
+
+
+@rule
+def a_job_is_interrupted_in_time(facts: Facts) -> Findings:
+    """At its time limit, or at the end of the grace period. That needs no broker. (reference/workers.md)"""
+    for run in facts.runs:
+        end_s = min(run.started_s + facts.settings.time_limit_s, facts.grace_end_s(run.worker)) + MOMENT_S
+        is_late = min(run.ended_s, facts.history.idle_s) > end_s
+        if is_late and not facts.was_suspended(run.worker, run.started_s - TURNS_S, end_s):
+            yield f"{run.job} was still running at {end_s:.3f}", [run.job]
+
+
+@rule
+def a_stopping_worker_starts_no_job(facts: Facts) -> Findings:
+    """Not even a prefetched one. (reference/workers.md#stopping-a-worker)"""
+    for run in facts.runs:
+        stop = facts.history.stops.get(run.worker)
+        is_late = stop is not None and run.started_s > stop.began_s + TURNS_S
+        if is_late and not facts.was_suspended(run.worker, stop.began_s, run.started_s):
+            yield f"{run.job} has started while {run.worker} was stopping", [run.job]
+
+
+@rule
+def a_stop_ends_with_the_grace_period(facts: Facts) -> Findings:
+    """The platform allows little more time than that. (jobs/production.md)"""
+    for worker, stop in facts.history.stops.items():
+        end_s = facts.grace_end_s(worker) + _PROMPT_S
+        if stop.ended_s > end_s and facts.is_calm(stop.began_s, end_s):
+            yield f"{worker} has taken {stop.ended_s - stop.began_s:.1f} s to stop", facts.jobs
+
+
+@rule
+def a_deployment_uses_no_attempts(facts: Facts) -> Findings:
+    """Neither of a job that a worker releases, nor of one that it leaves to newer code. (jobs/workers.md#deploying)"""
+    for job in facts.jobs:
+        if job.runs and job.runs[0].attempt > 1 and facts.is_calm(job.sent_s, job.runs[0].started_s):
+            yield f"{job} has lost an attempt before it first ran", [job]
+    for run, following in _releases(facts):
+        if following.attempt != run.attempt:
+            yield f"{run.job} has lost an attempt when {run.worker} stopped", [run.job]
+
+
+@rule
+def a_released_job_is_ready_at_once(facts: Facts) -> Findings:
+    """It waits neither for its lock to expire, nor for a back-off. (reference/workers.md#stopping-a-worker)"""
+    for run, following in _releases(facts):
+        ready_s = max(run.ended_s + MOMENT_S, _ready_s(facts, run.job))
+        for worker in _idle_workers(facts, run.job, ready_s, facts.arrived_s(following)):
+            yield f"{run.job} was released, and has waited for {_PROMPT_S} s while {worker} was idle", [run.job]
+
+
+def _releases(facts: Facts) -> Iterator[tuple[Run, Run]]:
+    """The runs that only a stop can have ended, each with the next run of its job."""
+    for job in facts.jobs:
+        for run, following in pairwise(job.runs):
+            is_released = facts.may_be_released(run) and not facts.may_have_timed_out(run)
+            if is_released and _is_undisturbed(facts, job, run.started_s, following.started_s):
+                yield run, following
+
+
+@rule
+def a_job_goes_only_to_workers_with_its_code(facts: Facts) -> Findings:
+    """One that lacks its task is not sent it, and none drops an argument. (reference/jobs.md#deployments)"""
+    for line in facts.history.misrouted:
+        yield line, []
+    for run in facts.runs:
+        if not facts.can_run(run.worker, run.job):
+            yield f"{run.job} has run on {run.worker}, which lacks its code", [run.job]
 
 
 # -- every way of asking gives the same, true answer -------------------------------------------------------------------
@@ -569,6 +691,13 @@ def the_counts_agree(facts: Facts) -> Findings:
 
 
 @rule
+def a_snapshot_has_the_whole_state(facts: Facts) -> Findings:
+    """Otherwise a restart would change a queue. (reference/guarantees.md, G10)"""
+    for error in facts.history.snapshot_errors:
+        yield error, []
+
+
+@rule
 def nothing_goes_unhandled(facts: Facts) -> Findings:
     """No call raises an error that it does not document, and no broker logs a traceback."""
     for error in facts.history.errors:
@@ -599,8 +728,31 @@ def a_long_poll_is_woken(facts: Facts) -> Findings:
     confirmed_s = {event[:2]: event.confirmed_s for event in facts.history.events}
     for one in facts.history.deliveries:
         start_s = max(one.asked_s or inf, confirmed_s.get((one.partition, one.offset), inf))
-        if one.received_s > start_s + _PROMPT_S and facts.is_calm(start_s, start_s + _PROMPT_S):
+        if one.received_s > start_s + _PROMPT_S and facts.is_calm(start_s, start_s + _PROMPT_S, POLLER):
             yield (
                 f"the {one.reader} has got event {one.partition}-{one.offset} {one.received_s - start_s:.1f} s late",
                 [],
             )
+
+
+@rule
+def a_handler_gets_every_event_of_its_type(facts: Facts) -> Findings:
+    """An event of another type fails. Only a fault makes a handler get one twice. (events/handlers.md)"""
+    for order in facts.history.orders:
+        may_fail = order.has_new_type and facts.has_worker_without("new event type", order.sent_s, inf)
+        if order.has_failed and not may_fail:
+            yield f"order {order.number} has failed", []
+        if not (order.has_failed or order.handlings):
+            yield f"order {order.number} was neither handled nor set aside", []
+        for first, again in pairwise(order.handlings):
+            if facts.is_calm(first.began_s, again.began_s):
+                yield f"order {order.number} was handled twice", []
+
+
+@rule
+def a_handler_gets_the_events_of_a_key_in_order(facts: Facts) -> Findings:
+    """One at a time, across all workers. A key goes on without an event that has failed. (events/handlers.md)"""
+    handled = [order for order in facts.history.orders if order.handlings and not order.has_failed]
+    for first, second in combinations(handled, 2):
+        if first.key == second.key and second.handlings[0].began_s < min(one.ended_s for one in first.handlings):
+            yield f"order {second.number} has overtaken order {first.number}", []

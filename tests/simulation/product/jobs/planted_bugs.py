@@ -3,21 +3,32 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from typing import Any, NamedTuple
 
 import pytest
+from msgspec.structs import replace
+from tests.simulation.product.jobs.campaign import run_seed
+from tests.simulation.product.jobs.program import generate
 
 from logmq.api.jobs import locks
+from logmq.api.jobs.attempt import Attempt
+from logmq.api.worker.runner import JobInterrupted, Runner
+from logmq.broker.queues.core import acknowledgements
+from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate import parent_watch
 from logmq.broker.queues.gate.conditions import Conditions
 from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.lookup.originals import Original
 from logmq.broker.queues.records.job_index import JobIndex
 from logmq.broker.queues.records.results import Results
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.storing import snapshots
+from logmq.broker.queues.storing.rows import Scanned
 from logmq.broker.stalls import ServingClock
 from logmq.protocols.http.handlers import records
+from logmq.wire.jobs import Ack, Outcome
 
 Patch = pytest.MonkeyPatch
 
@@ -27,17 +38,32 @@ class PlantedBug(NamedTuple):
     plant: Callable[[Patch], None]
     rule: str
     seed: int
-    """One that is known to break this rule with the bug, and no rule without it."""
+    """One that has broken this rule with the bug. It is tried first, which only saves time."""
+    needs: Sequence[str]
+    """The features without which a seed is not worth trying. `|` separates alternatives."""
+
+    def find_in(self, seeds: Iterable[int]) -> Iterator[int]:
+        """Those of the seeds that break its rule once it is planted."""
+        for seed in seeds:
+            features = set(generate(seed).features)
+            if any(features.isdisjoint(need.split("|")) for need in self.needs):
+                continue
+            with Patch.context() as patch:
+                self.plant(patch)
+                rules = [violation.rule for violation in run_seed(seed).violations]
+            if self.rule in rules:
+                yield seed
 
 
 PLANTED_BUGS: list[PlantedBug] = []
+_RESTART = "restart|kill broker|cut power"
 
 
-def planted(rule: str, seed: int) -> Callable[[Callable[[Patch], None]], None]:
-    return lambda plant: PLANTED_BUGS.append(PlantedBug(plant.__name__, plant, rule, seed))
+def planted(rule: str, *needs: str, seed: int) -> Callable[[Callable[[Patch], None]], None]:
+    return lambda plant: PLANTED_BUGS.append(PlantedBug(plant.__name__, plant, rule, seed, needs))
 
 
-@planted("a_long_poll_is_woken", seed=2)
+@planted("a_long_poll_is_woken", "events", seed=3)
 def a_long_poll_is_never_woken(patch: Patch) -> None:
     """It finds the new records only when its time is up."""
     wait_for_client = records.wait_for_client
@@ -49,12 +75,12 @@ def a_long_poll_is_never_woken(patch: Patch) -> None:
     patch.setattr(records, "wait_for_client", wait_until_timeout)
 
 
-@planted("a_healthy_worker_keeps_its_job", seed=6)
+@planted("a_healthy_worker_keeps_its_job", "freeze broker|stall storage", seed=72)
 def a_stall_counts_against_workers(patch: Patch) -> None:
     patch.setattr(ServingClock, "start", lambda _: None)
 
 
-@planted("a_healthy_worker_keeps_its_job", seed=13)
+@planted("a_healthy_worker_keeps_its_job", "drop connections of worker", seed=32)
 def a_renewal_waits_for_a_dropped_connection(patch: Patch) -> None:
     patch.setattr(locks, "_HEDGE_MIN_S", 3600)
 
@@ -71,7 +97,7 @@ def a_parent_that_ends_during_its_lookup_is_missed(patch: Patch) -> None:
     patch.setattr(parent_watch, "find_parents", find_and_pause)
 
 
-@planted("waiting_calls_are_merged", seed=10983)
+@planted("waiting_calls_are_merged", "unique", _RESTART, seed=0)
 def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
     load = Conditions._load
 
@@ -82,7 +108,7 @@ def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
     patch.setattr(Conditions, "_load", load_without_calls)
 
 
-@planted("a_result_is_that_of_the_call", seed=124)
+@planted("a_result_is_that_of_the_call", "unique", _RESTART, seed=50)
 def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     """So later calls are merged into it, although it will not see what has caused them."""
     load, can_start = Conditions._load, Source.can_start
@@ -100,13 +126,13 @@ def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     patch.setattr(Source, "can_start", can_start_again)
 
 
-@planted("a_duplicate_lives_as_long_as_its_original", seed=30)
+@planted("a_duplicate_lives_as_long_as_its_original", "unique", "short retention|weeks", seed=61)
 def a_duplicate_expires_on_its_own(patch: Patch) -> None:
     """Its record lasts no longer than any other."""
     patch.setattr(Original, "outlives", lambda _self, _time_ms: False)
 
 
-@planted("answers_agree", seed=4)
+@planted("answers_agree", "alerts", "raise|reject", seed=14)
 def the_newer_record_is_dropped_by_a_move(patch: Patch) -> None:
     """A move forgets the records that it has chosen by their keys, even if one was replaced meanwhile."""
     oldest, forget = Results._oldest, Results._forget
@@ -119,7 +145,7 @@ def the_newer_record_is_dropped_by_a_move(patch: Patch) -> None:
     patch.setattr(Results, "_forget", lambda self, _moved: forget(self, self.chosen))
 
 
-@planted("answers_agree", seed=4)
+@planted("answers_agree", seed=1)
 def a_matching_hash_is_trusted(patch: Patch) -> None:
     """The job index no longer compares the key of a message with the one that it was asked for."""
     messages_of = JobIndex.messages_of
@@ -136,3 +162,57 @@ def a_matching_hash_is_trusted(patch: Patch) -> None:
                 yield messages
 
     patch.setattr(JobIndex, "messages_of", trusting)
+
+
+@planted("only_the_current_attempt_ends_a_job", "events", seed=4)
+def the_receipt_of_an_earlier_attempt_is_accepted(patch: Patch) -> None:
+    held = acknowledgements._held
+
+    def held_with_any_token(queue: Queue, worker: str, ack: Ack) -> Any:
+        lock = queue.state.partitions[ack.partition].running.get(ack.offsets[0])
+        return held(queue, worker, replace(ack, token=lock.token) if lock and ack.token else ack)
+
+    patch.setattr(acknowledgements, "_held", held_with_any_token)
+
+
+def _shortcut_without(patch: Patch, *, pauses: bool) -> None:
+    serve_at_once = ServedQueue._serve_at_once
+
+    def serve(self: ServedQueue, demand: Any) -> bool:
+        with Patch.context() as meanwhile:
+            if self.queue.state.is_paused == pauses:
+                meanwhile.setattr(Queue, "capacity", lambda _: 1000)
+            return serve_at_once(self, demand)
+
+    patch.setattr(ServedQueue, "_serve_at_once", serve)
+
+
+@planted("a_paused_queue_hands_out_nothing", "one queue", seed=16)
+def the_shortcut_for_a_backlog_ignores_pauses(patch: Patch) -> None:
+    _shortcut_without(patch, pauses=True)
+
+
+@planted("no_more_run_than_the_limit", "one queue", seed=66)
+def the_shortcut_for_a_backlog_ignores_limits(patch: Patch) -> None:
+    _shortcut_without(patch, pauses=False)
+
+
+@planted("a_deployment_uses_no_attempts", "deploy|stop worker", seed=43)
+def a_stopping_worker_uses_up_attempts(patch: Patch) -> None:
+    give_up, decide = Attempt.give_up, Runner.decide
+
+    def fail_if_interrupted(self: Runner, attempt: Attempt, error: BaseException | None) -> Any:
+        return decide(self, attempt, RuntimeError() if isinstance(error, JobInterrupted) else error)
+
+    patch.setattr(Attempt, "give_up", lambda self, _outcome, *details: give_up(self, Outcome.RETRY, *details))
+    patch.setattr(Runner, "decide", fail_if_interrupted)
+
+
+@planted("a_snapshot_has_the_whole_state", "expiry", seed=13)
+def a_snapshot_omits_deadlines(patch: Patch) -> None:
+    rows_of_partition = snapshots._rows_of_partition
+
+    def without_deadlines(*arguments: Any) -> Iterator[Any]:
+        return (row for row in rows_of_partition(*arguments) if not (isinstance(row, Scanned) and row.deadlines))
+
+    patch.setattr(snapshots, "_rows_of_partition", without_deadlines)

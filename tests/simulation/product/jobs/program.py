@@ -13,7 +13,9 @@ from typing import NamedTuple
 DAY_S = 86_400
 TASKS = ("load", "store")
 NEW_TASK = "load"
-"""In a deployment, some workers lack it."""
+CHANGES = ("new task", "new argument", "new event type")
+"""What a deployment adds to the workers. The code that enqueues has it from the start."""
+GRACE_S = 1
 
 _OPTIONS = ("delay", "priority", "key order", "expiry", "deduplication", *2 * ("parents", "unique", "exclusive"))
 _BEHAVIOURS = ("raise", "reject", "snooze", "hang")
@@ -21,6 +23,7 @@ _OPERATIONS = ("retry", "retry", "retry", "retry task", "hurry", "cancel", "canc
 _BROKER_FAULTS = ("restart", "kill broker", "cut power", "lose answers", "freeze broker", "stall storage")
 _CLUSTER_FAULTS = ("refuse writes", "refuse writes", "slow store", "cut off broker")
 _WORKER_FAULTS = ("stop worker", "kill worker", "freeze worker", "cut off worker", "drop connections of worker")
+_FAULTS = (*_BROKER_FAULTS, *_WORKER_FAULTS, "busy broker", "weeks")
 _SURROUNDINGS = (
     "limits",
     "prefetch",
@@ -32,7 +35,9 @@ _SURROUNDINGS = (
     "slow storage",
     "busy broker",
     "events",
+    "handlers",
 )
+_SLOTS = ("threads", "processes")
 _QUESTIONS = ("questions", "waiters", "read parents", "alerts")
 _FEATURE_COUNTS = {
     _OPTIONS: (1, 2, 2, 3, 8),
@@ -42,8 +47,30 @@ _FEATURE_COUNTS = {
     _WORKER_FAULTS: (0, 0, 0, 1, 3),
     _SURROUNDINGS: (0, 1, 2, 3, 7),
     _QUESTIONS: (0, 1, 2, 4),
+    _SLOTS: (0, 1, 1, 2),
 }
 """How many features of each kind a seed may draw. One that is listed twice is twice as likely."""
+
+
+class _Theme(NamedTuple):
+    features: tuple[str, ...]
+    without: tuple[str, ...] = ()
+
+
+_THEMES = {
+    0: _Theme(("unique", "late workers", "restart"), without=(*_OPTIONS, *_WORKER_FAULTS, "busy broker", "prefetch")),
+    3: _Theme(("stop worker",), without=_FAULTS),
+    6: _Theme(("one queue", "backlog", "limits", "pause"), without=_OPTIONS),
+    10: _Theme(("long jobs", "unique", "restart"), without=("backlog",)),
+    12: _Theme(("long jobs", "long faults", "drop connections of worker", "freeze broker"), without=_FAULTS),
+    14: _Theme(("alerts", "reject", "slow storage")),
+    16: _Theme(("one queue", "one slot", "pause"), without=(*_OPTIONS, *_OPERATIONS, "prefetch")),
+}
+"""What chance would rarely combine, by the seed modulo 20. Only jobs without options take the broker's shortcuts, and
+only a deployment without faults has no excuse for a lost attempt."""
+_CLUSTER_EVERY = 10
+"""A cluster takes several times the processor time of a single broker."""
+_DEPLOYMENT_EVERY = 4
 
 
 @dataclass(frozen=True)
@@ -65,6 +92,7 @@ class Call:
     key: str | None = None
     expires_s: float | None = None
     dedup_id: str | None = None
+    has_new_argument: bool = False
 
     @property
     def max_per_key(self) -> int:
@@ -117,6 +145,7 @@ class Phase(NamedTuple):
     application: list[Step]
     operator: list[Step]
     faults: list[Step]
+    deployments: list[Step]
     workers_start_s: float
     skipped_s: float
 
@@ -128,15 +157,23 @@ class Program:
     phases: list[Phase]
 
 
-def generate(random: Random, broker_count: int, *, is_deployment: bool) -> Program:
+def generate(seed: int) -> Program:
+    random = Random(seed)
+    broker_count = 3 if seed % _CLUSTER_EVERY == _CLUSTER_EVERY - 1 else 1
+    is_deployment = seed % _DEPLOYMENT_EVERY == _DEPLOYMENT_EVERY - 1
+
     features = []
     for kind, counts in _FEATURE_COUNTS.items():
         features += random.choices(kind, k=random.choice(counts))
-    features = list(dict.fromkeys(features))
+    if theme := _THEMES.get(seed % 20):
+        features = [*theme.features, *(feature for feature in features if feature not in theme.without)]
     if broker_count > 1:  # such seeds are dear, so each has a fault that only a cluster can have
         features.append(random.choice(_CLUSTER_FAULTS))
     if is_deployment and "weeks" not in features:  # after an hour, a job whose task is unknown would fail
-        features.append("deployment")
+        features += ["deploy", *random.sample(CHANGES, random.choice([1, 2, 3]))]
+    if "new event type" in features:
+        features.append("handlers")
+    features = list(dict.fromkeys(features))
 
     faults = _BROKER_FAULTS + _WORKER_FAULTS + 2 * _CLUSTER_FAULTS
     generator = _Generator(random, features, broker_count)
@@ -154,8 +191,8 @@ class _Generator:
         self._key_count = random.choice([1, 2])
         self.settings = Settings(
             broker_count=broker_count,
-            queues=("red", "green", "blue")[: random.choice([1, 1, 2, 2, 3])],
-            partition_count=random.choice([1, 1, 2, 4]),
+            queues=("red", "green", "blue")[: self._choose("one queue", [1]) or random.choice([1, 1, 2, 2, 3])],
+            partition_count=self._choose("one slot", [1]) or random.choice([1, 1, 2, 4]),
             lock_s=random.choice([3, 6]),
             key_order="key order" in features,
             max_in_progress=self._choose("limits", [None, 1, 2]),
@@ -166,8 +203,8 @@ class _Generator:
             backoff_s=random.choice([0.01, 0.5, 2]),
             time_limit_s=5,
             snooze_s=random.choice([0, 1.5]),
-            worker_count=random.choice([1, 2, 2]),
-            concurrency=random.choice([1, 2, 4]),
+            worker_count=self._choose("one slot", [1]) or random.choice([1, 2, 2]),
+            concurrency=self._choose("one slot", [1]) or random.choice([1, 2, 4]),
             prefetch=self._choose("prefetch", [1, 5]) or 0,
             has_slow_storage="slow storage" in features,
             has_wrong_clocks="wrong clocks" in features,
@@ -192,11 +229,13 @@ class _Generator:
             until_end_s = application[-1].calls[-1].duration_s + random.uniform(-0.02, 0.01) if races_with_an_end else 0
             application.append(Step(max(0, until_end_s) if races_with_an_end else pause_s, "enqueue", calls=calls))
 
+        late_s = self._choose("late workers", [length_s + 12])
         return Phase(
             application,
             self._steps(_OPERATIONS, random.randint(1, 4), length_s + 3),
             self._steps(faults, random.randint(1, 3), 0.7 * length_s),
-            workers_start_s=self._choose("backlog", [0, length_s / 2, length_s + 2]) or 0,
+            self._steps(("deploy",), random.randint(1, 2), length_s / 2),
+            workers_start_s=late_s or self._choose("backlog", [0, length_s / 2, length_s + 2]) or 0,
             skipped_s=self._choose("weeks", [0, 2 * DAY_S, 20 * DAY_S]) or 0,
         )
 
@@ -209,6 +248,8 @@ class _Generator:
         if not (chosen := [action for action in actions if action in self._features]):
             return []
         durations_s = [0.5, 0.5, 2, self.settings.lock_s + 2, 3 * self.settings.lock_s]
+        if "long faults" in self._features:
+            durations_s = durations_s[-2:]
         pauses_s = self._pauses(count, length_s)
         return [Step(pause_s, self._random.choice(chosen), self._random.choice(durations_s)) for pause_s in pauses_s]
 
@@ -222,11 +263,16 @@ class _Generator:
         unique = self._sometimes("unique", ["u1", "u2"][: self._key_count])
         dedup_id = self._sometimes("deduplication", [None, "d1", "d2"])
         delays_s = [0.3, 2, 7, 3 * DAY_S] if "weeks" in self._features else [0.3, 2, 7]
+        durations_s = [0, 0, 0.01, 0.3, 1, self.settings.time_limit_s - 1]
+        if "long jobs" in self._features:
+            durations_s = durations_s[-3:]
+        if "deploy" in self._features or "stop worker" in self._features:
+            durations_s.append(GRACE_S + 1)
         return Call(
             number,
             task=random.choice(self._tasks),
             queue=random.choice(self.settings.queues),
-            duration_s=random.choice([0, 0, 0.01, 0.3, 1, self.settings.time_limit_s - 1]),
+            duration_s=random.choice(durations_s),
             script=self._script(),
             delay_s=self._sometimes("delay", delays_s) or 0,
             priority=self._sometimes("priority", [-5, 1, 50]) or 0,
@@ -237,6 +283,7 @@ class _Generator:
             key=self._sometimes("key order", ["k1", "k2"][: self._key_count]),
             expires_s=self._sometimes("expiry", [1, 5, 60]),
             dedup_id=dedup_id,
+            has_new_argument=bool(self._sometimes("new argument", [False, True])),
         )
 
     def _script(self) -> tuple[str, ...]:

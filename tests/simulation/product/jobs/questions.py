@@ -12,6 +12,7 @@ from tests.simulation.product.simulation import Simulation
 
 import logmq
 
+ASKER = "status-page"
 _WAIT_S = 20
 
 
@@ -24,7 +25,7 @@ class Questions:
         self._simulation = simulation
         self._application = application
         self._history = history
-        self._process = application.process("status-page")
+        self._process = application.process(ASKER)
         self._ways_for_one = (self._by_handle, self._by_uuid, self._by_http, self._by_history)
         self._ways_for_all = (self._by_search, self._by_lists)
 

@@ -59,12 +59,13 @@ def test_a_known_fault_still_exists(fault: KnownFault) -> None:
 
 @pytest.mark.parametrize("bug", PLANTED_BUGS, ids=lambda bug: bug.name)
 @pytest.mark.slow
-def test_the_campaign_finds_a_planted_bug(bug: PlantedBug, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert unexplained(run_seed(bug.seed)) == []
-
-    bug.plant(monkeypatch)
-    rules = [violation.rule for violation in unexplained(run_seed(bug.seed))]
-    assert bug.rule in rules, f"find another seed: {_COMMAND} 0 --count 2000 --find {bug.name}"
+@pytest.mark.timeout(600)
+def test_the_campaign_finds_a_planted_bug(bug: PlantedBug) -> None:
+    """Any change of timing can take a bug from its seed, so all other seeds of CI get their chance."""
+    seed = next(bug.find_in([bug.seed, *range(_CI_COUNT)]), None)
+    assert seed is not None, f"find another seed: {_COMMAND} {_CI_COUNT} --count 2000 --find {bug.name}"
+    if seed >= _CI_COUNT:
+        check(seed)  # without the bug, as another test does for the earlier seeds
 
 
 _PRINT_STORY = """

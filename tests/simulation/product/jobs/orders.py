@@ -1,0 +1,66 @@
+"""A topic of orders with a declared handler, which shares the workers' slots. A deployment adds a type of event."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from random import Random
+
+from msgspec import Struct
+from tests.simulation.parties import current_party
+from tests.simulation.product.jobs.history import History, Order
+
+import logmq
+
+_TOPIC = "orders"
+HANDLER_GROUP = "billing"
+
+
+class Placed(Struct, tag=True):
+    number: int
+
+
+class Refunded(Struct, tag=True):
+    number: int
+
+
+class Orders:
+    def __init__(self, history: History, random: Random) -> None:
+        self._history = history
+        self._random = random
+
+    async def set_up(self, mq: logmq.AsyncClient) -> None:
+        await mq.create_topic(_TOPIC, 1, {"retention.ms": "none"})
+        await mq.convert_topic(_TOPIC)
+        await mq.queue(HANDLER_GROUP, _TOPIC).create()
+        await mq.queue(HANDLER_GROUP, _TOPIC).configure(
+            max_attempts=1000, lock_time=self._history.settings.lock_s, max_backoff=4
+        )
+
+    def declare_handler(self, mq: logmq.AsyncClient, lacks: Collection[str]) -> None:
+        history = self._history
+        topic = mq.topic(_TOPIC, Placed if "new event type" in lacks else Placed | Refunded)
+
+        @topic.handler(HANDLER_GROUP, time_limit=2 * history.settings.time_limit_s)
+        async def bill(event) -> None:
+            with history.occupying_slot("order", current_party().name) as handling:
+                history.orders[event.number].handlings.append(handling)
+                history.note(f"order {event.number} starts on {handling.subject}", about="events")
+                await asyncio.sleep(self._random.choice([0, 0.01, 0.3]))
+
+    async def send(self, mq: logmq.AsyncClient) -> None:
+        history = self._history
+        kind = self._random.choice([Placed, Placed, Refunded])
+        order = Order(len(history.orders), self._random.choice("ab"), kind is Refunded, history.now_s())
+        history.orders.append(order)
+        await mq.topic(_TOPIC, Placed | Refunded).send(kind(order.number), key=order.key)
+        history.note(f"order {order.number} is stored: {kind.__name__}, key {order.key}", about="events")
+
+    async def unfinished_count(self, mq: logmq.AsyncClient) -> int:
+        queue = await mq.queue(HANDLER_GROUP, _TOPIC).info()
+        return queue.ready + queue.delayed + queue.running
+
+    async def note_failures(self, mq: logmq.AsyncClient) -> None:
+        for job in await mq.queue(HANDLER_GROUP, _TOPIC).list_jobs("dead"):
+            offset = int(job.id.partition("-")[2])
+            self._history.orders[offset].has_failed = True

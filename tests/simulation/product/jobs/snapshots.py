@@ -1,0 +1,82 @@
+"""Loads each snapshot of a queue again, and compares it with the state. Only here does the model look into a broker.
+
+Users would notice an omission only if a restart came while that very detail mattered, which few seeds would show.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
+from copy import copy
+from typing import Any
+from unittest.mock import patch
+
+from msgspec.structs import asdict
+from tests.simulation.product.jobs.history import History
+
+from logmq.broker.queues.state.job_list import JobList
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.storing import state_log
+
+_STORED_AS_READY = ("ready", "blocked", "unreadable", "parked")
+
+
+def checking_snapshots(history: History) -> AbstractContextManager[object]:
+    snapshot_of = state_log.snapshot_of
+
+    def checked_snapshot_of(state: QueueState) -> Iterator[Any]:
+        """The queue goes on changing between the rows."""
+        expected = _contents(state)
+        queues: dict[int, QueueState] = {}
+        for row in snapshot_of(state):
+            state_log._replay(queues, state_log.decode_row(state_log._encode(row)))
+            yield row
+
+        loaded = _contents(queues[state.number])
+        if "dedup_ids" in expected:  # those that have expired meanwhile may be missing
+            kept = _dedup_ids(state).items() | loaded.setdefault("dedup_ids", {}).items()
+            expected["dedup_ids"] = {id: entry for id, entry in expected["dedup_ids"].items() if (id, entry) in kept}
+        for name in expected | loaded:
+            if loaded.get(name) != expected.get(name) and not history.is_closed:
+                history.snapshot_errors.append(f"{name}: {expected.get(name)} is loaded as {loaded.get(name)}")
+
+    return patch.object(state_log, "snapshot_of", checked_snapshot_of)
+
+
+def _contents(state: QueueState) -> dict[str, object]:
+    """A copy of every field that is not empty, so that a new field is compared unless it is left out here."""
+    fields = vars(state).copy()
+    del fields["has_priorities"]  # since the queue was loaded
+    for index, jobs in fields.pop("partitions").items():
+        fields |= {f"{name} of partition {index}": value for name, value in _fields_of(jobs).items() if value}
+
+    unfinished = [id for id in state.errors if state.partitions[id.partition].state_of(id.offset) is not None]
+    fields["errors"] = {id: state.errors[id] for id in unfinished}
+    fields["crashes"] = state.crashes.intersection(unfinished)
+    fields["blocks"] = {log: list(blocks) for log, blocks in state.blocks.items() if blocks}
+    fields["dedup_ids"] = _dedup_ids(state)
+    return {name: copy(value) for name, value in fields.items() if value}
+
+
+def _dedup_ids(state: QueueState) -> dict[bytes, int]:
+    return {id: entry for piece in state.dedup_ids.copies() for id, entry in piece.items()}
+
+
+def _fields_of(jobs: PartitionState) -> dict[str, object]:
+    fields = {name: _entries(getattr(jobs, name)) for name in jobs.__slots__ if name not in _STORED_AS_READY}
+    fields["ready"] = sorted(entry for due in jobs.due if due.count for entry in due.entries())
+    fields["stretches"] = [at for one in jobs.stretches for at in range(one.start, one.end)]  # loading may merge them
+    for name in ("dead", "revived"):
+        fields[name] = {topic: _entries(letters) for topic, letters in fields[name].items() if letters.count}
+    fields["running"] = {
+        offset: asdict(lock) | {"attempts": dict(lock.attempts), "expires_s": None, "late_starts_ms": None}
+        for offset, lock in jobs.running.items()
+    }
+    return fields
+
+
+def _entries(value: Any) -> Any:
+    if isinstance(value, JobList):
+        return list(value.entries()) if value.count else []
+    return value

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 _FRAME = re.compile(r'^  File "(?P<path>.+)", line (?P<line>\d+) in (?P<function>.+)$', re.MULTILINE)
 """As `faulthandler` writes it. Python offers the stack of a crash in no other form."""
-_WORKER_DIRECTORY = Path(__file__).parents[1] / "work"
+_WORKER_DIRECTORY = Path(__file__).parents[1] / "worker"
 
 
 class SentryHooks(JobHooks):
@@ -65,11 +65,16 @@ def _sdk() -> Any:
 def _frames_in(notes: list[str]) -> list[dict[str, object]]:
     """The calls that the job has made, the outermost first."""
     innermost_first = _FRAME.finditer("\n".join(notes))
-    of_job = takewhile(lambda frame: Path(frame["path"]).parent != _WORKER_DIRECTORY, innermost_first)
+    of_job = takewhile(lambda frame: not _calls_jobs(Path(frame["path"])), innermost_first)
     return [
         {"abs_path": path, "filename": path, "lineno": int(line), "function": function}
         for path, line, function in reversed([frame.groups() for frame in of_job])
     ]
+
+
+def _calls_jobs(path: Path) -> bool:
+    """The worker's code for databases is called by jobs."""
+    return path.is_relative_to(_WORKER_DIRECTORY) and not path.is_relative_to(_WORKER_DIRECTORY / "databases")
 
 
 def _with_frames(error: Exception, frames: list[dict[str, object]], event: Any, hint: Any) -> Any:

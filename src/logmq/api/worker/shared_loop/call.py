@@ -118,8 +118,10 @@ class SharedLoopCall:
         self._on_loop = _CallSite.here()
         databases.watch_running_loop()
         self._task = cast("asyncio.Task[Any]", asyncio.current_task())
-        if self._is_over or self._attempt.is_unwanted:  # as when another job has blocked the loop until now
+        if self._is_over:  # another job has blocked the loop for all of this one's time
             raise asyncio.CancelledError
+        if self._attempt.is_unwanted:  # the slot's call of `cancel` came too early
+            self.cancel()
         return await function()
 
     def _may_end(self, *, was_cancelled: bool = False) -> bool:

@@ -89,6 +89,7 @@ class Events:
             taken = await self._answer_of(http("POST", f"{_QUEUE}/take?timeout_ms={_POLL_MS}&lock_ms=3000&count=10"))
             for job in taken.get("jobs", ()):
                 self._note("HTTP worker", 0, job["record"], asked_s if job["attempt"] == 1 else None)
+            for job in taken.get("jobs", ()):
                 if job["id"] in expired:
                     await self._send_late(expired[job["id"]], asked_s)
                 elif self._simulation.random.random() < 0.2:

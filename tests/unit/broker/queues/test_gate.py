@@ -89,6 +89,25 @@ async def test_a_job_that_lends_its_key_to_a_retried_dead_job_keeps_its_attempts
 
 
 @on_one_broker
+async def test_a_job_borrows_a_key_only_within_its_own_limit(rig: Rig) -> None:
+    """One of the holders runs, and key order blocks the other two."""
+    await prepare(rig, queue_key_order=True)
+    await rig.send(call(1), key=b"a")
+    await rig.send(call(2), exclusive="x", max_per_key=3)
+    await rig.send(call(3), call(4), key=b"a", exclusive="x", max_per_key=3)
+    await rig.send(call(5), exclusive="x")
+    first, second = await rig.take(5)
+    assert await rig.take(5, wait_ms=5000) == []
+
+    await rig.ack(second)
+    borrower = await rig.take(5, wait_ms=5000)
+    assert numbers(borrower) == [5]
+    await rig.ack(*borrower)
+    await rig.ack(first)
+    assert await run_all(rig) == [[3], [4]]
+
+
+@on_one_broker
 async def test_a_released_job_has_its_priority_but_overtakes_nobody_at_the_gate(rig: Rig) -> None:
     await prepare(rig)
     await rig.send(call(1), exclusive="x")

@@ -239,9 +239,13 @@ class Exclusion:
         """See `Gate.reclaim_keys`. It yields after each small step."""
         for key in [key for key in self._contended if key not in self._stuck]:
             yield
-            holders = map(self._job_in, takewhile(lambda row: row[1] == _HOLDING, self._rows_from((key,))))
-            if blocked := [job for job in holders if job[0].queue is queue and job[0].jobs.blocked.get(job[1])]:
+            blocked = self._blocked_holders(key)
+            if any(source.queue is queue for source, _ in blocked):
                 yield from self._find_borrowers(key, blocked)
+
+    def _blocked_holders(self, key: int) -> list[tuple[Source, int]]:
+        holders = map(self._job_in, takewhile(lambda row: row[1] == _HOLDING, self._rows_from((key,))))
+        return [(source, offset) for source, offset in holders if source.jobs.blocked.get(offset)]
 
     def _find_borrowers(self, key: int, holders: list[tuple[Source, int]]) -> Iterator[None]:
         """Walk a line once, and give the places of these holders to the first jobs that key order does not hold up."""
@@ -250,26 +254,30 @@ class Exclusion:
             if key in self._moving:
                 return
             other, offset = self._job_in(row)
-            if _still_waiting(other, offset, row[1] - _WAITING) and not other.queue.chains.is_follower(
-                other.partition, offset
-            ):
-                source, held = holders.pop()
-                if (blocked := source.jobs.blocked.get(held)) is not None:
-                    self._lend(key, source, blocked, row)
+            cleared = _still_waiting(other, offset, row[1] - _WAITING)
+            if cleared is not None and not other.queue.chains.is_follower(other.partition, offset):
                 self._stuck.discard(key)
+                needed_count = max(1, self._holder_count(key) - cleared[2] + 1)  # its own limit may be lower
+                if needed_count > len(holders):
+                    return
+                self._lend(key, [holders.pop() for _ in range(needed_count)], row)
                 if not holders:
                     return
             yield
 
-    def _lend(self, key: int, source: Source, holder: Entry, row: Row) -> None:
-        """Swap a blocked holder with a job in line. It goes to the front of that line."""
-        offset, _, attempts = holder
-        front = self._lines.first_from((key, _WAITING)) or row
-        self._lines.discard(_holder(key, source, offset))
+    def _lend(self, key: int, holders: list[tuple[Source, int]], row: Row) -> None:
+        """Swap holders with a job in line, if they are still blocked. Each goes to the front of that line."""
+        blocked = [(source, entry) for source, offset in holders if (entry := source.jobs.blocked.get(offset))]
+        if len(blocked) < len(holders):
+            return
+        front_ms = (self._lines.first_from((key, _WAITING)) or row)[1] - _WAITING
+        for source, offset in holders:
+            self._lines.discard(_holder(key, source, offset))
         self._leave(row)
         self._admit(key, *self._job_in(row))
         self._release()
-        self._send_back(key, source, (offset, max(0, front[1] - _WAITING - 1), attempts))
+        for number, (source, (offset, _, attempts)) in enumerate(blocked, 1):
+            self._send_back(key, source, (offset, max(0, front_ms - number), attempts))
 
     def _send_back(self, key: int, source: Source, job: Entry) -> None:
         """Put a job in line at once, so that no other gets the key before it."""

@@ -146,6 +146,18 @@ async def test_a_value_that_fits_later_gets_its_turn_behind_many_that_never_do(s
     working.cancel()
 
 
+@on_one_broker
+async def test_a_refused_job_goes_to_the_new_worker_when_its_snooze_ends(simulation: Simulation) -> None:
+    app = Deployment(simulation)
+    job = await app.send.enqueue(1, **NEW_VALUE)
+    app.start(app.old)
+    await asyncio.sleep(30)
+    taken_count = (await app.report())["counters"]["taken"]
+    app.start(app.new)
+    await job.result(timeout=16)
+    assert (await app.report())["counters"]["taken"] == taken_count + 1
+
+
 @on_both_engines
 async def test_a_backlog_is_parked_again_after_a_restart(simulation: Simulation) -> None:
     app = Deployment(simulation)

@@ -116,7 +116,7 @@ class Parking:
         # If the last ones have run or failed, the next ones probably will too.
         ended_count = len(self._offered) - len(waiting)
         usual_count = min(ceil(self.refusals.value_count / _CALLS_PER_ROUND), _OFFERED_USUAL_MAX)
-        self._offered = self.refusals.expire_values(min(usual_count + _GROWTH * ended_count, _OFFERED_MAX))
+        self._offered = self.refusals.expire_values(min(usual_count + _GROWTH * ended_count, _OFFERED_MAX), self.find)
         for id in self._offered:
             if (key := self.find(id)) is not None:
                 partitions[id.partition].unpark_one(key, id.offset)

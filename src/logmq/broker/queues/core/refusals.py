@@ -8,7 +8,8 @@ has waited for too long. Nothing here is stored. Forgetting it costs some delive
 from __future__ import annotations
 
 from collections import OrderedDict, defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from itertools import islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -22,6 +23,8 @@ from logmq.records.records import encode
 from logmq.runtime.clock import Clock
 from logmq.wire.job_refusals import WAITED, Refusal, shape_of
 from logmq.wire.jobs import JobId, records_of
+
+_PASSED_OVER_MAX = 100
 
 
 class _RefusedJob(NamedTuple):
@@ -41,7 +44,7 @@ class Refusals:
         self._shapes: dict[str, str] = {}
         """The shapes that are refused as a whole, with the reasons."""
         self._jobs: OrderedDict[JobId, _RefusedJob] = OrderedDict()
-        """The jobs that are refused for their values, in the order of their first refusals."""
+        """The jobs that are refused for their values, in the order of their turns."""
         self._since: defaultdict[int, JobList] = defaultdict(JobList)
         """By partition, the jobs that wait, each with the `_counted_ms` at which it began to."""
         self._snoozed_until_ms = 0
@@ -132,9 +135,21 @@ class Refusals:
         """How many jobs are refused for their values."""
         return len(self._jobs)
 
-    def expire_values(self, count: int) -> list[JobId]:
-        """Let the oldest of those refusals expire, and return their jobs."""
-        return [self._jobs.popitem(last=False)[0] for _ in range(min(count, len(self._jobs)))]
+    def expire_values(self, count: int, is_parked: Callable[[JobId], object]) -> list[JobId]:
+        """Let the oldest of those refusals expire, and return their jobs.
+
+        That of a snoozed job stays, so that a worker that can run the job gets it first.
+        """
+        expired: list[JobId] = []
+        for id in list(islice(self._jobs, count + _PASSED_OVER_MAX)):
+            if len(expired) == count:
+                break
+            if is_parked(id):
+                del self._jobs[id]
+                expired.append(id)
+            else:
+                self._jobs.move_to_end(id)
+        return expired
 
     def is_waiting(self, id: JobId) -> bool:
         """Whether a job was refused, and has neither run nor failed since."""

@@ -49,6 +49,10 @@ def with_asyncio_run(sql):
     return asyncio.run(with_sync_to_async(sql))
 
 
+def with_own_loop(sql):
+    return asyncio.run(with_async_engine(sql))
+
+
 def with_slow_clean_up(sql):
     try:
         return with_sqlalchemy(sql)

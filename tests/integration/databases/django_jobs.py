@@ -5,6 +5,7 @@ import os
 import sys
 
 import clients
+from asgiref.sync import async_to_sync
 from django.core.management import call_command
 
 import logmq
@@ -41,6 +42,11 @@ async def awaiting() -> None:
     await clients.with_sync_to_async(os.environ["SLOW"])
 
 
+@task
+def bridging() -> None:
+    async_to_sync(clients.with_sync_to_async)(os.environ["SLOW"])
+
+
 if scenario == "lost":
     for _ in range(3):
         lose_session.enqueue()
@@ -51,7 +57,7 @@ if scenario == "lost":
     assert len(set(session_ids)) == 3, session_ids
 else:
     multiprocessing.set_start_method("fork")
-    results = [blocking.enqueue(), awaiting.enqueue()]
+    results = [blocking.enqueue(), awaiting.enqueue(), bridging.enqueue()]
     call_command("logmq_worker", "--time-limit=2", f"--{scenario}=2", timeout=0)
     for result in results:
         result.refresh()

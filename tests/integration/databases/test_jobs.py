@@ -25,7 +25,7 @@ def wait_for_no_query(url, statements):
 @pytest.mark.parametrize(
     ("driver", "slots", "cause", "ways"),
     [
-        ("psycopg", "concurrency", "limit", f"{COMMON} driver executor async_engine asyncpg"),
+        ("psycopg", "concurrency", "limit", f"{COMMON} driver own_loop executor async_engine asyncpg"),
         ("psycopg", "concurrency", "stop", "driver asyncio_run to_thread async_engine asyncpg"),
         ("psycopg", "processes", "limit", f"{COMMON} driver async_engine asyncpg slow_clean_up"),
         ("psycopg2", "concurrency", "limit", COMMON),

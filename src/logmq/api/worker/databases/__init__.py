@@ -61,9 +61,9 @@ def async_job(attempt: object) -> AbstractAsyncContextManager[None]:
 @asynccontextmanager
 async def _async_job(attempt: object) -> AsyncIterator[None]:
     libraries.watch_imported()
-    watch_running_loop()
     async with django.async_job():
         with queries.belonging_to(attempt):
+            watch_running_loop()
             yield
 
 

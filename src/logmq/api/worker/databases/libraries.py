@@ -2,7 +2,7 @@
 
 psycopg 3 waits in a single method, whoever uses it. psycopg2 is written in C, and MySQL needs the settings for a second
 connection, so their queries are seen in Django and SQLAlchemy. The async drivers for PostgreSQL need no help: they
-cancel a query when its task is cancelled.
+cancel a query when its task is cancelled. That does not happen within `asyncio.run` in a blocking job.
 """
 
 from __future__ import annotations
@@ -10,10 +10,12 @@ from __future__ import annotations
 import gc
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from functools import partial, wraps
+from inspect import iscoroutinefunction
 from typing import Any, NamedTuple
 
-from logmq.api.worker.databases.queries import Query, current_caller
+from logmq.api.worker.databases.queries import Query, current_caller, is_in_async_job
 from logmq.api.worker.databases.servers import Cancellable, MySQL, Psycopg, Psycopg2
 
 PACKAGES = ("django", "psycopg", "psycopg2", "sqlalchemy")
@@ -77,6 +79,7 @@ class _Methods(NamedTuple):
 _EXECUTE = ("do_execute", "do_execute_no_params", "do_executemany")
 _unwatched = {
     "psycopg": _Methods("Connection", ("wait",), _of_psycopg),
+    "psycopg.connection_async": _Methods("AsyncConnection", ("wait",), _of_psycopg),
     "django.db.backends.utils": _Methods("CursorWrapper", ("execute", "executemany"), _of_django),
     "sqlalchemy.engine": _Methods("Engine", ("raw_connection",), _watch_driver),
     "sqlalchemy.dialects.postgresql.psycopg2": _Methods("PGDialect_psycopg2", _EXECUTE, _of_sqlalchemy),
@@ -97,7 +100,7 @@ def watch_imported() -> None:
                 setattr(owner, name, _watched(getattr(owner, name), methods.connection_of))
 
 
-def _watched(method: Callable[..., object], connection_of: Callable[..., Cancellable | None]) -> Callable[..., object]:
+def _watched(method: Callable[..., Any], connection_of: Callable[..., Cancellable | None]) -> Callable[..., object]:
     @wraps(method)
     def call(*arguments: object, **keywords: object) -> object:
         caller = current_caller()
@@ -110,7 +113,14 @@ def _watched(method: Callable[..., object], connection_of: Callable[..., Cancell
         with Query(caller, connection):
             return method(*arguments, **keywords)
 
-    return call
+    @wraps(method)
+    async def call_async(*arguments: object, **keywords: object) -> object:
+        caller = current_caller()
+        connection = None if caller is None or is_in_async_job() else connection_of(*arguments, **keywords)
+        with nullcontext() if caller is None or connection is None else Query(caller, connection):
+            return await method(*arguments, **keywords)
+
+    return call_async if iscoroutinefunction(method) else call
 
 
 def busy_connections() -> Iterator[Cancellable]:

@@ -58,6 +58,7 @@ class _ThreadState(threading.local):
 
 
 _caller: ContextVar[Caller | None] = ContextVar("logmq queries", default=None)
+_async_job: ContextVar[Caller | None] = ContextVar("logmq async queries", default=None)
 _this_thread = _ThreadState()
 _watched_loops: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
 _running: set[Query] = set()
@@ -132,8 +133,14 @@ def current_caller() -> Caller | None:
     return _this_thread.caller or _caller.get()
 
 
+def is_in_async_job() -> bool:
+    """Whether the worker cancels the calling job's task. It cannot cancel the coroutines that a blocking job runs."""
+    return _async_job.get() is _caller.get()
+
+
 def watch_running_loop() -> None:
-    """Follow the calls that jobs on this event loop pass to threads, as with `to_thread` and `sync_to_async`."""
+    """In an async job: follow the calls that it passes to threads, as with `to_thread` and `sync_to_async`."""
+    _async_job.set(_caller.get())
     loop: Any = asyncio.get_running_loop()
     if loop in _watched_loops:
         return
@@ -143,7 +150,7 @@ def watch_running_loop() -> None:
     def run_in_executor(executor: object, func: Callable[..., object], *arguments: object) -> Any:
         job = _caller.get()
         uses_threads = executor is None or type(executor).__name__ in _THREAD_EXECUTORS
-        if job is None or not uses_threads:
+        if job is None or not (uses_threads and is_in_async_job()):
             return original(executor, func, *arguments)
         caller = Caller(job.attempt)
         caller.future = original(executor, _call_for, caller, func, *arguments)

@@ -24,14 +24,15 @@ class Cancellable(Protocol):
 
 
 class Psycopg(NamedTuple):
-    """A blocking connection of psycopg 3."""
+    """A connection of psycopg 3."""
 
     connection: Any
 
     def cancel(self) -> None:
         """Send a cancel request, which also passes through PgBouncer."""
         psycopg = sys.modules["psycopg"]
-        if hasattr(psycopg, "capabilities") and psycopg.capabilities.has_cancel_safe():
+        is_blocking = isinstance(self.connection, psycopg.Connection)
+        if is_blocking and hasattr(psycopg, "capabilities") and psycopg.capabilities.has_cancel_safe():
             self.connection.cancel_safe(timeout=_TIMEOUT_S)
         elif psycopg.pq.__impl__ == "python":
             self.connection.cancel()

@@ -29,6 +29,7 @@ _RENAMED = {
     r"del child\.hold_of": "del processes.ProcessSlots._on_succeeded",
     r"django\.attempt import _Attempt": "api.worker.shared_loop.call import SharedLoopCall",
     r'\b_Attempt(\.|, ")_time_out': r"SharedLoopCall\1time_out",
+    r"job\._snooze\(60,": "from logmq.wire.jobs import Outcome; job._decide(Outcome.RETURN, delay=60,",
     r"\bJobRunner\b": "Child",
     r"(?<=import )Hold\b|(?<=is )Hold\b|\bHold(?=\.ack_for)": "Attempt",
     r"\bjob\._hold\b": "job._attempt",

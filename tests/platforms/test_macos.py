@@ -26,7 +26,10 @@ CALLERS = {
     "protocols/kafka/kept_locks.py": (
         "tests/integration/python/test_kept_locks.py::test_a_job_may_hold_the_gil_but_dies_with_its_process"
     ),
-    "clock.py": "tests/unit/test_clock.py",
+    "api/worker/databases/engines.py": (
+        "tests/integration/databases/test_forks.py::test_sqlite_in_memory_keeps_its_contents"
+    ),
+    "runtime/clock.py": "tests/unit/test_clock.py",
     "storage/system.py": "tests/unit/storage/local",
 }
 """The sources that ask for something that is missing there, and their tests."""

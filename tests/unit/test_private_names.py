@@ -14,6 +14,7 @@ from tests.lint.private_names import ALLOWED, foreign_uses
 OWNERS = {
     "_bootstrap": "multiprocessing.process",
     "_connection_pools": "django.db.backends.postgresql.base",
+    "_creator": "sqlalchemy.pool.base",
     "_daemonic": "threading",
     "_default_executor": "asyncio.base_events",
     "_ensure_not_eager": "celery.backends.base",
@@ -22,6 +23,7 @@ OWNERS = {
     "_instrument": "opentelemetry.instrumentation.instrumentor",
     "_uninstrument": "opentelemetry.instrumentation.instrumentor",
     "_inheriting": "multiprocessing.spawn",
+    "_interrupt_count": "asyncio.runners",
     "_log_destroy_pending": "asyncio.tasks",
     "_max_workers": "concurrent.futures.thread",
     "_maybe_set_cache": "celery.result",

@@ -19,6 +19,7 @@ from logmq.api.reading import follower
 from logmq.api.reading.feed import PartitionCursor, RecordFeed
 from logmq.api.sending import buffer, sender
 from logmq.api.sending.calls import AwaitedSend
+from logmq.api.worker.databases import libraries
 from logmq.peers import service
 from logmq.peers.routed_appends import LeaderAppends
 from logmq.protocols.connection import ClientConnection
@@ -38,7 +39,8 @@ _PLACE_OF_FRAME = re.compile(r'File ".*/(.*)", line \d+')
 @contextmanager
 def repeatable() -> Iterator[None]:
     load_protocols()
-    with _numbered_objects(), _without_traces_of_the_machine(), _without_garbage_collection():
+    without_databases = patch.object(libraries, "PACKAGES", ())  # other tests may have imported them
+    with _numbered_objects(), _without_traces_of_the_machine(), without_databases, _without_garbage_collection():
         yield
 
 

@@ -17,6 +17,7 @@ from tests.support.waiting import until
 from tests.unit.cli.logmq_command import logmq
 
 from logmq import Client
+from logmq.wire.jobs import Outcome
 
 
 @pytest.fixture(scope="module")
@@ -70,7 +71,7 @@ def test_a_snoozed_job_is_shown_with_its_reason(log: Client, name: str, capsys: 
     log.topic(name).send(b"a")
     with log.worker(name, [name]) as worker:
         (job,) = worker.take(1)
-        job._snooze(60, wait=False, reason="unknown task")
+        job._decide(Outcome.RETURN, wait=False, delay=60, reason="unknown task")
     assert group(capsys, "job", name, name, job.id)[1].endswith("\n\nsnoozed: unknown task\n")
     found = json.loads(group(capsys, "job", name, name, job.id, "--format=json")[1])
     assert (found["state"], found["error"], found["snooze_reason"]) == ("delayed", None, "unknown task")

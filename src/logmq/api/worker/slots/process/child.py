@@ -354,7 +354,7 @@ class Child(JobHandle):
 
     def fail(self, error: BaseException) -> bool:
         """Have the parent stop and raise this error, when the job has ended."""
-        ack = self._current and self._current.ack
+        ack = None if self._current is None else self._current.ack
         was_released_by_signal = self.was_signalled and ack is not None and ack.outcome is Outcome.RETURN
         if not was_released_by_signal:
             self._failure = Failure.of(printable(error))

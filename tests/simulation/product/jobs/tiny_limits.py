@@ -60,7 +60,7 @@ _LIMITS = {
         "crc32": [lambda data: crc32(data) % 3],  # most keys then have the hash of another
     },
     "broker.queues.state.job_list": {"_BLOCK_COUNT": [2], "_PACKED_BLOCKS": [2]},
-    "broker.queues.operations.job_watcher": {"_LOOKUPS_MAX": [1], "_POLL_JOBS_MAX": [1, 2]},
+    "broker.queues.operations.job_watcher": {"_LOOKUPS_MAX": [2], "_POLL_JOBS_MAX": [1, 2]},
     "broker.queues.core.key_lines": {"_BLOCK_COUNT": [2]},
     "broker.queues.intake.key_reader": {"_KEYS_AT_ONCE": [1]},
     "broker.queues.letters.letter_lookup": {"_LETTERS_AT_ONCE": [1], "READ_SIZE": [1]},

@@ -14,6 +14,7 @@ from typing import Any
 
 import httpx
 import pytest
+import sqlalchemy  # noqa: F401 - so that errors also pass through the blocks for databases
 from tests.integration.python.programs import output_of
 from tests.integration.python.queues import counts, filled
 

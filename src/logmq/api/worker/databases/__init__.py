@@ -12,14 +12,8 @@ No library is imported here unless the program has imported it.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
-from contextlib import (
-    AbstractAsyncContextManager,
-    AbstractContextManager,
-    asynccontextmanager,
-    contextmanager,
-    nullcontext,
-)
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, nullcontext
+from typing import Any
 
 from logmq.api.worker.databases import django, engines, libraries, queries
 from logmq.api.worker.databases.child import ChildQueries
@@ -43,28 +37,38 @@ _NO_BLOCK = nullcontext()
 
 def blocking_job(attempt: object, threads: JobThreads) -> AbstractContextManager[None]:
     """The block around a blocking job. `attempt` identifies it for `cancel_queries`."""
-    return _NO_BLOCK if libraries.imported.isdisjoint(libraries.PACKAGES) else _blocking_job(attempt, threads)
-
-
-@contextmanager
-def _blocking_job(attempt: object, threads: JobThreads) -> Iterator[None]:
-    libraries.watch_imported()
-    with threads.job(), queries.belonging_to(attempt):
-        yield
+    return _NO_BLOCK if libraries.imported.isdisjoint(libraries.PACKAGES) else _JobBlock(attempt, threads.job())
 
 
 def async_job(attempt: object) -> AbstractAsyncContextManager[None]:
     """The block around an async job. `attempt` identifies it for `cancel_queries`."""
-    return _NO_BLOCK if libraries.imported.isdisjoint(libraries.PACKAGES) else _async_job(attempt)
+    return _NO_BLOCK if libraries.imported.isdisjoint(libraries.PACKAGES) else _JobBlock(attempt, django.async_job())
 
 
-@asynccontextmanager
-async def _async_job(attempt: object) -> AsyncIterator[None]:
-    libraries.watch_imported()
-    async with django.async_job():
-        with queries.belonging_to(attempt):
-            watch_running_loop()
-            yield
+class _JobBlock:
+    """Either block, around Django's. It is a class because `contextmanager` fails on a frozen exception."""
+
+    def __init__(self, attempt: object, of_django: Any) -> None:
+        libraries.watch_imported()
+        self._attempt = attempt
+        self._of_django = of_django
+
+    def __enter__(self) -> None:
+        self._of_django.__enter__()
+        self._end = queries.begin_job(self._attempt)
+
+    def __exit__(self, *error: object) -> None:
+        self._end()
+        self._of_django.__exit__(*error)
+
+    async def __aenter__(self) -> None:
+        await self._of_django.__aenter__()
+        self._end = queries.begin_job(self._attempt)
+        watch_running_loop()
+
+    async def __aexit__(self, *error: object) -> None:
+        self._end()
+        await self._of_django.__aexit__(*error)
 
 
 def after_fork() -> None:

@@ -13,8 +13,8 @@ import atexit
 import os
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -117,15 +117,15 @@ class Query:
 # -- whose queries they are --------------------------------------------------------------------------------------------
 
 
-@contextmanager
-def belonging_to(attempt: object) -> Iterator[None]:
-    """A block whose queries are a job's, also on the threads that get its context."""
+def begin_job(attempt: object) -> Callable[[], None]:
+    """Count queries as a job's, also on the threads that get its context. Returns the function that ends this."""
     token = _caller.set(Caller(attempt))
-    try:
-        yield
-    finally:
+
+    def end() -> None:
         with suppress(ValueError):  # the garbage collector closes an abandoned coroutine in another context
             _caller.reset(token)
+
+    return end
 
 
 def current_caller() -> Caller | None:

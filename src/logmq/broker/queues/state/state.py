@@ -217,9 +217,15 @@ class QueueState:
         if self.tokens and self.tokens[-1].end == lock.token:
             self.tokens[-1] = Range(self.tokens[-1].start, lock.token + 1)
         elif not self.has_had_token(lock.token):
-            self.tokens = [*self.tokens[1 - _TOKEN_RANGES_MAX :], Range(lock.token, lock.token + 1)]
+            self.tokens = [*self._tokens_to_keep(), Range(lock.token, lock.token + 1)]
         if lock.started_ms > self.last_start_ms:  # noqa: PLR1730 - max() takes longer
             self.last_start_ms = lock.started_ms
+
+    def _tokens_to_keep(self) -> list[Range]:
+        """The newest ranges, and those of running jobs. Loading their locks would otherwise push newer ones out."""
+        old = self.tokens[: 1 - _TOKEN_RANGES_MAX]
+        in_use = [one for one in old if any(one.start <= lock.token < one.end for lock in self.locks())]
+        return [*in_use, *self.tokens[1 - _TOKEN_RANGES_MAX :]]
 
     def _requeue(self, jobs: PartitionState, change: Requeued) -> None:
         columns = Columns.unpack(change.jobs)

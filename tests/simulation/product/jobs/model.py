@@ -264,11 +264,13 @@ def message_keys_keep_their_order(facts: Facts) -> Findings:
 
 
 def _may_step_aside(facts: Facts, child: Job, other: Job) -> bool:
-    """Whether an ancestor may be skipped in favour of `other`, or of a job behind it. (reference/jobs.md)"""
+    """Whether an ancestor may be skipped in favour of `other`, or of a job that waits for it. (reference/jobs.md)"""
     ancestors = list(child.parents)
     for one in ancestors:
         ancestors += [parent for parent in one.parents if parent not in ancestors]
     later = [job for job in facts.jobs if job.call.key == other.call.key and job.place >= other.place]
+    for one in later:
+        later += [job for job in facts.jobs if one in job.parents and job not in later]
     return any(facts.repeats(one, job) and one.place[0] != job.place[0] for one in ancestors for job in later)
 
 

@@ -66,13 +66,12 @@ class AttemptLog:
             return
         fields = attempt.log_fields()
         reason = ack.reason.partition("\n")[0][:_REASON_LENGTH_MAX]
-        is_last = attempt.number >= attempt.attempts_max
         facts = (
             ack.outcome,
             ack.duration_ms,
             reason,
             attempt.is_cancelled,
-            is_last,
+            attempt.is_last,
             fields,
             attempt.number,
             duration_s,

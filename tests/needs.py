@@ -56,6 +56,13 @@ def _namespaces() -> str:
     return "" if _succeeds("unshare", "--net", "true") else "this machine does not allow them"
 
 
+def _nftables() -> str:
+    if reason := _namespaces() or _programs("nft", "ss", "tc"):
+        return reason
+    script = "nft add table ip trial && tc qdisc add dev lo root tbf rate 1mbit burst 4kb latency 1s"
+    return "" if _succeeds("unshare", "--net", "sh", "-c", script) else "the kernel lacks nftables or tbf"
+
+
 def _checkout() -> str:
     return _programs("git") or ("" if (ROOT / ".git").exists() else "this copy has no .git")
 
@@ -99,6 +106,7 @@ CHECKS: dict[str, Callable[[], str]] = {
     "git-history": _history,
     "root": _root,
     "namespaces": _namespaces,
+    "nftables": _nftables,
     "strace": strace.why_not,
     "tmpfs": small_disk.why_not,
     "ext4": partial(loop_disk.why_not, "ext4"),

@@ -181,7 +181,7 @@ class Watchdog:
                 await self._probe(address)
             # If the peer, the network or this process has only just come back, the answers are about to arrive.
             await asyncio.sleep(min(max(_GRACE_MIN_S, monotonic() - began_s), SILENCE_S))
-        except Exception:  # noqa: BLE001 - whatever the failure, a new connection would be no better
+        except Exception:  # whatever the failure, a new connection would be no better
             return
         finally:
             peer.probed_s = began_s

@@ -58,6 +58,28 @@ class Networks:
         while self._cuts:
             _ip("-n", self._router, "rule", "del", *self._cuts.pop())
 
+    def drop_connections(self, name: str) -> int:
+        """Lose all packets of the connections that a namespace has now, as when a NAT forgets them. New ones work.
+
+        Returns their number. Needs "nftables".
+        """
+        listing = [*self.under(name), "ss", "--no-header", "--tcp", "--numeric", "--ipv4", "state", "established"]
+        lines = subprocess.run(listing, check=True, capture_output=True, text=True).stdout.splitlines()
+        rules = []
+        for line in lines:
+            near, far = [end.split(":") for end in line.split()[2:4]]
+            for source, target in [(near, far), (far, near)]:
+                rules.append("ip saddr {} tcp sport {} ip daddr {} tcp dport {} drop;".format(*source, *target))
+        chain = f"type filter hook forward priority 0; {' '.join(rules)}"
+        _ip("netns", "exec", self._router, "nft", f"table ip nat_box {{ chain forgotten {{ {chain} }}; }}")
+        return len(lines)
+
+    def limit_rate_to(self, name: str, kbit_per_s: int) -> None:
+        """Slow down all that is sent to a namespace. Needs "nftables"."""
+        wire = f"{self._tag}a{self._numbers[name]}"
+        bucket = ("tbf", "rate", f"{kbit_per_s}kbit", "burst", "16kb", "latency", "300ms")
+        _ip("netns", "exec", self._router, "tc", "qdisc", "replace", "dev", wire, "root", *bucket)
+
     def _namespace(self, name: str) -> str:
         return f"{self._tag}n{self._numbers[name]}"
 

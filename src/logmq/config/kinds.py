@@ -215,6 +215,11 @@ def _parse_file(text: str) -> Path | None:
     return None if text.lower() == "none" else _parse_directory(text)
 
 
+def is_postgresql(address: str | None) -> bool:
+    """Whether this is the address of a PostgreSQL database."""
+    return address is not None and address.startswith(("postgresql://", "postgres://"))
+
+
 def _parse_address(text: str) -> str | None:
     if text.lower() == "none":
         return None

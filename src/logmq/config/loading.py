@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
+from logmq.config.kinds import ADDRESS, is_postgresql
 from logmq.config.settings import SETTINGS, Config, Setting
 from logmq.errors import InvalidConfig
 
@@ -46,7 +47,7 @@ def load_config(flags: Mapping[str, object], environ: Mapping[str, str], file: P
         values |= _read_file(file)
     values |= _read_environment(environ)
     values |= _read_flags(flags)
-    return Config(**values)
+    return _with_defaults(values)
 
 
 def config_of(settings: Mapping[str, object]) -> Config:
@@ -56,6 +57,12 @@ def config_of(settings: Mapping[str, object]) -> Config:
         if name not in SETTINGS:
             raise InvalidConfig(f"{name}: no such setting{_suggest(name, SETTINGS)}")
         values[name] = _parse(SETTINGS[name], _text(SETTINGS[name], value), name)
+    return _with_defaults(values)
+
+
+def _with_defaults(values: dict[str, Any]) -> Config:
+    if is_postgresql(values.get("cluster")) and values.get("objects") is None:
+        values.setdefault("cluster_linger_ms", 0)  # a database does not charge for each request
     return Config(**values)
 
 
@@ -139,7 +146,9 @@ def _parse(setting: Setting[T], text: str, source: str) -> T:
     try:
         return setting.kind.parse(text.strip())
     except ValueError:
-        raise InvalidConfig(f"{source}: {text!r} is not allowed; expected {setting.kind.allowed}") from None
+        may_have_password = setting.kind is ADDRESS and ("@" in text or "password" in text.lower())
+        shown = "this value" if may_have_password else repr(text)
+        raise InvalidConfig(f"{source}: {shown} is not allowed; expected {setting.kind.allowed}") from None
 
 
 def _suggest(name: str, known: Iterable[str]) -> str:

@@ -89,10 +89,12 @@ class Config(Struct, frozen=True):
         Path("data"), kinds.DIRECTORY, "directory for all data; only one broker can use it at a time"
     )
     cluster: str | None = _setting(
-        None, kinds.ADDRESS, "etcd address of the cluster to join; data_dir is then not used"
+        None, kinds.ADDRESS, "cluster to join, as postgresql://... or etcd://...; data_dir is then not used"
     )
     objects: str | None = _setting(
-        None, kinds.ADDRESS, "object store of the cluster, such as s3://bucket/path or file:///shared"
+        None,
+        kinds.ADDRESS,
+        "object store of the cluster, such as s3://bucket/path or file:///shared; optional with PostgreSQL",
     )
     backup: str | None = _setting(
         None, kinds.BACKUP, "where to keep a continuous backup, such as s3://bucket/path; see docs/running/backups.md"
@@ -296,7 +298,7 @@ class Config(Struct, frozen=True):
     cluster_linger_ms: int = _setting(
         20,
         kinds.duration(0, "no wait"),
-        "minimum time between a broker's writes to the object store; appends are batched meanwhile",
+        "minimum time between a broker's writes to the object store, to batch appends; 0 by default in PostgreSQL",
     )
     cluster_lease_ms: int = _setting(
         6 * SECOND,
@@ -314,6 +316,11 @@ class Config(Struct, frozen=True):
         kinds.choice("text", "json", "auto"),
         "format of log lines; auto means text on a terminal, otherwise json",
     )
+
+    @property
+    def is_on_postgresql(self) -> bool:
+        """Whether the cluster's keys are in PostgreSQL. Its objects are too, unless `objects` is set."""
+        return kinds.is_postgresql(self.cluster)
 
 
 class Setting(Struct, Generic[T], frozen=True):

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 from tests.integration.cluster.processes import Etcd, Seaweed
+from tests.support.postgresql_fixtures import postgresql_directory, postgresql_url  # noqa: F401
 
 
 @pytest.fixture(scope="module")

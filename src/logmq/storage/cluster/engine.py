@@ -26,8 +26,8 @@ from logmq.storage.cluster.member import ClusterMember
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.reports import publish_problems
 from logmq.storage.cluster.restoring import bring_up_to_date
+from logmq.storage.cluster.services.connecting import connect_keys, connect_objects, shown_address
 from logmq.storage.cluster.services.counting import CountedObjects
-from logmq.storage.cluster.services.etcd import EtcdKeys
 from logmq.storage.cluster.services.own_address import own_address
 from logmq.storage.cluster.services.refusals import WatchedObjects
 from logmq.storage.cluster.services.services import (
@@ -84,13 +84,15 @@ class ClusterEngine:
 
         Raises: StartupError.
         """
-        if config.cluster is None or config.objects is None:
-            raise StartupError("a cluster needs both --cluster etcd://... and --objects s3://...")
+        if config.cluster is None or (config.objects is None and not config.is_on_postgresql):
+            raise StartupError(
+                "a cluster needs both --cluster etcd://... and --objects s3://..., or --cluster postgresql://..."
+            )
         if config.node_id:
             raise StartupError(f"node_id is {config.node_id}, but a cluster assigns its brokers' ids: leave it out")
-        keys = await EtcdKeys.connect(config.cluster)
+        keys = await connect_keys(config.cluster)
         stack.push_async_callback(keys.close)
-        counted = CountedObjects(await connect(config.objects))
+        counted = CountedObjects(await connect_objects(keys, config.objects))
         objects = WatchedObjects(counted)
         if config.advertise is None and address[0] in _EVERY_INTERFACE:
             address = await own_address(config.cluster), address[1]
@@ -138,8 +140,10 @@ class ClusterEngine:
 
 async def check_services(config: Config) -> None:
     """Check that etcd answers and that the object store can be written to. Raises: StartupError."""
-    assert config.cluster is not None and config.objects is not None
-    await (await EtcdKeys.connect(config.cluster)).close()
+    assert config.cluster is not None
+    await (await connect_keys(config.cluster)).close()
+    if config.objects is None:
+        return
     try:
         async with asyncio.timeout(_PROBE_TIMEOUT_S):
             await connect(config.objects)
@@ -150,7 +154,7 @@ async def check_services(config: Config) -> None:
 async def open_meta(config: Config, stack: AsyncExitStack) -> ClusterMeta:
     """Open only the topics and users of a cluster. Raises: StartupError."""
     assert config.cluster is not None
-    keys = await EtcdKeys.connect(config.cluster)
+    keys = await connect_keys(config.cluster)
     stack.push_async_callback(keys.close)
     meta = ClusterMeta(keys, f"command-{uuid4().hex}", {}, config, SYSTEM_CLOCK)
     stack.push_async_callback(meta.forget)
@@ -215,7 +219,7 @@ async def _withdraw(leadership: Leadership, presence: Presence, renewing: asynci
 
 def _facts(member: ClusterMember, config: Config) -> Iterator[tuple[str, str]]:
     led = len(member.store.partitions.lanes)
-    yield "cluster", (config.cluster or "").rpartition("@")[2]
-    yield "objects", config.objects or ""
+    yield "cluster", shown_address(config.cluster or "")
+    yield "objects", config.objects or "in the database"
     yield "recovery", f"{member.store.recovery.replayed_commits} commits since the checkpoint read"
     yield "broker", f"{member.membership.node.node_id}, which leads {led} of {LANE_COUNT} lanes"

@@ -33,7 +33,9 @@ from logmq.wire.http.broker import (
 from logmq.wire.status import Status
 
 _LOGIN = re.compile("//.*@")
-"""User and password in an address, as that of a cluster's etcd may have."""
+"""User and password in an address, as that of a cluster may have."""
+_SECRET_PARAMETER = re.compile(r"([?&]\w*(?:password|secret|_key)=)[^&]*")
+"""PostgreSQL's address may also have them in its query."""
 
 
 async def describe_broker(request: Request) -> Response:
@@ -86,7 +88,8 @@ async def list_settings(request: Request) -> Response:
 
 
 def _setting_line(name: str, setting: Setting[Any], config: Config) -> SettingLine:
-    value = _LOGIN.sub("//...@", setting.kind.show(getattr(config, name)))
+    value = _SECRET_PARAMETER.sub(r"\1...", setting.kind.show(getattr(config, name)))
+    value = _LOGIN.sub("//...@", value)
     return SettingLine(name, value, setting.default_text, setting.flag, setting.variable, setting.meaning)
 
 

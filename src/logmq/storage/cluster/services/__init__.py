@@ -1,10 +1,12 @@
 """The two services that a cluster is built on. The object store is in `storage/objects`.
 
 services.py             the contract: keys that change in transactions, and objects
+connecting.py           opens the services that the addresses name
+postgresql/             the keys and the objects in PostgreSQL
 etcd.py                 the keys in etcd
 etcd_nodes.py           chooses the node of etcd to which all calls go
 etcd_presence.py        a key that lives as long as its lease
 hedging.py              repeats overdue requests to the object store
 counting.py             counts the requests that the object store charges for
-own_address.py          where other brokers reach this one, as the route to etcd shows it
+own_address.py          where other brokers reach this one, as the route to the keys shows it
 """

@@ -1,0 +1,72 @@
+"""Opens the services that a cluster's addresses name. Each driver is an extra, and is imported only if it is used."""
+
+from __future__ import annotations
+
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
+
+from logmq.config.kinds import is_postgresql
+from logmq.errors import StartupError
+from logmq.storage.cluster.services.services import Keys, ScannableObjects
+from logmq.storage.objects.connecting import connect
+from logmq.version import install_advice
+
+if TYPE_CHECKING:
+    from logmq.storage.cluster.services.etcd import EtcdKeys
+    from logmq.storage.cluster.services.postgresql.database import Admit
+    from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
+
+# ruff: noqa: PLC0415
+
+
+async def connect_keys(url: str, admit: Admit | None = None, *, creates: bool = True) -> EtcdKeys | PostgresKeys:
+    """The keys at `--cluster`. For the other arguments, see `Database.connect`. Raises: StartupError."""
+    if is_postgresql(url):
+        _require("postgresql", "psycopg")
+        from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
+
+        return await PostgresKeys.connect(url, admit, creates=creates)
+
+    _require("cluster", "etcd3aio", "obstore")
+    from logmq.storage.cluster.services.etcd import EtcdKeys
+
+    return await EtcdKeys.connect(url)
+
+
+async def connect_objects(keys: Keys, url: str | None, *, to_read: bool = False) -> ScannableObjects:
+    """The objects at `--objects`; without one, those in the database of the keys. Raises: StartupError."""
+    if url is not None:
+        return await connect(url, to_read=to_read)
+
+    from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
+    from logmq.storage.cluster.services.postgresql.objects import PostgresObjects
+
+    assert isinstance(keys, PostgresKeys)
+    return PostgresObjects(keys.database)
+
+
+def endpoints_of(url: str) -> list[str]:
+    """The servers at `--cluster`, each as `host:port`. Raises: StartupError: the address is invalid."""
+    if is_postgresql(url):
+        from logmq.storage.cluster.services.postgresql.address import PostgresAddress
+
+        return list(PostgresAddress.parse(url).endpoints)
+
+    from logmq.storage.cluster.services import etcd_nodes
+
+    return etcd_nodes.endpoints_of(url)
+
+
+def shown_address(url: str) -> str:
+    """The address in `--cluster` without its password. Raises: StartupError: it is invalid."""
+    if is_postgresql(url):
+        from logmq.storage.cluster.services.postgresql.address import PostgresAddress
+
+        return PostgresAddress.parse(url).shown
+    return url.rpartition("@")[2]
+
+
+def _require(extra: str, *packages: str) -> None:
+    for package in packages:
+        if find_spec(package) is None:
+            raise StartupError(f"a cluster needs more packages ({package}): {install_advice(extra)}")

@@ -1,0 +1,12 @@
+"""A cluster's keys and objects in PostgreSQL; see docs/adr/0042-a-cluster-on-postgresql.md.
+
+address.py      parses the URL
+schema.sql      the tables, and one procedure for each request
+schema.py       creates those, checks their version, and identifies the server
+connection.py   sends one statement at a time
+errors.py       what the server's errors mean to callers and operators
+database.py     a few connections, all to the server that this process knows
+keys.py         `Keys` and `Presence`
+watches.py      one poll for all watches
+objects.py      `Objects`
+"""

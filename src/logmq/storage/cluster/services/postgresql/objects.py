@@ -1,0 +1,58 @@
+"""`Objects` on PostgreSQL: one row for each object."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from logmq.limits import GIB
+from logmq.model import Octets
+from logmq.storage.cluster.services.postgresql.database import Database, Purpose
+from logmq.storage.objects.contract import ObjectMissing, TakeNames
+
+_PAGE = 1_000
+"""Names that one statement lists or deletes."""
+_VALUE_SIZE_MAX = GIB - 1
+"""PostgreSQL's limit."""
+_FIRST_CHARACTER, _LAST_CHARACTER = "\x01", "\x7f"
+"""Names are ASCII, and PostgreSQL's text has no zero."""
+
+
+class PostgresObjects:
+    """They share the connections of the keys."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    async def put(self, name: str, *parts: Octets) -> None:
+        """See `Objects.put`."""
+        await self._database.call(Purpose.OBJECTS, "put_object", name, b"".join(parts))
+
+    async def get(self, name: str, start: int, size: int) -> bytes:
+        """See `Objects.get`."""
+        data: bytes | None
+        (data,) = await self._database.call(Purpose.OBJECTS, "get_object", name, start, min(size, _VALUE_SIZE_MAX))
+        if data is None:
+            raise ObjectMissing(name)
+        return data
+
+    async def names(self, prefix: str) -> list[str]:
+        """See `Objects.names`."""
+        names: list[str] = []
+        await self.scan(prefix, names.extend)
+        return names
+
+    async def scan(self, prefix: str, take: TakeNames) -> None:
+        """See `ScannableObjects.scan`."""
+        start, end = prefix, prefix + _LAST_CHARACTER
+        while True:
+            (names,) = await self._database.call(Purpose.OBJECTS, "list_objects", start, end, _PAGE)
+            take(names)
+            if len(names) < _PAGE:
+                return
+            start = names[-1] + _FIRST_CHARACTER
+
+    async def delete(self, names: Iterable[str]) -> None:
+        """See `Objects.delete`."""
+        listed = sorted(names)
+        for start in range(0, len(listed), _PAGE):
+            await self._database.call(Purpose.OBJECTS, "delete_objects", listed[start : start + _PAGE])

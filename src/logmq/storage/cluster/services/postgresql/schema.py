@@ -1,0 +1,78 @@
+"""Creates a cluster's schema, checks its version, and identifies the server that has it."""
+
+from __future__ import annotations
+
+from importlib.resources import files
+from typing import NamedTuple
+
+from logmq.storage.cluster.services.postgresql.connection import Connection
+from logmq.storage.cluster.services.postgresql.errors import READ_ONLY, WrongServer
+from logmq.storage.cluster.services.services import ServiceRefused
+
+VERSION = 1
+"""Of schema.sql. Once released, a version never changes: its successor must upgrade it, and keep its procedures."""
+_OLDEST_SERVER = 14
+
+_LOOK = """
+select current_setting('server_version_num')::integer / 10000, current_setting('transaction_read_only')::boolean,
+    exists (select from pg_tables where schemaname = $1 and tablename = 'logmq_format')
+"""
+_CREATE = """
+do $create$ begin
+    commit;
+    set transaction isolation level read committed;
+    perform pg_advisory_xact_lock(hashtext('logmq'), hashtext('{name}'));
+    if not exists (select from pg_namespace where nspname = '{name}') then
+        create schema "{name}";
+    end if;
+    if not exists (select from pg_tables where schemaname = '{name}' and tablename = 'logmq_format') then
+        execute $definitions$ {definitions} $definitions$;
+    end if;
+    commit;
+end $create$
+"""
+_IDENTIFY = """
+select "{name}".server_token(), system_identifier,
+    ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int,
+    '"{name}".keys'::regclass::oid::bigint, "{name}".last_revision()
+from pg_control_system()
+"""
+
+
+class Server(NamedTuple):
+    """What a new connection has found."""
+
+    token: str
+    """Changes with each restart, promotion and restore."""
+    system_id: int
+    """The same for a server, its standbys and its physical backups."""
+    timeline: int
+    table_id: int
+    """Of the table of keys. It usually changes when a dump is restored."""
+    revision: int
+
+
+async def prepare(connection: Connection, name: str, *, creates: bool) -> Server:
+    """Check that the server and this schema can be used. With `creates`, a missing schema is created.
+
+    Raises: ServiceTimeout.
+    """
+    ((release, is_read_only, exists),) = await connection.query(_LOOK, name)
+    if release < _OLDEST_SERVER:
+        raise ServiceRefused(f"this is PostgreSQL {release}, and LogMQ needs {_OLDEST_SERVER} or newer")
+    if is_read_only:
+        raise WrongServer(READ_ONLY)
+
+    if not exists:
+        if not creates:
+            raise ServiceRefused(f"the database has no cluster in the schema {name}")
+        definitions = files(__package__).joinpath("schema.sql").read_text().replace("{schema}", f'"{name}"')
+        await connection.query(_CREATE.format(name=name, definitions=definitions))
+
+    ((version,),) = await connection.query(f'select max(version) from "{name}".logmq_format')
+    if version is None:
+        raise ServiceRefused(f"the tables in the schema {name} are empty: finish restoring them, or drop the schema")
+    if version > VERSION:
+        raise ServiceRefused(f"the schema {name} has version {version}, and this LogMQ knows {VERSION}: upgrade LogMQ")
+    (found,) = await connection.query(_IDENTIFY.format(name=name))
+    return Server(*found)

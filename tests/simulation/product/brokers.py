@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
 from pathlib import Path
 from random import Random
-from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -264,15 +263,13 @@ class Services:
     def in_use(self) -> Iterator[None]:
         """Within this block, an engine that connects to its services gets these."""
 
-        async def connect_to_etcd(_url: str) -> _Etcd:
+        async def connect_to_etcd(_url: str, *_admit: object) -> _Etcd:
             return _Etcd(self.world, self._random, self.faults)
 
-        async def connect_to_store(_url: str) -> LinkObjects:
+        async def connect_to_store(_keys: _Etcd, _url: str) -> LinkObjects:
             return LinkObjects(Link(self.world, self._random, self.faults))
 
-        with patch.multiple(
-            cluster_engine, EtcdKeys=SimpleNamespace(connect=connect_to_etcd), connect=connect_to_store
-        ):
+        with patch.multiple(cluster_engine, connect_keys=connect_to_etcd, connect_objects=connect_to_store):
             yield
 
 

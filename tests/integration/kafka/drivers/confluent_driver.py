@@ -102,6 +102,7 @@ class ConfluentDriver(Concurrent):
             for message in messages:
                 partition = (message.partition() + wrong) % COPIED_PARTITION_COUNT
                 producer.produce(target, message.value(), partition=partition)
+            producer.flush(TIMEOUT_S)  # librdkafka's abort stalls on messages whose partitions it has not registered
             try:
                 offsets = reader.position(reader.assignment())
                 producer.send_offsets_to_transaction(offsets, reader.consumer_group_metadata(), TIMEOUT_S)

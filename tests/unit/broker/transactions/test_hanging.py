@@ -122,8 +122,10 @@ async def test_a_broker_that_has_stopped_looks_after_no_transactions(rig: Rig, m
     """Its store is closed next, so the periodic checks could only fail."""
 
     async def note(self: object) -> None:
-        checks.append(self)
+        if asyncio.get_running_loop() is loop:  # other tests share brokers that run on threads
+            checks.append(self)
 
+    loop = asyncio.get_running_loop()
     checks: list[object] = []
     await rig.broker.transactions.coordinators.open()
     await rig.broker.transactions.begin("id", 1_000)

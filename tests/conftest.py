@@ -45,6 +45,12 @@ def pytest_collection_finish() -> None:
     gc.enable()
 
 
+@pytest.fixture(autouse=True, scope="session")
+def confine_nested_runs(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """A pytest that a test starts would otherwise delete the files of earlier runs, which can take a minute."""
+    os.environ["PYTEST_DEBUG_TEMPROOT"] = str(tmp_path_factory.getbasetemp())
+
+
 @pytest.fixture(autouse=True)
 def restore_process_settings() -> Iterator[None]:
     """Put back the signal handlers and log levels that examples and commands change, since later tests rely on them."""

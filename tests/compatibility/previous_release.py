@@ -15,6 +15,7 @@ from __future__ import annotations
 import argparse
 import ast
 import gc
+import os
 import re
 import shutil
 import subprocess
@@ -163,7 +164,10 @@ def prepare(commit: str, directory: Path, covered: set[str], *, everything: bool
 def passes(commit: str, directory: Path, arguments: list[str]) -> bool:
     """Run pytest, and print its output in one piece."""
     command = [sys.executable, "-m", "pytest", "--dist", "loadfile", "-m", "not long and not alone", *arguments]
-    done = subprocess.run(command, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
+    with TemporaryDirectory(prefix="", ignore_cleanup_errors=True) as root:  # see `confine_nested_runs`
+        variables = os.environ | {"PYTEST_DEBUG_TEMPROOT": root}
+        output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        done = subprocess.run([*command, f"--basetemp={root}/run"], cwd=directory, env=variables, check=False, **output)
     print(f"Tests of release {commit}\n{done.stdout.decode(errors='replace')}", flush=True)
     return done.returncode in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
 

@@ -59,6 +59,7 @@ from logmq.storage.objects.retrying import RequestAbandoned
 
 _FIRST_FORMAT_WITH_HOLDS = 3
 _RETRY_TIME_S = 60.0
+_MARKER = b"logmq cluster backup\n"
 _UNCONFIRMED = (
     "this cluster was recovered, and may be a rehearsal. Back up to another path, or run logmq cluster confirm if this"
     " cluster replaces the original"
@@ -116,11 +117,37 @@ async def back_up(
                 )
 
             if await answered_within(_RETRY_TIME_S, partial(keys.commit, lock, {})) is None:
-                raise StartupError("the backup has lost its lease in etcd: run it again to continue where it stopped")
+                raise StartupError(f"the backup has lost its lease in {keys.name}: run it again to continue where it stopped")
             await _replace_catalog(target, catalog)
             async for names in inventory.unneeded():
                 await target.delete(names)
         return done
+
+
+async def copy_back(source: ScannableObjects, target: Objects) -> None:
+    """Copy a backup into the empty object store of a cluster that is to be recovered from it. It can be repeated.
+
+    Raises: StartupError, ForeignObjects, ServiceTimeout.
+    """
+    await identity.check_marked(source)
+    listing = await list_catalogs(source)
+    if not listing.backups or listing.catalog is None:
+        raise StartupError("there is no complete backup at this address: check --from")
+
+    async def copy(name: str) -> None:
+        try:
+            await target.put(name, *await read_whole(source, name))
+        except ObjectMissing as error:
+            raise StartupError("the backup is being updated: try again when that has finished") from error
+
+    await target.put(numbered(BACKUPS, 0), _MARKER)  # so that no broker starts on a part of it
+    await identity.copy_mark(source, target)
+    with new_inventory() as inventory:
+        for kind in KINDS:
+            await source.scan(kind, inventory.add_listed)
+        async for names in inventory.unneeded():
+            await for_each(names, copy)
+    await copy(listing.catalog)
 
 
 async def _prepare(source: Objects, target: ScannableObjects, catalog: Catalog) -> None:
@@ -133,7 +160,7 @@ async def _prepare(source: Objects, target: ScannableObjects, catalog: Catalog) 
     earlier = await _backups_in(target)
     if not earlier:
         await target.scan("", check_empty)
-        await target.put(numbered(BACKUPS, 0), b"logmq cluster backup\n")
+        await target.put(numbered(BACKUPS, 0), _MARKER)
     await identity.copy_mark(source, target)
     await _check_history(target, earlier, catalog)
 

@@ -78,7 +78,7 @@ class CatalogWriter:
         Raises: ServiceTimeout: etcd has gone back to an older state, which must not be used.
         """
         if version < self.seen_version:
-            reason = f"the metadata in etcd has gone back from version {self.seen_version} to {version}"
+            reason = f"the metadata in {self._keys.name} has gone back from version {self.seen_version} to {version}"
             self.fence.close(reason)
             raise ServiceTimeout(reason)
         if version > self.seen_version:
@@ -141,7 +141,7 @@ class CatalogWriter:
             self._values = metadata_in(await self._keys.under(""))
         values = self._values
         if version_of(values) < required_version or (listing.newest and not before.knows(listing.newest)):
-            reason = "etcd has gone back to an older state"
+            reason = f"{self._keys.name} has gone back to an older state"
             self.fence.close(reason)
             raise ServiceTimeout(reason)
 
@@ -179,7 +179,7 @@ class CatalogWriter:
     async def _check(self) -> None:
         listing = await self.fence.check()
         if listing.questions:
-            _log.warning("refusing an attempt to recover this running cluster into another etcd")
+            _log.warning(f"refusing an attempt to recover this running cluster into another {self._keys.name}")
         if unwanted := [*listing.questions, *listing.replaced()]:
             await self._objects.delete(unwanted)
         if listing.catalog is None:  # somebody has deleted it
@@ -198,4 +198,4 @@ async def wait_for_brokers(keys: Keys) -> None:
                 if not await keys.under(BROKERS):
                     break
                 await asyncio.sleep(_POLL_S)
-    _log.warning("the latest change is only in etcd so far; the next broker that runs saves it in the object store")
+    _log.warning(f"the latest change is only in {keys.name} so far; the next broker that runs saves it in the object store")

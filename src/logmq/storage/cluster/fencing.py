@@ -57,7 +57,7 @@ class Fence:
         if newest is not None and newest != self._known:
             latest = decode_latest(await self._keys.get(LATEST))
             if latest is None or not latest.knows(newest):
-                self.close(f"etcd does not know {newest}: it was restored, or the cluster has moved to another etcd")
+                self.close(f"{self._keys.name} does not know {newest}: it was restored, or the cluster has moved to another {self._keys.name}")
             self._known = newest
         if self._closed_because:
             raise ServiceTimeout(self._closed_because)
@@ -73,7 +73,7 @@ class Fence:
         """Withdraw the permission to write for good."""
         if not self._closed_because:
             self._closed_because = reason
-            _log.critical("etcd is outdated, so this broker stops writing", extra={"reason": reason})
+            _log.critical(f"{self._keys.name} is outdated, so this broker stops writing", extra={"reason": reason})
             self._on_closed()
 
 
@@ -115,8 +115,7 @@ async def check_unused(objects: Objects) -> None:
     # Brokers of earlier versions do not answer, but they keep writing notes. A single note may be a broker's last.
     if is_answered or (is_written_to and await _gets_notes(objects)):
         raise StartupError(
-            "brokers with another etcd or another cluster name are using these objects: check the address in --cluster,"
-            " or stop those brokers first"
+            "brokers with another --cluster are using these objects: check that address, or stop those brokers first"
         )
 
 
@@ -133,5 +132,5 @@ async def take_over(keys: Keys, objects: Objects) -> str:
     await objects.put(claim, _CONTENTS)
     await asyncio.sleep(PERMIT_S * _CLOCK_RATE_MARGIN)
     if (await list_catalogs(objects)).newest != claim:
-        raise StartupError("the cluster is being recovered into another etcd at the same time; this etcd is unchanged")
+        raise StartupError(f"the cluster is being recovered into another {keys.name} at the same time; this {keys.name} is unchanged")
     return claim

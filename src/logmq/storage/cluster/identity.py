@@ -43,8 +43,8 @@ async def check(keys: Keys, objects: Objects) -> bool:
         return True
     if ours is None or not await keys.under(LANES):  # `logmq user add` leaves an id in an empty etcd
         raise ForeignObjects(
-            f"the objects belong to cluster {theirs}, of which etcd knows nothing: check --cluster and --objects, and"
-            " give a new cluster a path of its own; if etcd was lost or this is a backup, run: logmq cluster recover"
+            f"the objects belong to cluster {theirs}, of which {keys.name} knows nothing: check --cluster and --objects, and"
+            f" give a new cluster a path of its own; if {keys.name} was lost or this is a backup, run: logmq cluster recover"
             " --cluster ... --objects ..."
         )
     raise ForeignObjects(f"the objects belong to cluster {theirs}, not to {ours}: give each cluster a path of its own")
@@ -88,7 +88,7 @@ async def check_recoverable(keys: Keys, objects: Objects) -> None:
     await check_marked(objects)
     ours = await _ours(keys)
     if ours != await _theirs(objects) and await keys.under(LANES):
-        raise ForeignObjects(f"etcd has another cluster ({ours}) under this name: choose another name in --cluster")
+        raise ForeignObjects(f"{keys.name} has another cluster ({ours}) under this name: choose another name in --cluster")
 
 
 async def copy_mark(source: Objects, target: Objects) -> None:
@@ -97,6 +97,20 @@ async def copy_mark(source: Objects, target: Objects) -> None:
     if theirs not in {None, await _theirs(source)}:
         raise ForeignObjects(f"the target is a backup of another cluster ({theirs}): choose another path")
     await target.put(CLUSTER_MARK, await source.get(CLUSTER_MARK, 0, _MARK_SIZE_MAX))
+
+
+async def rename(keys: Keys, objects: Objects, cluster_id: str) -> None:
+    """Give a copy its own id, so that its original's bucket and backups refuse it. Raises: ServiceTimeout."""
+    await objects.put(CLUSTER_MARK, json.dumps({"cluster_id": cluster_id, "format": FORMAT}).encode())
+    await finish_renaming(keys, objects, cluster_id)
+
+
+async def finish_renaming(keys: Keys, objects: Objects, cluster_id: str) -> None:
+    """If the objects have this id, give it to the keys too. Raises: ForeignObjects, ServiceTimeout."""
+    while await _theirs(objects) == cluster_id and (stored := await keys.get(COUNTERS)) is not None:
+        counters = json.dumps(json.loads(stored.value) | {"cluster_id": cluster_id})
+        if await keys.commit({COUNTERS: stored.revision}, {COUNTERS: counters.encode()}) is not None:
+            return
 
 
 async def _ours(keys: Keys) -> str | None:

@@ -262,7 +262,7 @@ async def damage(cluster: str | None, objects_url: str) -> tuple[list[str], int]
                     objects, heads_in(stored), _partitions(values), dropped_logs_in(values)
                 )
                 return await _catalog_damage(objects) + findings, checked
-            _log.warning("etcd was restored or is older than the objects; checking what a recovery would find")
+            _log.warning(f"{keys.name} was restored or is older than the objects; checking what a recovery would find")
         await check_marked(objects)
         found = await restoring.survey(objects, stored, location_of(objects_url))
         for doubt in found.doubts:

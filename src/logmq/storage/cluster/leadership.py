@@ -83,7 +83,7 @@ class Leadership:
 
     def _count_retry(self, error: ServiceTimeout) -> None:
         self.retries += 1
-        _log.warning("etcd did not answer a commit; checking its outcome", extra={"reason": str(error)})
+        _log.warning(f"{self.keys.name} did not answer a commit; checking its outcome", extra={"reason": str(error)})
 
     async def _resolve_outcome(self, heads: Mapping[int, Head]) -> int | None:
         """Find out whether a move was carried out: its revision if so, None to send it again. Raises: Fenced.
@@ -97,7 +97,7 @@ class Leadership:
         stored = await until_answered(partial(self.keys.get, head_key(lane)))
         if stored is None or stored.revision < self._revisions[lane]:
             # A recovery may yet adopt the commit from the object store, so its outcome is unknown.
-            raise Fenced(None, f"etcd has lost the last commit of lane {lane}, as when it is emptied or restored")
+            raise Fenced(None, f"{self.keys.name} has lost the last commit of lane {lane}, as when it is emptied or restored")
         found = decode_head(stored.value)
         if found == heads[lane]:
             return stored.revision
@@ -106,7 +106,7 @@ class Leadership:
         if present is None or {BROKERS + self.incarnation: present.revision} != self.alive:
             raise Fenced(stored=False)
         if stored.revision != self._revisions[lane]:
-            raise Fenced(None, f"something other than this broker has written the head of lane {lane} in etcd")
+            raise Fenced(None, f"something other than this broker has written the head of lane {lane} in {self.keys.name}")
         return None
 
     def _witness_lane(self, heads: Mapping[int, Head]) -> int:

@@ -41,7 +41,7 @@ async def renew(presence: Presence, lease_s: float) -> None:
         except (ServiceTimeout, TimeoutError) as error:
             if reported != last:  # once for each outage
                 reason = str(error) or "the lease has expired"
-                _log.warning("cannot renew this broker's etcd lease", extra={"reason": reason})
+                _log.warning("cannot renew this broker's lease", extra={"reason": reason})
             reported = last
             pause_s = lease_s / _ATTEMPTS
             due = asked + min(timeout_s, lease_s / 2) + pause_s  # no attempt takes longer if this process runs

@@ -175,7 +175,7 @@ class ClusterMember:
                 self.membership.is_etcd_silent = False
             except (ServiceTimeout, LogMQError) as error:
                 if not self.membership.is_etcd_silent:  # logged once, until it answers again
-                    _log.warning("etcd does not answer", extra={"reason": str(error)})
+                    _log.warning(f"{self._leadership.keys.name} does not answer", extra={"reason": str(error)})
                 self.membership.is_etcd_silent = True
             self._report_outages()
             with suppress(TimeoutError):
@@ -185,7 +185,7 @@ class ClusterMember:
     def _report_outages(self) -> None:
         problems = self.store.metrics.problems
         if self.membership.is_etcd_silent:
-            problems.report(ProblemKind.ETCD, "etcd does not answer", lasts=lambda: self.membership.is_etcd_silent)
+            problems.report(ProblemKind.ETCD, f"{self._leadership.keys.name} does not answer", lasts=lambda: self.membership.is_etcd_silent)
         if self._store_watch.is_stalled:
             message = f"cannot use the object store: {self._store_watch.reason}"
             problems.report(ProblemKind.OBJECT_STORE, message, lasts=lambda: self._store_watch.is_stalled)
@@ -229,7 +229,7 @@ class ClusterMember:
         written = self._leadership.revisions()
         view = await look(self._leadership.keys)
         if any(lane not in view.heads or view.heads[lane].revision < revision for lane, revision in written.items()):
-            _log.critical("etcd has gone back to an older state, as after restoring a snapshot while brokers run")
+            _log.critical(f"{self._leadership.keys.name} has gone back to an older state, as after restoring a snapshot while brokers run")
             self.store.lose_presence()
         elif self._leadership.incarnation not in view.brokers:  # evicted; its lease does not show that
             self.store.lose_presence()

@@ -121,9 +121,9 @@ class ClusterMembership:
     def outage(self) -> str | None:
         """See `Membership.outage`."""
         if self.is_etcd_silent:
-            return "etcd does not answer"
+            return f"{self._keys.name} does not answer"
         if self._store.cluster_metrics.etcd_is_full:
-            return "etcd is full"
+            return f"{self._keys.name} is full"
         do_appends_wait = any(name.startswith(WAL) for name in self._store.pipeline.stuck_puts)
         return "the object store cannot be used" if self._store_watch.is_stalled or do_appends_wait else None
 
@@ -140,6 +140,6 @@ class ClusterMembership:
             except ServiceTimeout as error:
                 raise Unavailable(f"the cluster's secret cannot be read: {error}") from error
             if stored is None:
-                raise Unavailable("etcd has lost the cluster's secret, as when it is emptied or restored")
+                raise Unavailable(f"{self._keys.name} has lost the cluster's secret, as when it is emptied or restored")
             self._secret = stored.value
         return self._secret

@@ -481,11 +481,11 @@ class ClusterMeta:
                     except ServiceTimeout as error:
                         if str(error) != reason:  # log each reason once, not at each attempt
                             reason = str(error)
-                            _log.warning("etcd did not answer a metadata change; retrying", extra={"reason": reason})
+                            _log.warning(f"{self._keys.name} did not answer a metadata change; retrying", extra={"reason": reason})
                         pause_s = backoff.next_pause_s()
                     await asyncio.sleep(pause_s)
         except TimeoutError:
-            raise Unavailable(f"timed out changing the metadata in etcd: {reason}") from None
+            raise Unavailable(f"timed out changing the metadata in {self._keys.name}: {reason}") from None
 
     async def _last_token(self) -> str:
         """The token of this broker's last successful change; empty if there was none."""
@@ -518,14 +518,13 @@ class ClusterMeta:
             self._catalog.apply(counters[_VERSION], changes)
         return True
 
-    @staticmethod
-    async def _persist(ask: Callable[[], Awaitable[T]]) -> T:
+    async def _persist(self, ask: Callable[[], Awaitable[T]]) -> T:
         """Repeat a request until it is answered. Raises: Unavailable, when the time is up."""
         try:
             async with asyncio.timeout(_TIME_MAX_S):
                 return await until_answered(ask)
         except TimeoutError:
-            raise Unavailable("timed out reading the metadata from etcd") from None
+            raise Unavailable(f"timed out reading the metadata from {self._keys.name}") from None
 
 
 def topics_in(values: Mapping[str, str], *, with_dropping: bool = False) -> list[TopicMetadata]:

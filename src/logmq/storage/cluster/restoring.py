@@ -15,8 +15,10 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from itertools import chain
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -40,6 +42,7 @@ from logmq.storage.cluster.catalog import (
     list_catalogs,
     location_of,
     metadata_in,
+    next_claim,
     next_log_id,
     numbered,
     read_catalog,
@@ -83,6 +86,8 @@ _LEASE_ROUNDING_S = 3.0
 _SKIPPED_NUMBERS = {"log_id": LANE_COUNT * 1_000, "producer_id": 1_000_000, "node_id": 1_000}
 _SKIPPED_TERMS = 1_000
 """These numbers are passed over, as some may have been given out without leaving a trace."""
+_CLOCK_SKEW_MS = 60_000
+"""By how much the clocks of brokers may differ when a database goes back in time."""
 _TRANSACTION_BYTES_MAX = MIB
 """By default, etcd refuses requests above 1.5 MiB."""
 _GAPS_NAMED_MAX = 5
@@ -123,16 +128,10 @@ async def bring_up_to_date(keys: Keys, objects: Objects, config: Config, clock: 
     await identity.check(keys, objects)
     if not await is_outdated(keys, objects):
         return
-    async with locked(keys, _RECOVERING, "recovery") as lock:
+    async with recovery_lock(keys) as lock:
         if await is_outdated(keys, objects):  # else another broker was quicker
-            _log.warning("etcd was restored or is older than the objects; bringing it up to date, which takes a while")
-            recovered = await _recover(keys, objects, config, clock, lock, accepts_loss=False)
-            if recovered.loss is None:
-                _log.warning("etcd is up to date again", extra={"topics": recovered.topic_count})
-            else:
-                _log.error(
-                    "the newest data may have been lost, so a new epoch begins", extra={"reason": recovered.loss}
-                )
+            _log.warning(f"{keys.name} was restored or is older than the objects; bringing it up to date, which takes a while")
+            log_outcome(keys, await rebuild(keys, objects, config, clock, lock, accepts_loss=False))
 
 
 async def recover(
@@ -143,39 +142,99 @@ async def recover(
     Raises: StartupError, ForeignObjects, ServiceTimeout. It can then be called again.
     """
     await identity.check_recoverable(keys, objects)
-    async with locked(keys, _RECOVERING, "recovery") as lock:
-        return await _recover(keys, objects, config, clock, lock, accepts_loss=accepts_loss)
+    async with recovery_lock(keys) as lock:
+        return await rebuild(keys, objects, config, clock, lock, accepts_loss=accepts_loss)
 
 
-async def _recover(
-    keys: Keys, objects: Objects, config: Config, clock: Clock, lock: Mapping[str, int], *, accepts_loss: bool
+def recovery_lock(keys: Keys) -> AbstractAsyncContextManager[Mapping[str, int]]:
+    """The lock that `rebuild` and `open_epoch` need. Raises: ServiceTimeout."""
+    return locked(keys, _RECOVERING, "recovery")
+
+
+def log_outcome(keys: Keys, recovered: Recovered) -> None:
+    """Report a recovery that a broker has made by itself."""
+    if recovered.loss is None:
+        _log.warning(f"{keys.name} is up to date again", extra={"topics": recovered.topic_count})
+    else:
+        _log.error("the newest data may have been lost, so a new epoch begins", extra={"reason": recovered.loss})
+
+
+async def rebuild(
+    keys: Keys,
+    objects: Objects,
+    config: Config,
+    clock: Clock,
+    lock: Mapping[str, int],
+    *,
+    accepts_loss: bool,
+    asks_first: bool = True,
 ) -> Recovered:
+    """As `recover`, with the lock held. Without `asks_first`, brokers that still use the objects are just fenced."""
     location = location_of(config.objects)
 
-    async def examine(stored: Mapping[str, StoredValue]) -> tuple[Survey, dict[int, LaneLog]]:
-        found = await survey(objects, stored, location)
-        if found.gaps and not accepts_loss:
-            raise StartupError(
-                f"acknowledged data is missing in the object store: {_in_words(found.gaps)}. Restore it from the"
-                " bucket's versions or a backup, or give it up with: logmq cluster recover --accept-loss"
-            )
-        return found, await _logs(objects, found.heads)
-
     # Until the claim, brokers can join an etcd that is not outdated. So each wait is followed by another look.
-    timeout_s = 2 * config.cluster_lease_ms / 1000 + _LEASE_MARGIN_S
-    await _wait_for_leases(keys, timeout_s)
-    await fencing.check_unused(objects)
-    await _wait_for_leases(keys, timeout_s)
-    await examine(await keys.under(""))
+    await wait_for_leases(keys, config)
+    if asks_first:
+        await fencing.check_unused(objects)
+        await wait_for_leases(keys, config)
+    await _examine(keys, objects, location, accepts_loss=accepts_loss)
     claim = await fencing.take_over(keys, objects)
-    await _wait_for_leases(keys, timeout_s)
-    stored = await keys.under("")
-    found, logs = await examine(stored)
+    await wait_for_leases(keys, config)
+    examined = await _examine(keys, objects, location, accepts_loss=accepts_loss)
 
-    loss = _in_words(found.gaps) or found.copy
-    if accepts_loss and not loss:
-        loss = "--accept-loss was given"
-    values, strays = _recovered_metadata(found, logs, generation_of(claim), loss, clock.now_ms())
+    declared = "--accept-loss was given" if accepts_loss else None
+    return await _install(keys, objects, lock, examined, claim, declared, clock.now_ms())
+
+
+async def open_epoch(
+    keys: Keys, objects: Objects, lock: Mapping[str, int], reason: str, now_ms: int, *, accepts_loss: bool
+) -> Recovered:
+    """Continue after a loss in a database that has both keys and objects, and no brokers. Raises: as `recover`.
+
+    No other keys can speak for these objects, so there is nobody to fence and wait for.
+    """
+    examined = await _examine(keys, objects, "", accepts_loss=accepts_loss)
+    # The lost producer ids are only seconds old, and came from the clocks of other machines too.
+    examined.found.used.add(Note(counters={"producer_id": (now_ms + _CLOCK_SKEW_MS) * PRODUCER_ID_BLOCK_SIZE}))
+    claim = next_claim((await list_catalogs(objects)).newest, keys)
+    return await _install(keys, objects, lock, examined, claim, reason, now_ms)
+
+
+class _Examined(NamedTuple):
+    """What the keys and the objects at `location` have."""
+
+    location: str
+    stored: Mapping[str, StoredValue]
+    found: Survey
+    logs: Mapping[int, LaneLog]
+
+
+async def _examine(keys: Keys, objects: Objects, location: str, *, accepts_loss: bool) -> _Examined:
+    stored = await keys.under("")
+    if heads_in(stored) and (await list_catalogs(objects)).backups:
+        raise StartupError(f"a backup can only be restored into an empty {keys.name}: choose another name in --cluster")
+    found = await survey(objects, stored, location)
+    if found.gaps and not accepts_loss:
+        raise StartupError(
+            f"acknowledged data is missing in the object store: {_in_words(found.gaps)}. Restore it from the"
+            " bucket's versions or a backup, or give it up with: logmq cluster recover --accept-loss"
+        )
+    return _Examined(location, stored, found, await _logs(objects, found.heads))
+
+
+async def _install(
+    keys: Keys,
+    objects: Objects,
+    lock: Mapping[str, int],
+    examined: _Examined,
+    claim: str,
+    declared_loss: str | None,
+    now_ms: int,
+) -> Recovered:
+    """Begin the generation of `claim` with what was found. `declared_loss` is one that the objects need not show."""
+    location, stored, found, logs = examined
+    loss = _in_words(found.gaps) or found.copy or declared_loss
+    values, strays = _recovered_metadata(found, logs, generation_of(claim), loss, now_ms)
     _report_logs_without_topic(values, logs)
 
     owner = f"recovery-{generation_of(claim)}"  # no broker has this name, so any may take the lanes
@@ -184,10 +243,10 @@ async def _recover(
 
     # The catalog comes first: the new epoch must be stored before the evidence of the loss is removed.
     latest = Latest(numbered(claim, 1), version_of(values))
-    await objects.put(latest.name, await encode_catalog(Catalog(values, location, clock.now_ms())))
+    await objects.put(latest.name, await encode_catalog(Catalog(values, location, now_ms)))
     listing = await list_catalogs(objects)
     if listing.newest is None or not latest.knows(listing.newest):
-        raise StartupError("another recovery has taken over the objects; this etcd is unchanged")
+        raise StartupError(f"another recovery has taken over the objects; this {keys.name} is unchanged")
     await replace_notes(objects, owner, heads)
     for name in listing.backups:  # in order, so that an interruption leaves the newest
         await objects.delete([name])
@@ -217,23 +276,23 @@ def _recovered_metadata(
     return values, strays
 
 
-async def _wait_for_leases(keys: Keys, timeout_s: float) -> None:
+async def wait_for_leases(keys: Keys, config: Config) -> None:
     """Wait until etcd names no brokers. It does so for dead ones, and for those in a snapshot, until their leases end.
 
-    Raises: StartupError: after `timeout_s` or more, some have renewed their leases.
+    Raises: StartupError: after two leases or more, some have renewed their leases.
     """
     loop = asyncio.get_running_loop()
-    deadline_s = loop.time() + timeout_s
+    deadline_s = loop.time() + 2 * config.cluster_lease_ms / 1000 + _LEASE_MARGIN_S
     named = await keys.under(BROKERS)
     if not named:
         return
 
     left_s = await _longest_lease_s(keys, named) + _LEASE_ROUNDING_S
     end_s = loop.time() + left_s
-    _log.warning(f"etcd still names {len(named)} brokers; waiting about {left_s:.0f} s for their leases to end")
+    _log.warning(f"{keys.name} still names {len(named)} brokers; waiting about {left_s:.0f} s for their leases to end")
     while named := await keys.under(BROKERS):
         if loop.time() > deadline_s and loop.time() + await _longest_lease_s(keys, named) > end_s:
-            raise StartupError(f"etcd cannot be recovered while {len(named)} brokers use it: stop all of them first")
+            raise StartupError(f"{keys.name} cannot be recovered while {len(named)} brokers use it: stop all of them first")
         await asyncio.sleep(_POLL_S)
 
 
@@ -252,8 +311,6 @@ async def survey(objects: Objects, stored: Mapping[str, StoredValue], location: 
     listing = await list_catalogs(objects)
     name = listing.catalog
     known = heads_in(stored)
-    if listing.backups and known:
-        raise StartupError("a backup can only be restored into an empty etcd: choose another name in --cluster")
     if listing.backups and name is None:
         raise StartupError("this backup was never completed")
 
@@ -276,8 +333,8 @@ async def survey(objects: Objects, stored: Mapping[str, StoredValue], location: 
         return Survey(catalog.values, catalog.heads, [], backup, doubts, used)
     if catalog is None and not heads_in(stored):
         raise StartupError(
-            f"{problem}: restore it from the bucket's versions, or restore etcd from a snapshot. Earlier versions of"
-            " LogMQ wrote no catalog"
+            f"{problem}: restore it from the bucket's versions, or restore a snapshot of the cluster's keys. Earlier"
+            " versions of LogMQ wrote no catalog"
         )
 
     notes = await read_notes(objects)
@@ -288,7 +345,7 @@ async def survey(objects: Objects, stored: Mapping[str, StoredValue], location: 
     if catalog is None:
         is_catalog_lost = (name is not None or SAVED in stored) and not is_current
         gaps = [problem, *chains.gaps] if is_catalog_lost else chains.gaps
-        doubts = [f"{problem}, so {_CHANGES} after etcd's snapshot may be lost"]
+        doubts = [f"{problem}, so {_CHANGES} after the snapshot of the keys may be lost"]
         return Survey(metadata_in(stored), chains.heads, gaps, None, doubts, used)
 
     values = metadata_in(stored) if is_current else catalog.values
@@ -359,7 +416,7 @@ async def _write_keys(
 
     async def commit(puts: Mapping[str, bytes], deletes: list[str]) -> None:
         if await keys.commit(expected, puts, deletes) is None:
-            raise ServiceTimeout("etcd was changed during the recovery, or the recovery's lease expired; try again")
+            raise ServiceTimeout(f"{keys.name} was changed during the recovery, or the recovery's lease expired; try again")
 
     old = metadata_in(stored)
     gone = sorted(old.keys() - values.keys())

@@ -249,12 +249,27 @@ groups:
           description: Every acknowledgement waits that long. Check the object store.
 
       - alert: LogMQSlowEtcd
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(logmq_cluster_transaction_seconds_bucket[5m]))) > 0.5
+        expr: histogram_quantile(0.99, sum by (instance, le) (rate(logmq_cluster_transaction_seconds_bucket[5m]))) > 0.5 unless on (instance) logmq_cluster_database_bytes > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The p99 etcd transaction latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}"
           description: Commits are sequential, so this limits the throughput of a broker. Check etcd's disks.
+
+      - alert: LogMQSlowDatabase
+        expr: histogram_quantile(0.99, sum by (instance, le) (rate(logmq_cluster_transaction_seconds_bucket[5m]))) > 0.5 and on (instance) logmq_cluster_database_bytes > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 PostgreSQL transaction latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}"
+          description: Every acknowledgement waits that long. Check the database's load, its disks and its synchronous standby.
+
+      - alert: LogMQDatabaseWentBack
+        expr: max by (job) (logmq_problems{kind="unconfirmed_recovery"} > 0 and on (instance) logmq_cluster_database_bytes > 0)
+        labels: {severity: critical}
+        annotations:
+          summary: "PostgreSQL has failed over or was restored, and acknowledged messages may be lost"
+          description: Nothing expires until you run logmq cluster confirm. logmq cluster status has the details.
 
       - alert: LogMQEtcdFillingUp
         expr: max by (job) (predict_linear(logmq_cluster_etcd_used_bytes[30m], 12 * 3600) / (logmq_cluster_etcd_quota_bytes > 0)) > 0.8

@@ -1,5 +1,6 @@
 # An etcd (3.5 or later, three nodes, with auto-compaction) and a bucket. `secret` names an existing secret that contains these
 # and the credentials as variables; without it the chart creates one. `helm upgrade` restarts the brokers if it has changed.
+# `cluster` can also be postgresql://...; for PostgreSQL without a bucket, see values-postgresql.yaml.
 cluster: etcd://etcd-0.etcd:2379,etcd-1.etcd:2379,etcd-2.etcd:2379/logmq
 objects: s3://bucket/logmq
 secret: ""

@@ -6,7 +6,9 @@ metadata:
 type: Opaque
 stringData:
   LOGMQ_CLUSTER: {{ .Values.cluster | quote }}
-  LOGMQ_OBJECTS: {{ .Values.objects | quote }}
+  {{- with .Values.objects }}
+  LOGMQ_OBJECTS: {{ . | quote }}
+  {{- end }}
   {{- range $name, $value := .Values.credentials }}
   {{- if $value }}
   {{ $name }}: {{ $value | quote }}

@@ -55,6 +55,7 @@ nav:
       - docs/running/embedded.md
       - docs/running/backups.md
       - docs/running/clusters.md
+      - docs/running/postgresql.md
       - docs/running/security.md
       - docs/running/console.md
       - docs/running/troubleshooting.md

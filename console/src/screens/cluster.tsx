@@ -43,9 +43,13 @@ export function ClusterScreen() {
           <h2 class="cluster-here">This broker</h2>
           <div class="panels panels-three">
             <Latency title="Commit" now={cluster.commit_seconds} before={first.cluster.commit_seconds} />
-            <Latency title="Object store write" now={cluster.put_seconds} before={first.cluster.put_seconds} />
             <Latency
-              title="etcd transaction"
+              title={cluster.database?.has_objects ? "PostgreSQL object write" : "Object store write"}
+              now={cluster.put_seconds}
+              before={first.cluster.put_seconds}
+            />
+            <Latency
+              title={cluster.database ? "PostgreSQL transaction" : "etcd transaction"}
               now={cluster.transaction_seconds}
               before={first.cluster.transaction_seconds}
             />
@@ -64,6 +68,7 @@ function ClusterFacts({ cluster }: { cluster: Cluster }) {
     <>
       <span>{plural(cluster.brokers.length, "broker")}</span>
       <span>{plural(cluster.lanes.length, "lane")}</span>
+      {cluster.database && <span>{bytes(cluster.database.used_bytes)} in PostgreSQL</span>}
       <span class="mono">{cluster.cluster_id}</span>
     </>
   );

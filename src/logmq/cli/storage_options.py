@@ -6,6 +6,7 @@ import click
 
 from logmq.cli.options import PATH
 from logmq.config import SETTINGS
+from logmq.config.kinds import is_postgresql
 
 DATA_DIR = SETTINGS["data_dir"].default
 
@@ -23,13 +24,18 @@ cluster_option = click.option(
     required=True,
     envvar="LOGMQ_CLUSTER",
     show_envvar=True,
-    help="The cluster's etcd, such as etcd://host:2379/name.",
+    help="The cluster, such as postgresql://user@host/database or etcd://host:2379/name.",
 )
 objects_option = click.option(
     "--objects",
     metavar="URL",
-    required=True,
     envvar="LOGMQ_OBJECTS",
     show_envvar=True,
-    help="The cluster's object store, such as s3://bucket/path.",
+    help="The cluster's object store, such as s3://bucket/path. Required, except on PostgreSQL alone.",
 )
+
+
+def check_objects(cluster: str | None, objects: str | None) -> None:
+    """Raises: click.MissingParameter: this cluster cannot do without an object store."""
+    if objects is None and not is_postgresql(cluster):
+        raise click.MissingParameter(param_hint="'--objects' (env var: 'LOGMQ_OBJECTS')", param_type="option")

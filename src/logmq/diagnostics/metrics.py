@@ -96,8 +96,8 @@ class ClusterMetrics:
     """Counters of a broker on an object store since its start."""
 
     __slots__ = (
-        "etcd_is_full", "etcd_quota_bytes", "etcd_used_bytes", "lanes_begun", "lanes_given", "object_requests",
-        "put_bytes", "put_retries", "put_seconds", "takeover_seconds", "transaction_seconds",
+        "database_bytes", "etcd_is_full", "etcd_quota_bytes", "etcd_used_bytes", "lanes_begun", "lanes_given",
+        "object_requests", "put_bytes", "put_retries", "put_seconds", "takeover_seconds", "transaction_seconds",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -114,6 +114,9 @@ class ClusterMetrics:
         self.lanes_given = 0
         """Lanes handed over."""
         self.object_requests = {"put": 0, "get": 0, "list": 0}
+        """Empty if the objects are in a database."""
+        self.database_bytes: int | None = None
+        """None on etcd."""
         self.etcd_used_bytes = 0
         self.etcd_quota_bytes = 0
         self.etcd_is_full = False

@@ -22,6 +22,7 @@ class ProblemKind(StrEnum):
     DAMAGED_DATA = "damaged_data"
     UNCONFIRMED_RECOVERY = "unconfirmed_recovery"
     OBJECT_STORE = "object_store"
+    DATABASE = "database"
     ETCD = "etcd"
     ETCD_SPACE = "etcd_space"
     PEER = "peer"

@@ -44,4 +44,6 @@ class Freshness:
                     self._confirmed.clear()
                     await self._confirmed.wait()
         except TimeoutError:
-            raise RetriableError("cannot check permissions, since the cluster's metadata cannot be read; try another broker") from None
+            raise RetriableError(
+                "cannot check permissions, since the cluster's metadata cannot be read; try another broker"
+            ) from None

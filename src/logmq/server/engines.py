@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
@@ -19,6 +19,9 @@ from logmq.storage.local import engine as local
 from logmq.storage.local.file_systems import shared_type
 from logmq.storage.local.files import Directory, SyncFailed
 
+if TYPE_CHECKING:
+    from logmq.storage.cluster.continuity import Witness
+
 _log = logger("logmq.server")
 
 EXIT_SYNC_FAILED = 74
@@ -30,6 +33,12 @@ T = TypeVar("T")
 
 Fail = Callable[[BaseException, int], None]
 """Called on the event loop when nothing can be acknowledged any more, with the exit code."""
+
+
+class Memory:
+    """What a process keeps of its engine when it rejoins a cluster."""
+
+    witness: Witness | None = None
 
 
 def lock_directory(config: Config, stack: AsyncExitStack, descriptors: int | None = None) -> Directory | None:
@@ -61,6 +70,7 @@ async def open_engine(
     fail: Fail,
     clock: Clock = SYSTEM_CLOCK,
     *,
+    memory: Memory,
     drained: bool = False,
 ) -> Engine | None:
     """The engine for these settings, with what `lock_directory` returned; None if `stopping` is set first.
@@ -90,9 +100,11 @@ async def open_engine(
         return await _open_with_backup(directory, config, address, stack, stopping, on_failure, clock)
     if directory is not None:
         return await local.LocalEngine.open(directory, config, address, stack, on_failure, clock)
-    from logmq.storage.cluster.engine import ClusterEngine  # noqa: PLC0415 - an extra
+    from logmq.storage.cluster.continuity import Witness  # noqa: PLC0415 - an extra
+    from logmq.storage.cluster.engine import ClusterEngine  # noqa: PLC0415
 
-    opening = ClusterEngine.open(config, address, stack, on_lost, drained=drained, salvages=True)
+    witness = memory.witness = memory.witness or Witness()
+    opening = ClusterEngine.open(config, address, stack, on_lost, drained=drained, salvages=True, witness=witness)
     return await unless_stopped(opening, stopping)
 
 

@@ -25,14 +25,14 @@ _log = logger("logmq.server")
 
 _PAUSE_S = 0.5
 _REFUSAL = (
-    b"ERR UNAVAILABLE this broker cannot reach etcd or the object store, and rejoins the cluster when it can;"
-    b" use another broker, or retry later\n"
+    "ERR UNAVAILABLE this broker cannot reach {services}, and rejoins the cluster when it can;"
+    " use another broker, or retry later\n"
 )
 
 
 async def wait_for_services(config: Config, sockets: Sequence[socket.socket], tls: TlsContext | None) -> None:
     """Return once etcd and the object store work. Meanwhile, tell the clients of `sockets` to go elsewhere."""
-    _log.warning("this broker rejoins the cluster as soon as it reaches etcd and the object store")
+    _log.warning(f"this broker rejoins the cluster as soon as it reaches {' and '.join(_services(config))}")
     with ExitStack() as stack:
         _refuse_clients(config, sockets, tls, stack)
         is_reported = False
@@ -54,14 +54,20 @@ async def give_up_attempt(error: LogMQError) -> None:
     await asyncio.sleep(_PAUSE_S)
 
 
+def _services(config: Config) -> list[str]:
+    keys = "PostgreSQL" if config.is_on_postgresql else "etcd"
+    return [keys] if config.objects is None else [keys, "the object store"]
+
+
 def _refuse_clients(config: Config, sockets: Sequence[socket.socket], tls: TlsContext | None, stack: ExitStack) -> None:
     """Answer every client with an error in its own protocol until `stack` ends. The sockets stay open."""
     loop = asyncio.get_running_loop()
     refused = Refusals(loop)
+    refusal = _REFUSAL.format(services=" or ".join(_services(config))).encode()
 
     def refuse(_address: str) -> RefusingProtocol:
         # Kafka clients reconnect in crowds now, and some would take a line of text for a fatal error.
-        return refused.new(_REFUSAL, assumes_text=False)
+        return refused.new(refusal, assumes_text=False)
 
     connect = None if tls is None else Handshakes(tls, silence_s=config.idle_timeout_ms / 1000).connect
     for listening in sockets:

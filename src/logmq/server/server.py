@@ -28,7 +28,7 @@ from logmq.errors import LogMQError
 from logmq.runtime.loading import loading
 from logmq.server.banner import clients_fact, tls_facts
 from logmq.server.clients import Clients
-from logmq.server.engines import EXIT_TAKEN_OVER, lock_directory, maintain, open_engine, unless_stopped
+from logmq.server.engines import EXIT_TAKEN_OVER, Memory, lock_directory, maintain, open_engine, unless_stopped
 from logmq.server.host import Host, Started
 from logmq.server.sockets import address_of, bind_all, check_exposure
 from logmq.storage.engine import Engine
@@ -56,6 +56,7 @@ class Server:
         self._rejoins = False
         """Whether the start waits for the services of the cluster, instead of failing without them."""
         self._is_drained = False
+        self._memory = Memory()
         self._was_asked_to_stop = False
         self._stopping = asyncio.Event()
         self._exit_code = EXIT_OK
@@ -110,6 +111,7 @@ class Server:
             return None
         successor = Server(self._config, self._host)
         successor._rejoins, successor._is_drained = True, self._is_drained
+        successor._memory = self._memory
         successor._tls = self._tls  # the files may be in the middle of a renewal
         return successor
 
@@ -136,7 +138,15 @@ class Server:
         if config.cluster is not None and not await self._prepare_to_join(sockets):
             return None
         engine = await open_engine(
-            config, address, stack, directory, self._stopping, self._fail, clock, drained=self._is_drained
+            config,
+            address,
+            stack,
+            directory,
+            self._stopping,
+            self._fail,
+            clock,
+            drained=self._is_drained,
+            memory=self._memory,
         )
         if engine is None:
             return None

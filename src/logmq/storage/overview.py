@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from msgspec import Struct, to_builtins
+from msgspec import UNSET, Struct, UnsetType, to_builtins
 
 
 class BrokerOverview(Struct, frozen=True):
@@ -51,6 +51,12 @@ class EtcdStatus(Struct, frozen=True):
     is_full: bool = False
 
 
+class DatabaseStatus(Struct, frozen=True):
+    """How much of its database a cluster uses."""
+
+    used_bytes: int
+
+
 class RequestRates(Struct, frozen=True):
     """The brokers' requests to the object store in the last minute."""
 
@@ -76,11 +82,12 @@ class Overview(Struct, frozen=True):
 
 
 class ClusterStatus(Overview, frozen=True):
-    """What `logmq cluster status` shows."""
+    """What `logmq cluster status` shows. What a cluster does not have is unset."""
 
-    etcd: EtcdStatus
-    requests: RequestRates
+    etcd: EtcdStatus | UnsetType
+    requests: RequestRates | UnsetType
     problems: list[str]
     """What is wrong now, including the problems of each broker."""
     warnings: list[str]
     """Those of the problems that do no harm yet."""
+    database: DatabaseStatus | UnsetType = UNSET

@@ -124,6 +124,7 @@ class Link:
 
     def __init__(self, world: World, random: Random, faults: Faults) -> None:
         self.world = world
+        self.name = "etcd"
         self.identity = world.identity
         self.random = random
         self.faults = faults

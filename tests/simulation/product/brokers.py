@@ -263,7 +263,7 @@ class Services:
     def in_use(self) -> Iterator[None]:
         """Within this block, an engine that connects to its services gets these."""
 
-        async def connect_to_etcd(_url: str, *_admit: object) -> _Etcd:
+        async def connect_to_etcd(_url: str) -> _Etcd:
             return _Etcd(self.world, self._random, self.faults)
 
         async def connect_to_store(_keys: _Etcd, _url: str) -> LinkObjects:

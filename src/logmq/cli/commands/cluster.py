@@ -17,18 +17,20 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from msgspec import UNSET
 from msgspec.structs import asdict
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
 from logmq.cli.options import PATH, OutputFormat, argument, format_option
-from logmq.cli.storage_options import cluster_option, objects_option
+from logmq.cli.storage_options import check_objects, cluster_option, objects_option
 from logmq.cli.terminal import print_table
+from logmq.config.kinds import is_postgresql
 from logmq.errors import StartupError
 from logmq.limits import MIB
 
 if TYPE_CHECKING:
-    from logmq.storage.overview import ClusterStatus, Overview
+    from logmq.storage.overview import ClusterStatus, Overview, RequestRates
 
 _BROKER_COUNT = 3
 _WAIT_S = 30.0
@@ -54,8 +56,9 @@ def dev(directory: Path, port: int) -> None:
 
     It starts its own etcd, which must be installed, and uses a directory as its object store.
     """
-    import logmq.storage.cluster  # noqa: F401, PLC0415 - refuses to start without the optional packages
+    from logmq.storage.cluster.services.connecting import require_etcd  # noqa: PLC0415 - an extra
 
+    require_etcd()
     program = shutil.which("etcd")
     if program is None:
         raise StartupError("etcd is not installed: apt install etcd-server, brew install etcd, or see https://etcd.io")
@@ -190,18 +193,23 @@ def status(cluster: str, output: OutputFormat) -> None:
 
 def _show_usage(found: ClusterStatus) -> None:
     """On standard error, like the summaries of other commands: scripts read the tables line by line."""
-    requests = found.requests
     click.echo(err=True)
+    if found.requests is not UNSET:
+        _show_requests(found.requests, len(found.brokers))
+    for name, service in (("etcd", found.etcd), ("PostgreSQL", found.database)):
+        if service is not UNSET and service.used_bytes:
+            click.echo(f"{name}: {service.used_bytes / MIB:,.1f} MiB in use", err=True)
+
+
+def _show_requests(requests: RequestRates, broker_count: int) -> None:
     if requests.broker_count:
         click.echo(
             f"object store: {requests.puts_per_s:.1f} PUT/s, {requests.gets_per_s:.1f} GET/s,"
             f" {requests.lists_per_s:.1f} LIST/s, or ${requests.dollars_per_month:,.0f} a month at S3's list prices",
             err=True,
         )
-    if silent := len(found.brokers) - requests.broker_count:
-        click.echo(f"object store: {silent} of {len(found.brokers)} brokers have not reported requests yet", err=True)
-    if found.etcd.used_bytes:
-        click.echo(f"etcd: {found.etcd.used_bytes / MIB:,.1f} MiB in use", err=True)
+    if silent := broker_count - requests.broker_count:
+        click.echo(f"object store: {silent} of {broker_count} brokers have not reported requests yet", err=True)
 
 
 def _show(found: Overview) -> None:
@@ -263,13 +271,14 @@ def lanes(cluster: str, objects: str | None, output: OutputFormat) -> None:
     help="Delete this topic and its records first, to free a full bucket. It needs no broker. Repeatable.",
 )
 @format_option
-def gc(cluster: str, objects: str, dry_run: bool, topics: tuple[str, ...], output: OutputFormat) -> None:
+def gc(cluster: str, objects: str | None, dry_run: bool, topics: tuple[str, ...], output: OutputFormat) -> None:
     """Delete unused objects, as brokers also do automatically.
 
     Safe while brokers are running. It writes no objects, so it also works if the bucket is full.
     """
     from logmq.storage.cluster.inspection import orphans  # noqa: PLC0415 - an extra
 
+    check_objects(cluster, objects)
     print_names = _print_orphans_as_json if output is OutputFormat.JSON else _print_orphans
 
     async def run() -> None:
@@ -330,13 +339,14 @@ def drain(cluster: str, broker: str, wait: bool, undo: bool) -> None:
 @objects_option
 @argument("target", help="Where to copy it, such as s3://backups/orders or file:///mnt/backup.")
 @click.option("--full", is_flag=True, help="Copy all objects again, which repairs a damaged backup.")
-def backup(cluster: str, objects: str, target: str, full: bool) -> None:
+def backup(cluster: str, objects: str | None, target: str, full: bool) -> None:
     """Copy a running cluster to another bucket or directory.
 
     TARGET must be empty or hold an earlier backup, which is then updated. Restore it with `logmq cluster recover`.
     """
     from logmq.storage.cluster.inspection import back_up  # noqa: PLC0415 - an extra
 
+    check_objects(cluster, objects)
     done = asyncio.run(back_up(cluster, objects, target, full=full))
     for problem in done.problems:
         click.echo(f"{problem} in the cluster, and so in the backup; once it is repaired, back up with --full")
@@ -352,24 +362,44 @@ def backup(cluster: str, objects: str, target: str, full: bool) -> None:
 @cluster_option
 @objects_option
 @click.option("--accept-loss", is_flag=True, help="Give up data that the object store lacks, and begin a new epoch.")
-def recover(cluster: str, objects: str, accept_loss: bool) -> None:
-    """Rebuild etcd from the cluster's object store, or from a backup.
+@click.option("--from", "backup_url", metavar="URL", help="Copy this backup into the empty cluster first.")
+@click.option("--replacement", is_flag=True, help="The database at this new address takes the place of its original.")
+@click.option("--copy", is_flag=True, help="The database is a copy that runs beside its original, such as for staging.")
+def recover(
+    cluster: str, objects: str | None, accept_loss: bool, backup_url: str | None, replacement: bool, copy: bool
+) -> None:
+    """Recover a cluster from its object store, a backup or a restored database.
 
-    It refuses while brokers use the objects. A backup becomes the cluster's object store.
+    It refuses while brokers use the objects. A backup in --objects becomes the cluster's object store. On PostgreSQL
+    alone, a recovery always begins a new epoch.
     """
     from logmq.storage.cluster import inspection  # noqa: PLC0415 - an extra
     from logmq.storage.cluster.confirmation import WAITING  # noqa: PLC0415
 
-    click.echo("making sure that no broker uses these objects; this takes about 15 s", err=True)
-    done = asyncio.run(inspection.recover(cluster, objects, accepts_loss=accept_loss))
+    check_objects(cluster, objects)
+    if replacement and copy:
+        raise click.UsageError("give --replacement or --copy, not both")
+    if (replacement or copy) and not is_postgresql(cluster):
+        raise click.UsageError("--replacement and --copy are for a cluster on PostgreSQL")
+
+    if objects is not None:
+        click.echo("making sure that no broker uses these objects; this takes about 15 s", err=True)
+    done = asyncio.run(
+        inspection.recover(
+            cluster, objects, accepts_loss=accept_loss, backup_url=backup_url, is_replacement=replacement, is_copy=copy
+        )
+    )
     if done.loss is not None:
         click.echo(f"a new epoch begins, since the newest data may be lost: {done.loss}", err=True)
-    click.echo(f"recovered {done.topic_count:,} topics; start the brokers with this --cluster and --objects", err=True)
+    flags = "--cluster" if objects is None else "--cluster and --objects"
+    click.echo(f"recovered {done.topic_count:,} topics; start the brokers with this {flags}", err=True)
     for sentence in done.strays:
         click.echo(sentence, err=True)
     for doubt in done.doubts:
         click.echo(f"in doubt: {doubt}", err=True)
-    if done.doubts:
+    if done.doubts and is_postgresql(cluster):
+        click.echo(WAITING, err=True)
+    elif done.doubts:
         click.echo(f"{WAITING}. Until then, start no brokers of earlier releases, which would not wait", err=True)
 
 
@@ -395,16 +425,17 @@ def confirm(cluster: str) -> None:
     metavar="URL",
     envvar="LOGMQ_CLUSTER",
     show_envvar=True,
-    help="The cluster's etcd. Leave it out to check a backup, or a cluster whose etcd is lost.",
+    help="The cluster. Leave it out to check a backup, or a bucket on its own.",
 )
 @objects_option
-def verify(cluster: str | None, objects: str) -> None:
+def verify(cluster: str | None, objects: str | None) -> None:
     """Verify the checksums of all stored data.
 
     Reads every object that the lanes use; changes nothing.
     """
     from logmq.storage.cluster.inspection import damage  # noqa: PLC0415 - an extra
 
+    check_objects(cluster, objects)
     findings, checked = asyncio.run(damage(cluster, objects))
     for finding in findings:
         click.echo(finding)

@@ -13,10 +13,10 @@ import click
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
-from logmq.cli.storage_options import cluster_option, data_dir_option, objects_option
+from logmq.cli.storage_options import check_objects, cluster_option, data_dir_option, objects_option
 from logmq.cli.terminal import print_table, progress
 from logmq.config import Config
-from logmq.errors import MigrationRefused, UnreadableDirectory
+from logmq.errors import MigrationRefused, StartupError, UnreadableDirectory
 from logmq.limits import GROUP_PARTITION_COUNT
 from logmq.model import INTERNAL_TOPICS
 
@@ -42,8 +42,9 @@ def migrate() -> None:
 @objects_option
 @data_dir_option
 @_dry_run
-def to_cluster(cluster: str, objects: str, data_dir: Path, dry_run: bool) -> None:
+def to_cluster(cluster: str, objects: str | None, data_dir: Path, dry_run: bool) -> None:
     """Copy a data directory into an empty cluster. Stop the brokers of both first."""
+    check_objects(cluster, objects)
     _migrate(_Directory(data_dir), _Services(cluster, objects), dry_run=dry_run)
 
 
@@ -52,8 +53,9 @@ def to_cluster(cluster: str, objects: str, data_dir: Path, dry_run: bool) -> Non
 @objects_option
 @data_dir_option
 @_dry_run
-def to_local(cluster: str, objects: str, data_dir: Path, dry_run: bool) -> None:
+def to_local(cluster: str, objects: str | None, data_dir: Path, dry_run: bool) -> None:
     """Copy a cluster into an empty data directory. Stop the brokers of both first."""
+    check_objects(cluster, objects)
     _migrate(_Services(cluster, objects), _Directory(data_dir), dry_run=dry_run)
 
 
@@ -101,18 +103,24 @@ class _Directory:
 
 @dataclass(frozen=True, slots=True)
 class _Services:
-    """A cluster's etcd and object store."""
+    """The addresses of a cluster."""
 
     cluster: str
-    objects: str
+    objects: str | None
 
     def check_source(self) -> None:
         """Nothing to check: a cluster that never existed has no topics, which is reported later."""
 
     async def topic_names(self) -> list[str]:
         from logmq.storage.cluster.inspection import look, topic_names  # noqa: PLC0415 - an extra
+        from logmq.storage.cluster.services.services import NoCluster  # noqa: PLC0415
 
-        found = await look(self.cluster)
+        try:
+            found = await look(self.cluster)
+        except StartupError as error:
+            if isinstance(error.__cause__, NoCluster):
+                return []
+            raise
         if found.brokers:
             addresses = ", ".join(broker.address for broker in found.brokers)
             raise MigrationRefused(

@@ -34,7 +34,7 @@ _data_dir = click.option(
     "--data-dir", type=PATH, metavar="DIR", help="Manage the users of this data directory, without a broker."
 )
 _cluster = click.option(
-    "--cluster", metavar="ETCD", help="Manage the users of the cluster at this etcd, without a broker."
+    "--cluster", metavar="URL", help="Manage the users of the cluster at this address, without a broker."
 )
 
 

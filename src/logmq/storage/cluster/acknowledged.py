@@ -121,7 +121,9 @@ async def is_outdated(keys: Keys, objects: Objects) -> bool:
     """
     listing = await list_catalogs(objects)
     if listing.backups:
-        raise ForeignObjects(f"the objects are a backup: restore it into an empty {keys.name} with logmq cluster recover")
+        raise ForeignObjects(
+            f"the objects are a backup: restore it into an empty {keys.name} with logmq cluster recover"
+        )
     notes = await read_notes(objects)
 
     # The keys are read last, as they can only be newer then.
@@ -132,8 +134,8 @@ async def is_outdated(keys: Keys, objects: Objects) -> bool:
     if newest is not None and (latest is None or not latest.knows(newest)):
         if latest is not None and not belongs_to(newest, keys):
             raise ForeignObjects(
-                f"these objects now belong to another {keys.name} or cluster name (generation {generation_of(newest)}): check"
-                f" --cluster and --objects, or move the cluster to this {keys.name} with logmq cluster recover"
+                f"these objects now belong to another {keys.name} or cluster name (generation {generation_of(newest)}):"
+                f" check --cluster and --objects, or move the cluster to this {keys.name} with logmq cluster recover"
             )
         return True
     known = Note.of(heads_in(await keys.under(LANES)))
@@ -147,8 +149,8 @@ async def check_keys(keys: Keys, objects: Objects) -> None:
     """Check that etcd speaks for the objects. Raises: ForeignObjects, ServiceTimeout."""
     if await is_outdated(keys, objects):
         raise ForeignObjects(
-            f"{keys.name} is older than the objects, as after restoring an old snapshot: start a broker, which brings it up to"
-            " date, or run logmq cluster recover"
+            f"{keys.name} is older than the objects, as after restoring an old snapshot: start a broker, which brings"
+            " it up to date, or run logmq cluster recover"
         )
 
 

@@ -39,6 +39,7 @@ from logmq.storage.cluster.confirmation import doubts_in
 from logmq.storage.cluster.formats import (
     BROKERS,
     HOLDS,
+    LANES,
     Head,
     MalformedObject,
     Page,
@@ -117,22 +118,34 @@ async def back_up(
                 )
 
             if await answered_within(_RETRY_TIME_S, partial(keys.commit, lock, {})) is None:
-                raise StartupError(f"the backup has lost its lease in {keys.name}: run it again to continue where it stopped")
+                raise StartupError(
+                    f"the backup has lost its lease in {keys.name}: run it again to continue where it stopped"
+                )
             await _replace_catalog(target, catalog)
             async for names in inventory.unneeded():
                 await target.delete(names)
         return done
 
 
-async def copy_back(source: ScannableObjects, target: Objects) -> None:
+async def copy_back(source: ScannableObjects, keys: Keys, target: ScannableObjects) -> None:
     """Copy a backup into the empty object store of a cluster that is to be recovered from it. It can be repeated.
 
     Raises: StartupError, ForeignObjects, ServiceTimeout.
     """
-    await identity.check_marked(source)
     listing = await list_catalogs(source)
     if not listing.backups or listing.catalog is None:
         raise StartupError("there is no complete backup at this address: check --from")
+
+    found = await list_catalogs(target)
+    if found.in_generations or await keys.under(LANES):
+        raise StartupError(
+            "a backup can only be restored into an empty cluster: choose a new one. If a restore was interrupted after"
+            " the copying, repeat it without --from"
+        )
+    if not found.backups:
+        await target.scan("", _check_empty)
+    elif found.catalog not in {None, listing.catalog}:
+        raise StartupError("the target has another backup already: choose a new one")
 
     async def copy(name: str) -> None:
         try:
@@ -152,17 +165,17 @@ async def copy_back(source: ScannableObjects, target: Objects) -> None:
 
 async def _prepare(source: Objects, target: ScannableObjects, catalog: Catalog) -> None:
     """Mark an empty target as a backup of this cluster, or check that it is one that `catalog` may replace."""
-
-    def check_empty(names: list[str]) -> None:
-        if any(not name.startswith(PROBES) for name in names):
-            raise StartupError("the target is neither empty nor a backup of a cluster: choose another path")
-
     earlier = await _backups_in(target)
     if not earlier:
-        await target.scan("", check_empty)
+        await target.scan("", _check_empty)
         await target.put(numbered(BACKUPS, 0), _MARKER)
     await identity.copy_mark(source, target)
     await _check_history(target, earlier, catalog)
+
+
+def _check_empty(names: list[str]) -> None:
+    if any(not name.startswith(PROBES) for name in names):
+        raise StartupError("the target is neither empty nor a backup of a cluster: choose another path")
 
 
 async def _replace_catalog(target: Objects, catalog: Catalog) -> None:

@@ -198,4 +198,6 @@ async def wait_for_brokers(keys: Keys) -> None:
                 if not await keys.under(BROKERS):
                     break
                 await asyncio.sleep(_POLL_S)
-    _log.warning(f"the latest change is only in {keys.name} so far; the next broker that runs saves it in the object store")
+    _log.warning(
+        f"the latest change is only in {keys.name} so far; the next broker that runs saves it in the object store"
+    )

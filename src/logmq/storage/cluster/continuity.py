@@ -5,7 +5,7 @@ every broker rejoins, and comes through here:
 
 1. Whoever reaches a new run first records the revision at which the run before it ended.
 2. Each broker compares that with the last revision that it saw. It either reports a loss, or vouches for the new run.
-3. Nobody joins until the brokers of the old run have done so. If one stays away and the timeline is new, that is a loss.
+3. Nobody joins until the brokers of the old run have done so. If one stays away on a new timeline, that is a loss.
 4. After a loss, one broker repairs the cluster: from the bucket if there is one, and otherwise with a new epoch.
 
     continuity     JSON: a `Record`
@@ -79,7 +79,8 @@ class Witness:
             return None
         seen = self.keys.seen_revision
         ends = record.ends | {keys.run.name: keys.run.revision}
-        if self.keys.has_gone_back or ends.get(self.keys.run.name, 0) < seen:
+        was_refused_here = self.keys.is_broken and self.keys.run.name == keys.run.name  # others may have caught up
+        if was_refused_here or ends.get(self.keys.run.name, 0) < seen:
             return f"the database has gone back in time, and lacks revision {seen}, which a broker had seen"
         return None
 
@@ -87,15 +88,16 @@ class Witness:
 class Continuity:
     """Reads and changes the `Record` of one database. All methods raise ServiceTimeout."""
 
-    def __init__(self, keys: DatabaseKeys) -> None:
+    def __init__(self, keys: DatabaseKeys, witness: Witness) -> None:
         self._keys = keys
+        self._witness = witness
         self._record = Record(_new_identity(), keys.run.name, keys.run.timeline)
         self._revision = 0
 
     @classmethod
-    async def open(cls, keys: DatabaseKeys) -> Continuity:
+    async def open(cls, keys: DatabaseKeys, witness: Witness | None = None) -> Continuity:
         """Record a new run. Ordering: before any other commit, whose revision would hide a lost one."""
-        continuity = cls(keys)
+        continuity = cls(keys, witness or Witness())
         while (record := await continuity._read()).run != keys.run.name:
             awaited = {key.removeprefix(BROKERS) for key in await keys.under(BROKERS)}
             if record.timeline != keys.run.timeline:  # leases end, but heads still say who could have written last
@@ -116,13 +118,19 @@ class Continuity:
         puts = {_KEY: msgspec.json.encode(record)}
         return await self._keys.commit({_KEY: self._revision}, puts, deletes) is not None
 
+    @property
+    def has_bucket(self) -> bool:
+        """Whether the brokers keep their objects outside the database."""
+        return bool(self._record.objects)
+
     def check_address(self) -> None:
         """Raises: StartupError: this may be a copy, whose peers and bucket are those of its original.
 
         A run that brokers have joined is the same server under any address, such as that of a pooler.
         """
         known, given = self._record.addresses, self._keys.run.addresses
-        if self._record.awaited is not None and known and set(known).isdisjoint(given):
+        is_new_address = bool(known) and set(known).isdisjoint(given) and self._witness.keys is None
+        if is_new_address and self._record.awaited is not None:
             raise StartupError(
                 f"this cluster's database was at {known[-1]}, and is now at {given[0]}. If it replaces that one, run:"
                 " logmq cluster recover --replacement. If it is a copy, such as for staging, run: logmq cluster recover"
@@ -131,58 +139,59 @@ class Continuity:
 
     # -- a broker that joins -----------------------------------------------------------------------------------------
 
-    async def settle(self, witness: Witness, objects: Objects, config: Config, clock: Clock) -> None:
+    async def settle(self, incarnation: str, objects: Objects, config: Config, clock: Clock) -> None:
         """Return when this broker may announce itself. Raises: StartupError, ForeignObjects."""
-        keys = self._keys
+        keys, witness = self._keys, self._witness
         began_s = clock.monotonic()
         while True:
             record = await self._read()
             if record.loss is not None:
-                await self._repair(objects, config, clock, was_member=witness.keys is not None)
+                await self._repair(objects, config, clock)
             elif missing := witness.missing_in(record, keys):
-                await self._report(missing, witness)
+                await self._report(missing)
             elif record.awaited is not None:
                 waited_leases = (clock.monotonic() - began_s) * 1000 / config.cluster_lease_ms
-                await self._review(record.awaited, witness, waited_leases)
+                await self._review(record.awaited, waited_leases)
             elif self._revision == 0:
                 await self._write(record)
             else:
+                witness.incarnations.append(incarnation)
                 witness.keys = keys
                 witness.repaired_ms = record.repaired_ms
                 return
 
-    async def _report(self, loss: str, witness: Witness) -> None:
+    async def _report(self, loss: str) -> None:
         if not await self._keys.under(LANES):  # a restore may be under way
             raise ServiceRefused(
                 "the database no longer has this cluster: restore it, or restart the brokers to begin a new one"
             )
-        repaired_ms = max(self._record.repaired_ms, witness.repaired_ms)
+        repaired_ms = max(self._record.repaired_ms, self._witness.repaired_ms)
         await self._write(replace(self._record, loss=loss, repaired_ms=repaired_ms))
 
-    async def _review(self, awaited: list[str], witness: Witness, waited_leases: float) -> None:
+    async def _review(self, awaited: list[str], waited_leases: float) -> None:
         """Take the next step towards a verdict on a new run, in which this broker misses nothing."""
         record, keys = self._record, self._keys
         is_new_timeline = record.timeline != keys.run.timeline
-        others = [one for one in awaited if one not in witness.incarnations]
+        others = [one for one in awaited if one not in self._witness.incarnations]
         if others != awaited:
             await self._write(replace(record, awaited=others))
         elif others and waited_leases < (_WITNESS_LEASES if is_new_timeline else 1):
             await asyncio.sleep(RETRY_S)
         elif others and is_new_timeline and await keys.under(LANES):
             doubt = f"the database has failed over or was restored, and broker {others[0]} is not there to vouch for it"
-            await self._report(doubt, witness)
+            await self._report(doubt)
         elif await self._write(replace(record, awaited=None, timeline=keys.run.timeline), await keys.under(BROKERS)):
             what = "failed over" if is_new_timeline else "restarted"
             _log.info(f"the database has {what}, and no broker misses anything")
 
-    async def confirm_joining(self, witness: Witness, config: Config) -> None:
+    async def confirm_joining(self, config: Config) -> None:
         """Record this broker's addresses, and check that no repair has begun. Ordering: after its announcement.
 
         A repair does the opposite: it records the loss, and then evicts all brokers. So none of them outlives it.
         """
         while True:
             record = await self._read()
-            if record.loss is not None or record.repaired_ms != witness.repaired_ms:
+            if record.loss is not None or record.repaired_ms != self._witness.repaired_ms:
                 raise ServiceTimeout("the cluster is being repaired")
             addresses = list(dict.fromkeys([*record.addresses, *self._keys.run.addresses]))[-_KEPT_MAX:]
             joined = replace(record, addresses=addresses, objects=location_of(config.objects))
@@ -191,7 +200,7 @@ class Continuity:
 
     # -- repairs -----------------------------------------------------------------------------------------------------
 
-    async def _repair(self, objects: Objects, config: Config, clock: Clock, *, was_member: bool) -> None:
+    async def _repair(self, objects: Objects, config: Config, clock: Clock) -> None:
         keys = self._keys
         await identity.check(keys, objects)
         async with restoring.recovery_lock(keys) as lock:
@@ -206,14 +215,14 @@ class Continuity:
                 _log.warning("recovering the database from the bucket, which takes a while", extra={"reason": loss})
                 # A member knows that the bucket is its own. Peers that have yet to notice the failover would object.
                 recovered = await restoring.rebuild(
-                    keys, objects, config, clock, lock, accepts_loss=False, asks_first=not was_member
+                    keys, objects, config, clock, lock, accepts_loss=False, asks_first=self._witness.keys is None
                 )
             await self._finish(self._record, lock, now_ms)
             restoring.log_outcome(keys, recovered)
 
     def check_copy(self, config: Config) -> None:
         """Raises: StartupError: a copy would take over the bucket of its original."""
-        if self._record.objects and location_of(config.objects) in {"", self._record.objects}:
+        if self.has_bucket and location_of(config.objects) in {"", self._record.objects}:
             raise StartupError(
                 f"a copy needs objects of its own: copy {self._record.objects} to another path, and give that in"
                 " --objects"
@@ -238,12 +247,12 @@ class Continuity:
                 await self._evict_all(lock)
             await restoring.wait_for_leases(keys, config)
 
-            loss = record.loss or "the database was recovered with logmq cluster recover"
-            if await keys.under(LANES) and not await self._write(replace(record, loss=loss)):
-                raise ServiceTimeout("a broker has started during the recovery: stop all of them, and try again")
             now_ms = self._repair_time_ms(clock)
             keys.identity = _new_identity()
             if config.objects is None:
+                loss = record.loss or "the database was recovered with logmq cluster recover"
+                if await keys.under(LANES) and not await self._write(replace(record, loss=loss)):
+                    raise ServiceTimeout("a broker has started during the recovery: stop all of them, and try again")
                 await self._evict_all(lock)
                 recovered = await restoring.open_epoch(keys, objects, lock, loss, now_ms, accepts_loss=accepts_loss)
             else:

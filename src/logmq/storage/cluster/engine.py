@@ -6,17 +6,20 @@ What it does as a member from then on is in member.py.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from logmq.config import Config
-from logmq.errors import LogMQError, StartupError
+from logmq.diagnostics.log_relay import logger
+from logmq.errors import LogMQError, StartupError, Unavailable
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.runtime.sources import uuid4
 from logmq.storage.cluster.catalog_writer import wait_for_brokers
+from logmq.storage.cluster.continuity import Continuity, Witness
 from logmq.storage.cluster.cost import publish_rates
+from logmq.storage.cluster.database_size import watch_size
 from logmq.storage.cluster.etcd_space import watch_space
 from logmq.storage.cluster.formats import BROKERS, CHANGES, DRAINS, LANE_COUNT
 from logmq.storage.cluster.identity import ForeignObjects, claim
@@ -31,6 +34,7 @@ from logmq.storage.cluster.services.counting import CountedObjects
 from logmq.storage.cluster.services.own_address import own_address
 from logmq.storage.cluster.services.refusals import WatchedObjects
 from logmq.storage.cluster.services.services import (
+    DatabaseKeys,
     Keys,
     Objects,
     Presence,
@@ -46,11 +50,17 @@ from logmq.storage.first_release import postpone_compaction
 from logmq.storage.objects.connecting import connect
 from logmq.version import __version__
 
+if TYPE_CHECKING:
+    from logmq.storage.cluster.services.etcd import EtcdKeys
+
+_log = logger(__name__)
+
 LEAVE_TIME_MAX_S = 15.0
 """How long a stopping broker may take to hand over its lanes."""
 _ELECTION_TIMEOUT_S = 15.0
 """How long a start waits for etcd to elect a leader, as is likely when a machine has just died."""
 _PROBE_TIMEOUT_S = 10.0
+_BROKEN = "the database has restarted, failed over or been restored"
 _EVERY_INTERFACE = ("0.0.0.0", "::")
 
 
@@ -75,12 +85,14 @@ class ClusterEngine:
         *,
         drained: bool = False,
         salvages: bool = False,
+        witness: Witness | None = None,
     ) -> ClusterEngine:
         """Join the cluster and lead the lanes without a leader; `stack` undoes it.
 
         `address` is where others reach this broker. `on_lost` is called on the event loop when it has been declared
         dead: it should shut down. With `drained` it leads nothing. With `salvages` it serves what is left of lanes with
-        missing objects, which a caller that copies logs would take for all of them.
+        missing objects, which a caller that copies logs would take for all of them. A process that rejoins passes
+        the same `witness` each time.
 
         Raises: StartupError.
         """
@@ -92,15 +104,23 @@ class ClusterEngine:
             raise StartupError(f"node_id is {config.node_id}, but a cluster assigns its brokers' ids: leave it out")
         keys = await connect_keys(config.cluster)
         stack.push_async_callback(keys.close)
+        continuity = None
+        if isinstance(keys, DatabaseKeys):
+            keys.on_break(partial(on_lost, Unavailable(_BROKEN)))
+            with _failing_the_start("the cluster cannot be read"):
+                continuity = await answered_within(_ELECTION_TIMEOUT_S, partial(Continuity.open, keys, witness))
+            continuity.check_address()  # before the bucket is contacted
         counted = CountedObjects(await connect_objects(keys, config.objects))
         objects = WatchedObjects(counted)
         if config.advertise is None and address[0] in _EVERY_INTERFACE:
             address = await own_address(config.cluster), address[1]
         with _failing_the_start("this broker cannot be announced"):
             async with objects.failing_on_refusal():
-                node, leadership, presence = await _announce(keys, objects, config, address)
+                node, leadership, presence = await _announce(keys, objects, config, address, continuity)
         member = ClusterMember(leadership, objects, node, config, SYSTEM_CLOCK, on_lost)
         member.salvages = salvages
+        if isinstance(keys, DatabaseKeys):
+            keys.on_break(partial(_end_membership, member.store))
         member.store.partitions.metadata_version = member.meta.seen_version
         objects.problems = member.store.metrics.problems
         renewing = asyncio.create_task(_keep(presence, config.cluster_lease_ms / 1000, member.store))
@@ -118,9 +138,7 @@ class ClusterEngine:
         dropped = {log_id for topic, _ in member.meta.drops() for log_id in topic.log_ids}
         for work in (member.run(), until_answered(partial(member.store.report_missing, dropped))):
             stack.callback(asyncio.create_task(work).cancel)
-        member.store.cluster_metrics.object_requests = counted.counts
-        watching = watch_space(keys, member.store.cluster_metrics, member.store.metrics.problems)
-        for work in (publish_rates(leadership, counted.counts), watching):
+        for work in _measurements(keys, member.store, None if config.objects is None else counted):
             stack.callback(asyncio.create_task(work).cancel)
         return cls(member, objects, config)
 
@@ -141,7 +159,7 @@ class ClusterEngine:
 async def check_services(config: Config) -> None:
     """Check that etcd answers and that the object store can be written to. Raises: StartupError."""
     assert config.cluster is not None
-    await (await connect_keys(config.cluster)).close()
+    await (await connect_keys(config.cluster, creates=False)).close()
     if config.objects is None:
         return
     try:
@@ -156,6 +174,9 @@ async def open_meta(config: Config, stack: AsyncExitStack) -> ClusterMeta:
     assert config.cluster is not None
     keys = await connect_keys(config.cluster)
     stack.push_async_callback(keys.close)
+    if isinstance(keys, DatabaseKeys):
+        with _failing_the_start("the cluster cannot be read"):
+            await Continuity.open(keys)
     meta = ClusterMeta(keys, f"command-{uuid4().hex}", {}, config, SYSTEM_CLOCK)
     stack.push_async_callback(meta.forget)
     stack.push_async_callback(wait_for_brokers, keys)
@@ -183,14 +204,22 @@ class _Announced(NamedTuple):
     presence: Presence
 
 
-async def _announce(keys: Keys, objects: Objects, config: Config, address: tuple[str, int]) -> _Announced:
+async def _announce(
+    keys: Keys, objects: Objects, config: Config, address: tuple[str, int], continuity: Continuity | None
+) -> _Announced:
     """Announce this broker, with a lease. Raises: StartupError, ServiceTimeout, LogMQError, ForeignObjects."""
-    return await answered_within(_ELECTION_TIMEOUT_S, partial(_announce_once, keys, objects, config, address))
+    return await answered_within(
+        _ELECTION_TIMEOUT_S, partial(_announce_once, keys, objects, config, address, continuity)
+    )
 
 
-async def _announce_once(keys: Keys, objects: Objects, config: Config, address: tuple[str, int]) -> _Announced:
+async def _announce_once(
+    keys: Keys, objects: Objects, config: Config, address: tuple[str, int], continuity: Continuity | None
+) -> _Announced:
     """Each attempt is another incarnation, to which the key of an unanswered one is that of a dead predecessor."""
     incarnation = f"{SYSTEM_CLOCK.now_ms():012x}-{uuid4().hex[:8]}"
+    if continuity is not None:
+        await continuity.settle(incarnation, objects, config, SYSTEM_CLOCK)
     await bring_up_to_date(keys, objects, config, SYSTEM_CLOCK)
     machine = f"{this_machine()}/{config.host}:{config.port}"  # what is advertised may be a proxy of several
     others = await evict_predecessor(keys, address, machine)
@@ -200,7 +229,29 @@ async def _announce_once(keys: Keys, objects: Objects, config: Config, address: 
     node = Node(await meta.take_node_id(place_of(address, machine), others), *address)
     said = announcement(node, __version__, machine)
     presence = await keys.announce(BROKERS + incarnation, said, config.cluster_lease_ms / 1000)
+    if continuity is not None:
+        await continuity.confirm_joining(config)
     return _Announced(node, Leadership(keys, incarnation, presence), presence)
+
+
+def _measurements(
+    keys: EtcdKeys | DatabaseKeys, store: ClusterStore, bucket: CountedObjects | None
+) -> Iterator[Coroutine[None, None, None]]:
+    """The background work that tells how much of its services this broker uses."""
+    metrics = store.cluster_metrics
+    metrics.object_requests = {} if bucket is None else bucket.counts
+    if bucket is not None:
+        yield publish_rates(store.leadership, bucket.counts)
+    if isinstance(keys, DatabaseKeys):
+        metrics.database_bytes = 0
+        yield watch_size(keys, metrics)
+    else:
+        yield watch_space(keys, metrics, store.metrics.problems)
+
+
+def _end_membership(store: ClusterStore) -> None:
+    _log.warning(f"{_BROKEN}; the brokers rejoin, and check that it has lost nothing")
+    store.lose_presence()
 
 
 async def _keep(presence: Presence, lease_s: float, store: ClusterStore) -> None:

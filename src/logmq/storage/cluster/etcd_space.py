@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.limits import MIB
-from logmq.storage.cluster.services.etcd import EtcdKeys
-from logmq.storage.cluster.services.etcd_nodes import COMPACTION_FLAGS, FULL
+from logmq.storage.cluster.services.etcd_advice import COMPACTION_FLAGS, FULL
 from logmq.storage.cluster.services.services import ServiceTimeout
 from logmq.storage.overview import EtcdStatus
+
+if TYPE_CHECKING:
+    from logmq.storage.cluster.services.etcd import EtcdKeys
 
 _log = logger(__name__)
 

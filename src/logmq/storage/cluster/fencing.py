@@ -57,7 +57,10 @@ class Fence:
         if newest is not None and newest != self._known:
             latest = decode_latest(await self._keys.get(LATEST))
             if latest is None or not latest.knows(newest):
-                self.close(f"{self._keys.name} does not know {newest}: it was restored, or the cluster has moved to another {self._keys.name}")
+                self.close(
+                    f"{self._keys.name} does not know {newest}: it was restored, or the cluster has moved to another"
+                    f" {self._keys.name}"
+                )
             self._known = newest
         if self._closed_because:
             raise ServiceTimeout(self._closed_because)
@@ -132,5 +135,7 @@ async def take_over(keys: Keys, objects: Objects) -> str:
     await objects.put(claim, _CONTENTS)
     await asyncio.sleep(PERMIT_S * _CLOCK_RATE_MARGIN)
     if (await list_catalogs(objects)).newest != claim:
-        raise StartupError(f"the cluster is being recovered into another {keys.name} at the same time; this {keys.name} is unchanged")
+        raise StartupError(
+            f"the cluster is being recovered into another {keys.name} at the same time; this {keys.name} is unchanged"
+        )
     return claim

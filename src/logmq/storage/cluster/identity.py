@@ -43,9 +43,9 @@ async def check(keys: Keys, objects: Objects) -> bool:
         return True
     if ours is None or not await keys.under(LANES):  # `logmq user add` leaves an id in an empty etcd
         raise ForeignObjects(
-            f"the objects belong to cluster {theirs}, of which {keys.name} knows nothing: check --cluster and --objects, and"
-            f" give a new cluster a path of its own; if {keys.name} was lost or this is a backup, run: logmq cluster recover"
-            " --cluster ... --objects ..."
+            f"the objects belong to cluster {theirs}, of which {keys.name} knows nothing: check --cluster and"
+            f" --objects, and give a new cluster a path of its own; if {keys.name} was lost or this is a backup, run:"
+            " logmq cluster recover --cluster ... --objects ..."
         )
     raise ForeignObjects(f"the objects belong to cluster {theirs}, not to {ours}: give each cluster a path of its own")
 
@@ -88,7 +88,9 @@ async def check_recoverable(keys: Keys, objects: Objects) -> None:
     await check_marked(objects)
     ours = await _ours(keys)
     if ours != await _theirs(objects) and await keys.under(LANES):
-        raise ForeignObjects(f"{keys.name} has another cluster ({ours}) under this name: choose another name in --cluster")
+        raise ForeignObjects(
+            f"{keys.name} has another cluster ({ours}) under this name: choose another name in --cluster"
+        )
 
 
 async def copy_mark(source: Objects, target: Objects) -> None:

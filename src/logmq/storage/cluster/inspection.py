@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
+from typing import TYPE_CHECKING
 
 from logmq.config import Config
+from logmq.config.kinds import is_postgresql
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import InternalTopic, StartupError, UnknownTopic
 from logmq.model import INTERNAL_TOPICS, TopicPartition
@@ -16,6 +18,7 @@ from logmq.storage.cluster import backup, confirmation, garbage, restoring
 from logmq.storage.cluster.acknowledged import check_keys, is_outdated
 from logmq.storage.cluster.catalog import heads_in, list_catalogs, location_of, metadata_in, read_catalog
 from logmq.storage.cluster.catalog_writer import wait_for_brokers
+from logmq.storage.cluster.continuity import Continuity
 from logmq.storage.cluster.dropped import visit_dropped
 from logmq.storage.cluster.formats import HOLDS, LANE_COUNT, LANES, TOPICS, Extent, Head, MalformedObject, Page, lane_of
 from logmq.storage.cluster.identity import ForeignObjects, check, check_marked
@@ -25,9 +28,9 @@ from logmq.storage.cluster.meta import ClusterMeta, dropped_logs_in, topics_in
 from logmq.storage.cluster.missing import missing_ranges, ranges
 from logmq.storage.cluster.overview import overview, with_contents
 from logmq.storage.cluster.pages import Pages, placeholder
-from logmq.storage.cluster.services.etcd import EtcdKeys
-from logmq.storage.cluster.services.etcd_nodes import EtcdAddress
+from logmq.storage.cluster.services.connecting import connect_keys, connect_objects, shown_address
 from logmq.storage.cluster.services.services import (
+    DatabaseKeys,
     Keys,
     ObjectMissing,
     Objects,
@@ -40,6 +43,9 @@ from logmq.storage.cluster.takeover import load
 from logmq.storage.objects.connecting import connect
 from logmq.storage.objects.retrying import CommandObjects, RequestAbandoned
 from logmq.storage.overview import LaneOverview, Overview
+
+if TYPE_CHECKING:
+    from logmq.storage.cluster.services.etcd import EtcdKeys
 
 _log = logger(__name__)
 
@@ -54,14 +60,30 @@ _NEEDS_UNKNOWN = (
 
 
 @asynccontextmanager
-async def connected(cluster: str) -> AsyncIterator[EtcdKeys]:
+async def connected(cluster: str, *, creates: bool = False) -> AsyncIterator[EtcdKeys | DatabaseKeys]:
     """The cluster's keys. Raises: StartupError: etcd does not answer, or the objects are not this cluster's."""
-    keys = await EtcdKeys.connect(cluster)
+    keys = await connect_keys(cluster, creates=creates)
     try:
         with _explained():
+            if isinstance(keys, DatabaseKeys):
+                await Continuity.open(keys)
             yield keys
     finally:
         await keys.close()
+
+
+@asynccontextmanager
+async def _with_objects(cluster: str, objects_url: str | None) -> AsyncIterator[tuple[Keys, ScannableObjects]]:
+    """As `connected`, with the objects, to which nothing is written."""
+    async with connected(cluster) as keys:
+        if isinstance(keys, DatabaseKeys):
+            (await Continuity.open(keys)).check_address()
+        yield keys, await _objects_of(keys, objects_url, to_read=True)
+
+
+async def _objects_of(keys: Keys, url: str | None, *, to_read: bool = False) -> ScannableObjects:
+    """As `_connect`; without an address, the objects in the database."""
+    return CommandObjects(await connect_objects(keys, url, to_read=to_read), url or keys.name)
 
 
 @contextmanager
@@ -79,7 +101,11 @@ async def _connect(url: str, *, to_read: bool = False) -> ScannableObjects:
 
 
 def no_such_cluster(cluster: str) -> str:
-    """The message for an address under which etcd has nothing."""
+    """The message for an address under which there is nothing."""
+    if is_postgresql(cluster):
+        return f"there is no cluster at {shown_address(cluster)}: check the database and the schema in --cluster"
+    from logmq.storage.cluster.services.etcd_nodes import EtcdAddress  # noqa: PLC0415 - an extra
+
     return f"there is no cluster named {EtcdAddress.parse(cluster).name!r} in this etcd: check the name in --cluster"
 
 
@@ -105,11 +131,10 @@ async def lanes_of(cluster: str, objects_url: str | None) -> list[LaneOverview]:
 
     Raises: StartupError: a service does not answer, or the lanes cannot be read.
     """
-    objects = None if objects_url is None else await _connect(objects_url, to_read=True)
-    async with connected(cluster) as keys:
+    if objects_url is None:
+        return (await look(cluster)).lanes
+    async with _with_objects(cluster, objects_url) as (keys, objects):
         found = (await overview(keys)).lanes
-        if objects is None:
-            return found
         await check(keys, objects)
         await check_keys(keys, objects)
         return await with_contents(objects, found)
@@ -117,7 +142,7 @@ async def lanes_of(cluster: str, objects_url: str | None) -> list[LaneOverview]:
 
 @asynccontextmanager
 async def orphans(
-    cluster: str, objects_url: str, *, delete: bool, topics: Collection[str] = ()
+    cluster: str, objects_url: str | None, *, delete: bool, topics: Collection[str] = ()
 ) -> AsyncIterator[AsyncIterator[list[str]]]:
     """Find the garbage, and `delete` it if wanted; garbage.py says why that is safe at any time.
 
@@ -126,13 +151,12 @@ async def orphans(
 
     Raises: StartupError: a service fails, or it is not known what is needed. UnknownTopic, InternalTopic, Unavailable.
     """
-    objects = await _connect(objects_url, to_read=True)
     with new_inventory() as inventory:
-        async with connected(cluster) as keys:
+        async with _with_objects(cluster, objects_url) as (keys, objects):
             await _find_unused(keys, objects, inventory, topics, drops=delete)
-        if delete:
-            async for names in inventory.unneeded():
-                await objects.delete(names)
+            if delete:
+                async for names in inventory.unneeded():
+                    await objects.delete(names)
         yield inventory.unneeded()
 
 
@@ -198,13 +222,40 @@ async def _find_garbage(keys: Keys, objects: ScannableObjects, inventory: Invent
     return False
 
 
-async def recover(cluster: str, objects_url: str, *, accepts_loss: bool) -> restoring.Recovered:
-    """Rebuild etcd from the object store. Raises: StartupError."""
-    await _check_marked(objects_url)
-    objects = await _connect(objects_url)
-    async with connected(cluster) as keys:
-        config = Config(cluster=cluster, objects=objects_url)
-        recovered = await restoring.recover(keys, objects, config, SYSTEM_CLOCK, accepts_loss=accepts_loss)
+async def recover(
+    cluster: str,
+    objects_url: str | None,
+    *,
+    accepts_loss: bool,
+    backup_url: str | None = None,
+    is_replacement: bool = False,
+    is_copy: bool = False,
+) -> restoring.Recovered:
+    """Rebuild the keys from the objects, after copying those from `backup_url` if it is given.
+
+    A database at a new address must be a replacement or a copy. Raises: StartupError.
+    """
+    config = Config(cluster=cluster, objects=objects_url)
+    source_url = backup_url or objects_url
+    async with connected(cluster, creates=source_url is not None) as keys:
+        continuity = await Continuity.open(keys) if isinstance(keys, DatabaseKeys) else None
+        if continuity is not None and is_copy:
+            continuity.check_copy(config)
+        elif continuity is not None and not is_replacement:
+            continuity.check_address()
+
+        if source_url is not None:
+            await _check_marked(source_url)
+        objects = await _objects_of(keys, objects_url)
+        if backup_url is not None:
+            await backup.copy_back(await _connect(backup_url, to_read=True), keys, objects)
+
+        if continuity is None:
+            recovered = await restoring.recover(keys, objects, config, SYSTEM_CLOCK, accepts_loss=accepts_loss)
+        else:
+            recovered = await continuity.recover(
+                objects, config, SYSTEM_CLOCK, accepts_loss=accepts_loss, is_copy=is_copy
+            )
         stored = await keys.under("")
         lanes = [one for one in (await _load(objects, heads_in(stored))).values() if isinstance(one, Lane)]
         dropped = dropped_logs_in(metadata_in(stored))
@@ -231,47 +282,50 @@ async def _check_marked(objects_url: str) -> None:
         await check_marked(await _connect(objects_url, to_read=True))
 
 
-async def back_up(cluster: str, objects_url: str, target_url: str, *, full: bool = False) -> backup.BackedUp:
+async def back_up(cluster: str, objects_url: str | None, target_url: str, *, full: bool = False) -> backup.BackedUp:
     """Copy the cluster to another object store. Raises: StartupError."""
-    if location_of(target_url).startswith(f"{location_of(objects_url)}/"):
+    if objects_url is not None and location_of(target_url).startswith(f"{location_of(objects_url)}/"):
         raise StartupError("the target is inside the cluster's own objects: choose another path")
-    source = await _connect(objects_url, to_read=True)
-    async with connected(cluster) as keys:
-        return await backup.back_up(
-            keys, source, await _connect(target_url), (objects_url, target_url), SYSTEM_CLOCK, full=full
-        )
+    async with _with_objects(cluster, objects_url) as (keys, source):
+        urls = objects_url or shown_address(cluster), target_url
+        return await backup.back_up(keys, source, await _connect(target_url), urls, SYSTEM_CLOCK, full=full)
 
 
-async def damage(cluster: str | None, objects_url: str) -> tuple[list[str], int]:
+async def damage(cluster: str | None, objects_url: str | None) -> tuple[list[str], int]:
     """The missing or damaged records of all lanes, and how many bytes were checked.
 
     For a backup, without `cluster`, or if etcd is outdated, it checks what a recovery would find. While brokers are
     running, records that they have just trimmed may be reported as missing. Raises: StartupError.
     """
-    objects = await _connect(objects_url, to_read=True)
-    stored: dict[str, StoredValue] = {}
-    with _explained():
-        if cluster is not None and not (await list_catalogs(objects)).backups:
-            async with connected(cluster) as keys:
-                await check(keys, objects)
-                is_current = not await is_outdated(keys, objects)
-                stored = await keys.under("")
-            if is_current:
-                values = metadata_in(stored)
-                findings, checked = await _damage(
-                    objects, heads_in(stored), _partitions(values), dropped_logs_in(values)
-                )
-                return await _catalog_damage(objects) + findings, checked
+    if objects_url is not None:
+        objects = await _connect(objects_url, to_read=True)
+        with _explained():
+            if cluster is None or (await list_catalogs(objects)).backups:
+                return await _damage_after_recovery(objects, {}, objects_url)
+
+    assert cluster is not None
+    async with _with_objects(cluster, objects_url) as (keys, objects):
+        await check(keys, objects)
+        is_current = not await is_outdated(keys, objects)
+        stored = await keys.under("")
+        if not is_current:
             _log.warning(f"{keys.name} was restored or is older than the objects; checking what a recovery would find")
-        await check_marked(objects)
-        found = await restoring.survey(objects, stored, location_of(objects_url))
-        for doubt in found.doubts:
-            if doubt not in found.gaps:
-                _log.warning(f"after a recovery, deletion would wait for your confirmation: {doubt}")
-        findings, checked = await _damage(
-            objects, found.heads, _partitions(found.values), dropped_logs_in(found.values)
-        )
-        return found.gaps + findings, checked
+            return await _damage_after_recovery(objects, stored, objects_url)
+        values = metadata_in(stored)
+        findings, checked = await _damage(objects, heads_in(stored), _partitions(values), dropped_logs_in(values))
+        return await _catalog_damage(objects) + findings, checked
+
+
+async def _damage_after_recovery(
+    objects: Objects, stored: Mapping[str, StoredValue], objects_url: str | None
+) -> tuple[list[str], int]:
+    await check_marked(objects)
+    found = await restoring.survey(objects, stored, location_of(objects_url))
+    for doubt in found.doubts:
+        if doubt not in found.gaps:
+            _log.warning(f"after a recovery, deletion would wait for your confirmation: {doubt}")
+    findings, checked = await _damage(objects, found.heads, _partitions(found.values), dropped_logs_in(found.values))
+    return found.gaps + findings, checked
 
 
 async def _catalog_damage(objects: Objects) -> list[str]:

@@ -97,7 +97,9 @@ class Leadership:
         stored = await until_answered(partial(self.keys.get, head_key(lane)))
         if stored is None or stored.revision < self._revisions[lane]:
             # A recovery may yet adopt the commit from the object store, so its outcome is unknown.
-            raise Fenced(None, f"{self.keys.name} has lost the last commit of lane {lane}, as when it is emptied or restored")
+            raise Fenced(
+                None, f"{self.keys.name} has lost the last commit of lane {lane}, as when it is emptied or restored"
+            )
         found = decode_head(stored.value)
         if found == heads[lane]:
             return stored.revision
@@ -106,7 +108,9 @@ class Leadership:
         if present is None or {BROKERS + self.incarnation: present.revision} != self.alive:
             raise Fenced(stored=False)
         if stored.revision != self._revisions[lane]:
-            raise Fenced(None, f"something other than this broker has written the head of lane {lane} in {self.keys.name}")
+            raise Fenced(
+                None, f"something other than this broker has written the head of lane {lane} in {self.keys.name}"
+            )
         return None
 
     def _witness_lane(self, heads: Mapping[int, Head]) -> int:

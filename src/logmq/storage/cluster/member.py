@@ -39,6 +39,7 @@ from logmq.storage.cluster.moves import Mover, Moves
 from logmq.storage.cluster.outage import StoreWatch
 from logmq.storage.cluster.services.hedging import HedgedObjects
 from logmq.storage.cluster.services.services import (
+    DatabaseKeys,
     Objects,
     ServiceTimeout,
     StoredValue,
@@ -185,7 +186,9 @@ class ClusterMember:
     def _report_outages(self) -> None:
         problems = self.store.metrics.problems
         if self.membership.is_etcd_silent:
-            problems.report(ProblemKind.ETCD, f"{self._leadership.keys.name} does not answer", lasts=lambda: self.membership.is_etcd_silent)
+            keys = self._leadership.keys
+            kind = ProblemKind.DATABASE if isinstance(keys, DatabaseKeys) else ProblemKind.ETCD
+            problems.report(kind, f"{keys.name} does not answer", lasts=lambda: self.membership.is_etcd_silent)
         if self._store_watch.is_stalled:
             message = f"cannot use the object store: {self._store_watch.reason}"
             problems.report(ProblemKind.OBJECT_STORE, message, lasts=lambda: self._store_watch.is_stalled)
@@ -229,7 +232,10 @@ class ClusterMember:
         written = self._leadership.revisions()
         view = await look(self._leadership.keys)
         if any(lane not in view.heads or view.heads[lane].revision < revision for lane, revision in written.items()):
-            _log.critical(f"{self._leadership.keys.name} has gone back to an older state, as after restoring a snapshot while brokers run")
+            _log.critical(
+                f"{self._leadership.keys.name} has gone back to an older state, as after restoring a snapshot while"
+                " brokers run"
+            )
             self.store.lose_presence()
         elif self._leadership.incarnation not in view.brokers:  # evicted; its lease does not show that
             self.store.lose_presence()

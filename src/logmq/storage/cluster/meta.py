@@ -481,7 +481,10 @@ class ClusterMeta:
                     except ServiceTimeout as error:
                         if str(error) != reason:  # log each reason once, not at each attempt
                             reason = str(error)
-                            _log.warning(f"{self._keys.name} did not answer a metadata change; retrying", extra={"reason": reason})
+                            _log.warning(
+                                f"{self._keys.name} did not answer a metadata change; retrying",
+                                extra={"reason": reason},
+                            )
                         pause_s = backoff.next_pause_s()
                     await asyncio.sleep(pause_s)
         except TimeoutError:

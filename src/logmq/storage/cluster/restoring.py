@@ -130,7 +130,9 @@ async def bring_up_to_date(keys: Keys, objects: Objects, config: Config, clock: 
         return
     async with recovery_lock(keys) as lock:
         if await is_outdated(keys, objects):  # else another broker was quicker
-            _log.warning(f"{keys.name} was restored or is older than the objects; bringing it up to date, which takes a while")
+            _log.warning(
+                f"{keys.name} was restored or is older than the objects; bringing it up to date, which takes a while"
+            )
             log_outcome(keys, await rebuild(keys, objects, config, clock, lock, accepts_loss=False))
 
 
@@ -292,7 +294,9 @@ async def wait_for_leases(keys: Keys, config: Config) -> None:
     _log.warning(f"{keys.name} still names {len(named)} brokers; waiting about {left_s:.0f} s for their leases to end")
     while named := await keys.under(BROKERS):
         if loop.time() > deadline_s and loop.time() + await _longest_lease_s(keys, named) > end_s:
-            raise StartupError(f"{keys.name} cannot be recovered while {len(named)} brokers use it: stop all of them first")
+            raise StartupError(
+                f"{keys.name} cannot be recovered while {len(named)} brokers use it: stop all of them first"
+            )
         await asyncio.sleep(_POLL_S)
 
 
@@ -416,7 +420,9 @@ async def _write_keys(
 
     async def commit(puts: Mapping[str, bytes], deletes: list[str]) -> None:
         if await keys.commit(expected, puts, deletes) is None:
-            raise ServiceTimeout(f"{keys.name} was changed during the recovery, or the recovery's lease expired; try again")
+            raise ServiceTimeout(
+                f"{keys.name} was changed during the recovery, or the recovery's lease expired; try again"
+            )
 
     old = metadata_in(stored)
     gone = sorted(old.keys() - values.keys())

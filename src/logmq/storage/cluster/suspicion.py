@@ -67,7 +67,10 @@ class Suspicions:
         facts = {"broker": suspect, "address": f"{announced.node.host}:{announced.node.port}"}
         with suppress(ServiceTimeout):  # the next refused connection starts another attempt
             if await self._challenge(suspect, announced.revision):
-                _log.warning(f"evicted a broker that refuses connections and does not reply through {self._keys.name}", extra=facts)
+                _log.warning(
+                    f"evicted a broker that refuses connections and does not reply through {self._keys.name}",
+                    extra=facts,
+                )
                 return
             await asyncio.sleep(_CLEARED_S)
             if await self._keys.get(BROKERS + suspect) is not None:  # so it was not just stopping

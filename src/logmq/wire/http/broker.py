@@ -174,6 +174,13 @@ class ClusterCheckpoint(Struct, frozen=True):
     commits_since: int
 
 
+class ClusterDatabase(Struct, frozen=True):
+    """The PostgreSQL database of a cluster. `has_objects` is false if the messages are in a bucket."""
+
+    used_bytes: int
+    has_objects: bool
+
+
 class ClusterAnswer(Struct, frozen=True):
     """`brokers` and `lanes` describe the whole cluster, all other fields the broker that answers.
 
@@ -192,6 +199,7 @@ class ClusterAnswer(Struct, frozen=True):
     objects: ClusterObjects
     checkpoint: ClusterCheckpoint
     events: list[ClusterEvent]
+    database: ClusterDatabase | None = None
 
 
 class CopyQuery(Query, frozen=True):

@@ -127,7 +127,7 @@ async def show_health(request: Request) -> Response:
 async def show_readiness(request: Request) -> Response:
     """Readiness check: 200 while the broker accepts requests, else 503.
 
-    It is 503 during shutdown, after a failed fsync, and in a cluster while etcd or the object store is unreachable.
+    It is 503 during shutdown, after a failed fsync, and in a cluster while its storage is unreachable.
     """
     return _status(context_of(request).broker, {Status.FAILED, Status.DRAINING, Status.UNAVAILABLE})
 

@@ -16,18 +16,20 @@ from logmq.wire.http.broker import (
     ClusterAnswer,
     ClusterBroker,
     ClusterCheckpoint,
+    ClusterDatabase,
     ClusterLane,
     ClusterObjects,
 )
 
 
 async def describe_cluster(request: Request) -> Response:
-    """Describe the current state of the cluster, according to etcd, and this broker's statistics."""
+    """Describe the current state of the cluster, and this broker's statistics."""
     broker = context_of(request).broker
     overview, held = await broker.store.overview(), broker.store.store_statistics()
     if overview is None or held.cluster is None:
         raise NotFound("this broker keeps its records in local files and is not part of a cluster")
     done = held.cluster.metrics
+    has_objects = broker.config.objects is None
     return answer_json(
         ClusterAnswer(
             cluster_id=broker.cluster_id,
@@ -46,6 +48,7 @@ async def describe_cluster(request: Request) -> Response:
                 held.cluster.checkpoint_age_s, held.cluster.checkpoint_size, held.cluster.commits_since_checkpoint
             ),
             events=list(held.cluster.events),
+            database=None if done.database_bytes is None else ClusterDatabase(done.database_bytes, has_objects),
         ),
         headers={"cache-control": "no-store"},
     )

@@ -142,9 +142,11 @@ class BrokerCollector:
         yield _histograms("logmq_cluster_transaction_seconds", [((), done.transaction_seconds)])
         requests = [((kind,), count) for kind, count in done.object_requests.items()]
         yield _counters("logmq_cluster_object_requests_total", requests)
-        yield _gauge("logmq_cluster_etcd_used_bytes", done.etcd_used_bytes)
-        yield _gauge("logmq_cluster_etcd_quota_bytes", done.etcd_quota_bytes)
-        yield _gauge("logmq_cluster_etcd_full", int(done.etcd_is_full))
+        yield _gauge("logmq_cluster_database_bytes", done.database_bytes or 0)
+        if done.database_bytes is None:
+            yield _gauge("logmq_cluster_etcd_used_bytes", done.etcd_used_bytes)
+            yield _gauge("logmq_cluster_etcd_quota_bytes", done.etcd_quota_bytes)
+            yield _gauge("logmq_cluster_etcd_full", int(done.etcd_is_full))
         yield _gauge("logmq_cluster_commits_since_checkpoint", cluster.commits_since_checkpoint)
         yield _gauge("logmq_cluster_checkpoint_age_seconds", cluster.checkpoint_age_s)
         yield _gauge("logmq_cluster_checkpoint_bytes", cluster.checkpoint_size)

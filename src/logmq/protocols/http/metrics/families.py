@@ -113,11 +113,12 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_cluster_object_put_bytes_total": Family("counter", "Bytes of objects that were written"),
     "logmq_cluster_object_retries_total": Family("counter", "Object writes retried because no response came"),
     "logmq_cluster_objects_under_way": Family("gauge", "Objects of commits being written or queued"),
-    "logmq_cluster_transaction_seconds": Family("histogram", "Latency of the etcd transaction of a commit"),
-    "logmq_cluster_transaction_retries_total": Family("counter", "etcd transactions retried because no response came"),
+    "logmq_cluster_transaction_seconds": Family("histogram", "Latency of the transaction that decides a commit"),
+    "logmq_cluster_transaction_retries_total": Family("counter", "Transactions retried because no response came"),
     "logmq_cluster_object_requests_total": Family(
         "counter", "Requests to the object store that cost money: put, get and list", ("kind",)
     ),
+    "logmq_cluster_database_bytes": Family("gauge", "Space that the cluster uses in PostgreSQL; 0 without it"),
     "logmq_cluster_etcd_used_bytes": Family("gauge", "Space in use in etcd's database; 0 if etcd does not tell"),
     "logmq_cluster_etcd_quota_bytes": Family("gauge", "Size at which etcd is full; 2 GiB is assumed before etcd 3.6"),
     "logmq_cluster_etcd_full": Family("gauge", "1 while etcd refuses writes because it is full"),

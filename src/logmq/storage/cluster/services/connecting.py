@@ -13,21 +13,20 @@ from logmq.version import install_advice
 
 if TYPE_CHECKING:
     from logmq.storage.cluster.services.etcd import EtcdKeys
-    from logmq.storage.cluster.services.postgresql.database import Admit
     from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
 
 # ruff: noqa: PLC0415
 
 
-async def connect_keys(url: str, admit: Admit | None = None, *, creates: bool = True) -> EtcdKeys | PostgresKeys:
-    """The keys at `--cluster`. For the other arguments, see `Database.connect`. Raises: StartupError."""
+async def connect_keys(url: str, *, creates: bool = True) -> EtcdKeys | PostgresKeys:
+    """The keys at `--cluster`. For `creates`, see `Database.connect`. Raises: StartupError."""
     if is_postgresql(url):
         _require("postgresql", "psycopg")
         from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
 
-        return await PostgresKeys.connect(url, admit, creates=creates)
+        return await PostgresKeys.connect(url, creates=creates)
 
-    _require("cluster", "etcd3aio", "obstore")
+    require_etcd()
     from logmq.storage.cluster.services.etcd import EtcdKeys
 
     return await EtcdKeys.connect(url)
@@ -64,6 +63,11 @@ def shown_address(url: str) -> str:
 
         return PostgresAddress.parse(url).shown
     return url.rpartition("@")[2]
+
+
+def require_etcd() -> None:
+    """Raises: StartupError: the packages for a cluster on etcd are missing."""
+    _require("cluster", "etcd3aio", "obstore")
 
 
 def _require(extra: str, *packages: str) -> None:

@@ -38,6 +38,7 @@ class EtcdKeys:
     """Created by `connect`."""
 
     def __init__(self, nodes: Nodes, prefix: str) -> None:
+        self.name = "etcd"
         self.identity = ""
         self._nodes = nodes
         self._prefix = prefix

@@ -32,6 +32,7 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import StartupError
 from logmq.limits import MIB
 from logmq.runtime.background import Tasks
+from logmq.storage.cluster.services.etcd_advice import FULL
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, answered_within
 
 _log = logger(__name__)
@@ -60,11 +61,6 @@ _CHANNEL_OPTIONS = [
 _RETIRED_S = 15.0
 """How long a replaced channel stays open. Closing it would cancel its calls, of which a watch is the longest."""
 _TLS_ARGUMENTS = {"ca": "root_certificates", "cert": "certificate_chain", "key": "private_key"}
-COMPACTION_FLAGS = "--auto-compaction-mode=revision --auto-compaction-retention=1000"
-FULL = (
-    "etcd is full: compact it, defragment it, disarm its alarm (etcdctl alarm disarm), and run it with"
-    f" {COMPACTION_FLAGS}"
-)
 _ADVICE = {
     "database space exceeded": FULL,
     "authentication failed": "etcd refuses this user and password: check those in etcd://user:password@host",

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
 
 from logmq.storage.objects.contract import ObjectMissing, Objects, ScannableObjects, ServiceRefused, ServiceTimeout
 
@@ -28,6 +28,10 @@ TRANSACTION_SIZE_MAX = 128
 RENEW_TIMEOUTS = 6
 """A lease lasts as long as this many timeouts for its renewal. That leaves time for three attempts: the first two
 may fail while etcd elects a new leader."""
+
+
+class NoCluster(ServiceRefused):
+    """The database has no schema for this cluster."""
 
 
 class StoredValue(NamedTuple):
@@ -55,6 +59,8 @@ class Presence(Protocol):
 class Keys(Protocol):
     """Small keys with revisions and transactions (etcd)."""
 
+    name: str
+    """Of the service, for messages."""
     identity: str
     """16 hexadecimal digits that tell these keys from a copy in another etcd cluster, or under another name."""
 
@@ -89,6 +95,46 @@ class Keys(Protocol):
 
     async def announce(self, key: str, value: bytes, ttl_s: float) -> Presence:
         """Create a key that is deleted if it is not renewed for `ttl_s`. Raises: ServiceTimeout."""
+        ...
+
+
+class Run(NamedTuple):
+    """The time from one restart, failover or restore of a database to the next, as a process has first found it."""
+
+    name: str
+    timeline: str
+    """Stays the same across a restart, but not across a failover or a restore that the server knows of."""
+    revision: int
+    addresses: tuple[str, ...]
+    """Those that the process was given for the database, without secrets."""
+
+
+@runtime_checkable
+class DatabaseKeys(Keys, Protocol):
+    """Keys in a database, which can go back in time (continuity.py).
+
+    They *break* when they meet another run, or a revision below `seen_revision`. That request and all later ones have
+    no effect and fail, and so do those for objects in the same database.
+    """
+
+    run: Run
+
+    @property
+    def seen_revision(self) -> int:
+        """The highest revision that was written or read."""
+        ...
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether they have broken."""
+        ...
+
+    def on_break(self, callback: Callable[[], None]) -> None:
+        """Call `callback` when they break, instead of the one that was given before."""
+        ...
+
+    async def size(self) -> int:
+        """The bytes that the cluster takes up in the database. Raises: ServiceTimeout."""
         ...
 
 

@@ -8,7 +8,7 @@ refuses it if either is wrong. To continue on another server, a broker connects 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import closing
 from enum import Enum, auto
 from functools import partial
@@ -17,13 +17,9 @@ from logmq.errors import StartupError
 from logmq.runtime.liveness import Watchdog
 from logmq.storage.cluster.services.postgresql.address import PostgresAddress
 from logmq.storage.cluster.services.postgresql.connection import Connection, Parameter, Row
-from logmq.storage.cluster.services.postgresql.errors import WrongServer
+from logmq.storage.cluster.services.postgresql.errors import RunEnded, WrongServer
 from logmq.storage.cluster.services.postgresql.schema import Server, prepare
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, answered_within
-
-Admit = Callable[["Database", Connection, Server], Awaitable[None]]
-"""Judges each new connection before it is used, one at a time, and raises ServiceTimeout to refuse it. If the server
-has changed, the database's `server` and `revision` are what was known before."""
 
 _START_TIMEOUT_S = 8.0
 """A server that is just starting or being promoted answers within this time."""
@@ -44,13 +40,15 @@ _CONNECTIONS_MAX = {Purpose.LEASE: 1, Purpose.READ: 1, Purpose.COMMIT: 1, Purpos
 class Database:
     """Created by `connect`."""
 
-    def __init__(self, address: PostgresAddress, admit: Admit | None, *, creates: bool) -> None:
+    def __init__(self, address: PostgresAddress, *, creates: bool) -> None:
         self.address = address
         self.server: Server | None = None
         """As the newest connection has found it."""
         self.revision = 0
         """The highest that this process has seen."""
-        self._admit = admit
+        self.is_broken = False
+        """See `DatabaseKeys`."""
+        self.on_break: Callable[[], None] = lambda: None
         self._creates = creates
         self._admitting = asyncio.Lock()
         self._shares = {purpose: asyncio.Semaphore(count) for purpose, count in _CONNECTIONS_MAX.items()}
@@ -60,9 +58,9 @@ class Database:
         self._ended_because = ""
 
     @classmethod
-    async def connect(cls, url: str, admit: Admit | None = None, *, creates: bool = True) -> Database:
+    async def connect(cls, url: str, *, creates: bool = True) -> Database:
         """Open the first connection. With `creates`, a missing schema is created. Raises: StartupError."""
-        database = cls(PostgresAddress.parse(url), admit, creates=creates)
+        database = cls(PostgresAddress.parse(url), creates=creates)
         try:
             database._idle.append(await answered_within(_START_TIMEOUT_S, database._open))
         except ServiceTimeout as error:
@@ -115,7 +113,10 @@ class Database:
     def _release(self, purpose: Purpose, connection: Connection, answer: asyncio.Future[list[Row]]) -> None:
         self._idle.append(connection)
         self._shares[purpose].release()
-        if isinstance(error := answer.exception(), WrongServer):
+        error = answer.exception()
+        if isinstance(error, RunEnded):
+            self._break()
+        elif isinstance(error, WrongServer):
             self._drop_connections(str(error))
 
     async def _open(self) -> Connection:
@@ -137,16 +138,11 @@ class Database:
         seen = self.revision
         server = await prepare(connection, self.address.schema, creates=self._creates and self.server is None)
         is_known = self.server is None or (server.token == self.server.token and server.revision >= seen)
-        if is_known:  # other connections may have seen more of it meanwhile
-            self.see(server.revision)
-            server = server._replace(revision=self.revision)
-
-        if self._admit is not None:
-            await self._admit(self, connection, server)
         if not is_known:
-            self._end("PostgreSQL has restarted, or has been replaced or restored")
+            self._break()
         self._check_open()
         self.server = server
+        self.see(server.revision)
 
     async def _probe(self, _endpoints: object) -> None:
         with closing(await Connection.open(self.address, self._watchdog)) as connection:
@@ -155,6 +151,12 @@ class Database:
     def _drop_idle(self, _endpoints: object) -> None:
         for connection in self._idle:
             connection.close()
+
+    def _break(self) -> None:
+        if not self._ended_because:
+            self.is_broken = True
+            self._end("PostgreSQL has restarted, or has been replaced or restored")
+            self.on_break()
 
     def _end(self, reason: str) -> None:
         self._ended_because = reason

@@ -17,12 +17,18 @@ class WrongServer(ServiceTimeout):
     """The statement was not carried out, since the server is read-only or has changed. A new connection may help."""
 
 
+class RunEnded(WrongServer):
+    """The server is not the known one, or lacks a revision that was seen."""
+
+
 def statement_error(code: str, message: str) -> ServiceTimeout:
     """The error for a statement that has failed with this SQLSTATE."""
     match code:
         case "25006":
             return WrongServer(READ_ONLY)
-        case "LQ001" | "3F000":  # the latter: no such schema
+        case "LQ001":
+            return RunEnded(f"PostgreSQL: {message}")
+        case "3F000":  # no such schema
             return WrongServer(f"PostgreSQL: {message}")
         case "53100":
             return StoreFull(f"PostgreSQL is full: give it more space ({message})")

@@ -3,22 +3,30 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
-from hashlib import sha256
+from dataclasses import dataclass, replace
 
-from logmq.storage.cluster.services.postgresql.database import Admit, Database, Purpose
+from logmq.storage.cluster.services.postgresql.database import Database, Purpose
 from logmq.storage.cluster.services.postgresql.watches import Snapshot, Watches
-from logmq.storage.cluster.services.services import StoredValue
-from logmq.storage.overview import EtcdStatus
+from logmq.storage.cluster.services.services import Run, StoredValue
+
+_SIZE = """
+select coalesce(sum(pg_total_relation_size(format('%I.%I', schemaname, tablename))), 0)::bigint from pg_tables
+where schemaname = $1 and tablename in ('counter', 'keys', 'leases', 'objects')
+"""
 
 
 class PostgresKeys:
     """Created by `connect`."""
 
     def __init__(self, database: Database) -> None:
-        assert database.server is not None
-        place = f"{database.server.system_id}/{database.address.database}/{database.address.schema}"
-        self.identity = sha256(place.encode()).hexdigest()[:16]
+        server, address = database.server, database.address
+        assert server is not None
+        timeline = f"{server.system_id}/{server.timeline}/{server.table_id}"
+        addresses = tuple(replace(address, endpoints=(endpoint,)).shown for endpoint in address.endpoints)
+        self.run = Run(server.token, timeline, server.revision, addresses)
+        self.name = "PostgreSQL"
+        self.identity = "0" * 16
+        """`Continuity` replaces it with the stored one."""
         self.database = database
         self._watches = Watches(self._read)
         self._is_in_doubt = False
@@ -27,9 +35,9 @@ class PostgresKeys:
         """That of the last commit that was answered. All earlier ones are durable too."""
 
     @classmethod
-    async def connect(cls, url: str, admit: Admit | None = None, *, creates: bool = True) -> PostgresKeys:
+    async def connect(cls, url: str, *, creates: bool = True) -> PostgresKeys:
         """See `Database.connect`."""
-        return cls(await Database.connect(url, admit, creates=creates))
+        return cls(await Database.connect(url, creates=creates))
 
     async def close(self) -> None:
         """Close the connections."""
@@ -103,9 +111,24 @@ class PostgresKeys:
         self._committed(revision, [key])
         return PostgresPresence(self, key, revision)
 
-    async def status(self) -> EtcdStatus:
-        """PostgreSQL does not say how much space it has left."""
-        return EtcdStatus()
+    @property
+    def seen_revision(self) -> int:
+        """See `DatabaseKeys.seen_revision`."""
+        return self.database.revision
+
+    @property
+    def is_broken(self) -> bool:
+        """See `DatabaseKeys.is_broken`."""
+        return self.database.is_broken
+
+    def on_break(self, callback: Callable[[], None]) -> None:
+        """See `DatabaseKeys.on_break`."""
+        self.database.on_break = callback
+
+    async def size(self) -> int:
+        """See `DatabaseKeys.size`."""
+        ((size,),) = await self.database.query(_SIZE, self.database.address.schema)
+        return int(size)
 
 
 @dataclass(slots=True)

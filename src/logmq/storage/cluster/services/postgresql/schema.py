@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from logmq.storage.cluster.services.postgresql.connection import Connection
 from logmq.storage.cluster.services.postgresql.errors import READ_ONLY, WrongServer
-from logmq.storage.cluster.services.services import ServiceRefused
+from logmq.storage.cluster.services.services import NoCluster, ServiceRefused
 
 VERSION = 1
 """Of schema.sql. Once released, a version never changes: its successor must upgrade it, and keep its procedures."""
@@ -65,7 +65,7 @@ async def prepare(connection: Connection, name: str, *, creates: bool) -> Server
 
     if not exists:
         if not creates:
-            raise ServiceRefused(f"the database has no cluster in the schema {name}")
+            raise NoCluster(f"the database has no cluster in the schema {name}")
         definitions = files(__package__).joinpath("schema.sql").read_text().replace("{schema}", f'"{name}"')
         await connection.query(_CREATE.format(name=name, definitions=definitions))
 

@@ -61,6 +61,9 @@ SCENARIOS = {
     "cluster": Scenario("cluster", 1, "one leader with etcd and SeaweedFS"),
     "cluster-sizing": Scenario("cluster_sizing", 1, "the requests and cost of large clusters, simulated"),
     "failover": Scenario("failover", 3, "how long a cluster's clients wait under each fault"),
+    "postgresql": Scenario("postgresql", 3, "a cluster on PostgreSQL, against PgQueuer and Procrastinate"),
+    "postgresql-growth": Scenario("postgresql", 1, "its rate and memory with ten times the stored data"),
+    "postgresql-guest": Scenario("postgresql", 1, "its idle load, size, and a long transaction; takes 15 minutes"),
 }
 
 
@@ -74,7 +77,7 @@ def parse(words: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m bench",
         description=__doc__,
-        epilog="scenarios:\n" + "\n".join(f"  {name:17}{one.summary}" for name, one in SCENARIOS.items()),
+        epilog="scenarios:\n" + "\n".join(f"  {name:19}{one.summary}" for name, one in SCENARIOS.items()),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument(

@@ -1,0 +1,1 @@
+"""A cluster on PostgreSQL, and the libraries that keep jobs there."""

@@ -974,6 +974,12 @@ CLUSTER_HANDOVER_LANES = 8
 CLUSTER_SEGMENT_SIZE = 64 * MIB
 """Bytes moved from commits' objects into one object, for one log or many; they are held in memory meanwhile."""
 
+CLUSTER_DATABASE_SEGMENT_SIZE = 8 * MIB
+"""The same in PostgreSQL, which holds several copies of a value in memory while it stores it."""
+
+CLUSTER_JOINT_SIZE_MAX = 256 * KIB
+"""Bytes that a transaction in PostgreSQL stores together with the heads, while the other brokers' commits wait."""
+
 CLUSTER_PACKED_EXTENTS = 64
 """Small extents of one log, one for each checkpoint, after which they are merged: each takes a request to read."""
 

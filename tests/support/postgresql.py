@@ -1,4 +1,4 @@
-"""A PostgreSQL server of the tests' own, which listens only on a Unix socket in a temporary directory."""
+"""A PostgreSQL server of the tests' own, which listens on a Unix socket in a temporary directory."""
 
 from __future__ import annotations
 
@@ -21,8 +21,11 @@ def programs() -> Path | None:
 
 
 @contextmanager
-def postgresql_server() -> Iterator[str]:
-    """Run a server, and yield the directory of its socket. Its user `postgres` needs no password."""
+def postgresql_server(port: int | None = None) -> Iterator[str]:
+    """Run a server, and yield the directory of its socket. Its user `postgres` needs no password.
+
+    With a `port`, it also listens there on the loopback interface.
+    """
     user = "nobody" if os.geteuid() == 0 else None  # it refuses to run as root
     with TemporaryDirectory(prefix="logmq-postgresql-") as directory:  # others cannot enter pytest's directories
         if user is not None:
@@ -33,6 +36,9 @@ def postgresql_server() -> Iterator[str]:
 
         command = [programs() / "postgres", "-D", "data", "-k", directory, "-c", "listen_addresses="]
         is_ready = [programs() / "pg_isready", "--quiet", "--host", directory, "--username", "postgres"]
+        if port is not None:
+            command += ["-c", "listen_addresses=127.0.0.1", "-p", str(port)]
+            Path(directory, ".s.PGSQL.5432").symlink_to(f".s.PGSQL.{port}")
         with subprocess.Popen(command, **options) as server:
             try:
                 until(lambda: server.poll() is not None or subprocess.call(is_ready) == 0)

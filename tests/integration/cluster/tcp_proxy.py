@@ -5,6 +5,7 @@ from __future__ import annotations
 import selectors
 import socket
 import threading
+from collections.abc import Iterable
 from contextlib import suppress
 from enum import Enum
 from random import Random
@@ -23,11 +24,11 @@ class Direction(Enum):
 
 
 class TcpProxy:
-    """Passes bytes on to `target`, an address `host:port`."""
+    """Passes bytes on to `target`, an address `host:port` or the path of a Unix socket."""
 
     def __init__(self, target: str) -> None:
-        host, _, port = target.rpartition(":")
-        self._target = (host, int(port))
+        self._target = target
+        self._forgotten: set[socket.socket] = set()
         self._listener = socket.create_server(("127.0.0.1", 0))
         self._pairs: set[tuple[socket.socket, socket.socket]] = set()
         self._open = threading.Event()
@@ -42,6 +43,10 @@ class TcpProxy:
     def freeze(self) -> None:
         """Hold everything: connections stay, and nothing comes through."""
         self._open.clear()
+
+    def forget(self, directions: Iterable[Direction] = Direction) -> None:
+        """Silently drop what the open connections send from now on. New ones work."""
+        self._forgotten |= {pair[direction.value] for direction in directions for pair in list(self._pairs)}
 
     def cut(self) -> None:
         """End all connections and refuse new ones."""
@@ -69,7 +74,7 @@ class TcpProxy:
         with client, suppress(OSError):
             if self._is_cut:
                 return
-            with socket.create_connection(self._target, 5) as server:
+            with self._connect() as server:
                 pair = (client, server)
                 self._pairs.add(pair)
                 try:
@@ -77,12 +82,21 @@ class TcpProxy:
                 finally:
                     self._pairs.discard(pair)
 
+    def _connect(self) -> socket.socket:
+        if self._target.startswith("/"):
+            server = socket.socket(socket.AF_UNIX)
+            server.connect_ex(self._target)  # a failure shows at its first use
+            return server
+        host, _, port = self._target.rpartition(":")
+        return socket.create_connection((host, int(port)), 5)
+
     def _pass_on(self, pair: tuple[socket.socket, socket.socket]) -> None:
         """Until either side closes, the proxy is cut, or something is lost."""
         with selectors.DefaultSelector() as selector:
             for direction in Direction:
                 pair[direction.value].settimeout(None)
-                pair[direction.value].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                if pair[direction.value].family != socket.AF_UNIX:
+                    pair[direction.value].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 selector.register(pair[direction.value], selectors.EVENT_READ, direction)
             while not self._is_cut:
                 for key, _ in selector.select():
@@ -90,7 +104,8 @@ class TcpProxy:
                     if not data or self._loses(key.data):
                         return
                     self._open.wait()
-                    pair[1 - key.data.value].sendall(data)
+                    if key.fileobj not in self._forgotten:
+                        pair[1 - key.data.value].sendall(data)
 
     def _loses(self, direction: Direction) -> bool:
         with self._counting:

@@ -6,13 +6,19 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
+from random import Random
 from uuid import uuid4
 
 import pytest
 from tests.contract import test_store_batches, test_store_contract
 from tests.contract.stores import Bench, lead_all
+from tests.integration.cluster.key_services import Service, service_named
 from tests.integration.cluster.processes import Etcd, Seaweed
+from tests.simulation.cluster.world import LinkObjects
+from tests.support.pgbouncer import pgbouncer_before
+from tests.support.waiting import turns
 
 from logmq.config import Config
 from logmq.errors import StartupError
@@ -22,8 +28,9 @@ from logmq.security.rule_filter import EVERY_RULE
 from logmq.security.security import Security
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.meta import ClusterMeta
+from logmq.storage.cluster.services.connecting import connect_objects
 from logmq.storage.cluster.services.etcd import EtcdKeys
-from logmq.storage.cluster.services.services import ObjectMissing, Objects, ServiceTimeout, until_answered
+from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, ServiceTimeout, follow, until_answered
 from logmq.storage.engine import LogStore
 from logmq.storage.objects.connecting import connect
 from logmq.wire.acl import parse_rule
@@ -31,18 +38,38 @@ from logmq.wire.acl import parse_rule
 pytestmark = pytest.mark.usefixtures("patient_etcd_calls")
 
 
+_POSTGRESQL = [
+    pytest.param("postgresql", marks=pytest.mark.needs("postgresql")),
+    pytest.param("pgbouncer", marks=pytest.mark.needs("postgresql", "pgbouncer")),
+]
+
+
+@pytest.fixture(scope="module")
+def pgbouncer_directory(postgresql_directory: str) -> Iterator[str]:
+    with pgbouncer_before(postgresql_directory) as directory:
+        yield directory
+
+
+@pytest.fixture(params=["simulated", pytest.param("etcd", marks=pytest.mark.needs("etcd")), *_POSTGRESQL])
+def service(request: pytest.FixtureRequest) -> Service:
+    return service_named(request)
+
+
 @pytest.fixture
-async def keys(etcd: Etcd) -> AsyncIterator[EtcdKeys]:
-    keys = await EtcdKeys.connect(f"etcd://{etcd.address}/{uuid4().hex}")
-    yield keys
-    await keys.close()
+async def keys(service: Service) -> AsyncIterator[Keys]:
+    async with service.connected() as keys:
+        yield keys
 
 
-@pytest.fixture(params=["directory", pytest.param("s3", marks=pytest.mark.needs("seaweed"))])
-async def objects(request: pytest.FixtureRequest, tmp_path: Path) -> Objects:
+@pytest.fixture(params=["simulated", "directory", pytest.param("s3", marks=pytest.mark.needs("seaweed")), *_POSTGRESQL])
+async def objects(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Objects]:
     if request.param == "directory":
-        return await connect(f"file://{tmp_path}")
-    return await bucket(request.getfixturevalue("seaweed"), request.getfixturevalue("monkeypatch"))
+        yield await connect(f"file://{tmp_path}")
+    elif request.param == "s3":
+        yield await bucket(request.getfixturevalue("seaweed"), request.getfixturevalue("monkeypatch"))
+    else:
+        async with service_named(request).connected() as keys:
+            yield LinkObjects(keys) if request.param == "simulated" else await connect_objects(keys, None)
 
 
 async def bucket(seaweed: Seaweed, monkeypatch: pytest.MonkeyPatch) -> Objects:
@@ -60,7 +87,7 @@ async def bucket(seaweed: Seaweed, monkeypatch: pytest.MonkeyPatch) -> Objects:
 # -- keys ------------------------------------------------------------------------------------------------------------
 
 
-async def test_a_watch_reports_the_keys_of_its_prefix(keys: EtcdKeys) -> None:
+async def test_a_watch_reports_the_keys_of_its_prefix(keys: Keys) -> None:
     """Once when it has begun, then after each write and each deletion."""
     reports: asyncio.Queue[None] = asyncio.Queue()
     watching = asyncio.create_task(keys.watch("a/", lambda: reports.put_nowait(None)))
@@ -74,7 +101,7 @@ async def test_a_watch_reports_the_keys_of_its_prefix(keys: EtcdKeys) -> None:
     await asyncio.wait([watching])
 
 
-async def test_a_transaction_is_carried_out_wholly_or_not_at_all(keys: EtcdKeys) -> None:
+async def test_a_transaction_is_carried_out_wholly_or_not_at_all(keys: Keys) -> None:
     """By the revisions of the keys it expects; 0 is a key that is not there."""
     first = await keys.commit({"a": 0}, {"a": b"1", "b": b"2"})
     assert first is not None
@@ -89,7 +116,68 @@ async def test_a_transaction_is_carried_out_wholly_or_not_at_all(keys: EtcdKeys)
     assert await keys.get("b") is None
 
 
-async def test_all_keys_under_a_prefix(keys: EtcdKeys) -> None:
+async def test_a_watch_reports_the_changes_of_others(service: Service, keys: Keys) -> None:
+    """Also one that begins while another is running."""
+    reports = {prefix: asyncio.Queue() for prefix in ("a/", "b/")}
+    async with service.connected() as other, asyncio.TaskGroup() as tasks:
+        watches = []
+        for prefix, queue in reports.items():
+            watches.append(tasks.create_task(follow(keys, prefix, partial(queue.put, None))))
+            await queue.get()
+        for (prefix, queue), watch in zip(reports.items(), watches, strict=True):
+            for puts, deletes in [({prefix: b""}, []), ({}, [prefix])]:
+                await other.commit({}, puts, deletes)
+                await queue.get()
+            watch.cancel()
+
+
+async def test_one_of_two_competing_transactions_wins(service: Service, keys: Keys) -> None:
+    """Even if each writes only the key that the other expects."""
+    async with service.connected() as other:
+        for number in range(20):
+            a, b = f"a{number}", f"b{number}"
+            revisions = await asyncio.gather(keys.commit({a: 0}, {b: b""}), other.commit({b: 0}, {a: b""}))
+            assert revisions.count(None) == 1
+
+
+async def test_a_commit_whose_answer_is_lost_takes_effect_once(service: Service, keys: Keys) -> None:
+    """Its repetition is refused, and a read shows the outcome."""
+    async with service.disturbed() as (unlucky, network):
+        commit = partial(unlucky.commit, {"a": 0}, {"a": b"1"})
+        with network.losing_answers():
+            committing = asyncio.create_task(commit())
+            while (stored := await keys.get("a")) is None:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        with pytest.raises(ServiceTimeout):
+            await committing
+        assert await until_answered(commit) is None
+        assert await until_answered(partial(unlucky.get, "a")) == stored
+
+
+async def test_a_late_commit_of_an_evicted_broker_changes_nothing(service: Service, keys: Keys) -> None:
+    """Nor does it hold up the others while it is under way."""
+    async with service.disturbed() as (slow, network):
+        presence = await slow.announce("brokers/slow", b"", 600)
+        with network.holding():
+            committing = asyncio.create_task(slow.commit({"brokers/slow": presence.revision}, {"head": b"late"}))
+            await turns()
+            revision = await keys.commit({}, {"head": b"new"}, ["brokers/slow"])
+        assert await committing is None
+        assert await keys.get("head") == (b"new", revision)
+
+
+async def test_keys_can_have_any_text(keys: Keys) -> None:
+    """Users choose parts of them."""
+    long = Random(1).randbytes(8000).hex()
+    values = {f"x/{name}": name.encode() for name in ["", "\0", "'\"\\,{}%_", "null", "\U0010ffff", long, long + "a"]}
+    await keys.commit({}, values | {"x0": b"", "x": b""})
+    found, nothing = await asyncio.gather(keys.under("x/"), keys.under("x/%"))
+    assert {key: stored.value for key, stored in found.items()} == values
+    assert {key: await keys.get(key) for key in values} == found
+    assert nothing == {}
+
+
+async def test_all_keys_under_a_prefix(keys: Keys) -> None:
     """However many there are."""
     for start in range(0, 2500, 100):
         await keys.commit({}, {f"x/{number:05d}": b"%d" % number for number in range(start, start + 100)})
@@ -98,7 +186,7 @@ async def test_all_keys_under_a_prefix(keys: EtcdKeys) -> None:
     assert [one.value for one in found.values()] == [b"%d" % number for number in range(2500)]
 
 
-async def test_keys_whose_values_do_not_fit_into_one_answer(keys: EtcdKeys) -> None:
+async def test_keys_whose_values_do_not_fit_into_one_answer(keys: Keys) -> None:
     """gRPC refuses answers above a limit, so they are read in several."""
     values = {f"x/{number:02d}": bytes([number]) * 1_000_000 for number in range(40)}
     for name, value in values.items():
@@ -107,7 +195,7 @@ async def test_keys_whose_values_do_not_fit_into_one_answer(keys: EtcdKeys) -> N
     assert {name: stored.value for name, stored in found.items()} == values
 
 
-async def test_more_rules_and_tokens_than_a_transaction_takes(keys: EtcdKeys) -> None:
+async def test_more_rules_and_tokens_than_a_transaction_takes(keys: Keys) -> None:
     """Rules go in steps that etcd takes, and all tokens that a user may have go at once."""
     meta, clock = ClusterMeta(keys, "broker", {}, Config(), SYSTEM_CLOCK), SYSTEM_CLOCK
     security = await Security.open(meta, Config(), clock)
@@ -126,7 +214,8 @@ async def test_more_rules_and_tokens_than_a_transaction_takes(keys: EtcdKeys) ->
         each.close()
 
 
-async def test_presence_lasts_as_long_as_it_is_renewed(keys: EtcdKeys) -> None:
+@pytest.mark.slow
+async def test_presence_lasts_as_long_as_it_is_renewed(keys: Keys) -> None:
     """And is over for good when it was not."""
     forgotten = await until_answered(lambda: keys.announce("brokers/y", b"", 1))  # it may expire before it has its key
     presence = await keys.announce("brokers/x", b"here", 600)
@@ -189,8 +278,18 @@ async def test_a_range_after_the_end_of_an_object_is_empty(objects: Objects) -> 
         assert await objects.get("wal/a/1", len(data), 10) == b""
 
 
-async def test_objects_are_listed_and_deleted(objects: Objects) -> None:
+async def test_concurrent_reads_get_their_own_answers(objects: Objects) -> None:
+    """A missing object fails only its own read."""
+    await objects.put("a", bytes(range(100)))
+    reads = [objects.get("missing", 0, 1), *(objects.get("a", start, 1) for start in range(100))]
+    missing, *found = await asyncio.gather(*reads, return_exceptions=True)
+    assert isinstance(missing, ObjectMissing)
+    assert b"".join(found) == bytes(range(100))
+
+
+async def test_objects_are_listed_and_deleted(objects: Objects, monkeypatch: pytest.MonkeyPatch) -> None:
     """By what their names begin with; those that are gone already are fine."""
+    monkeypatch.setattr("logmq.storage.cluster.services.postgresql.objects._PAGE", 7)
     for number in range(30):
         await objects.put(f"wal/a/{number:03d}", b"x")
     await objects.put("segments/b/1", b"y")

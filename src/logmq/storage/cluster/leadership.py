@@ -14,7 +14,15 @@ from functools import partial
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.pacing import Backoff
 from logmq.storage.cluster.formats import BROKERS, MOVED, Head, decode_head, encode_head, head_key, successor
-from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, Keys, Presence, ServiceTimeout, until_answered
+from logmq.storage.cluster.services.services import (
+    RETRY_MAX_S,
+    RETRY_S,
+    Keys,
+    KeysWithObjects,
+    Presence,
+    ServiceTimeout,
+    until_answered,
+)
 
 _log = logger(__name__)
 
@@ -62,7 +70,7 @@ class Leadership:
     async def move(self, heads: Mapping[int, Head], also: Iterable[int] = ()) -> None:
         """Write these heads, by lane; the heads of lanes in `also` must still be this broker's. Raises: Fenced."""
         expected = self._expected(heads.keys() | set(also))
-        puts = {head_key(lane): encode_head(head) for lane, head in heads.items()}
+        puts = _encoded(heads)
         revision: int | None = None
         backoff = Backoff(RETRY_S, RETRY_MAX_S)
         while revision is None:
@@ -74,6 +82,26 @@ class Leadership:
                 revision = await self._resolve_outcome(heads)
             if revision is None:
                 await asyncio.sleep(backoff.next_pause_s())
+        self._moved(heads, revision)
+
+    async def try_move_with(
+        self, keys: KeysWithObjects, heads: Mapping[int, Head], also: Iterable[int], name: str, data: bytes
+    ) -> bool:
+        """Try once to write these heads together with their object.
+
+        After False, the outcome is open: write the object, and call `move`, which finds out.
+        """
+        expected = self._expected(heads.keys() | set(also))
+        try:
+            revision = await keys.commit_with_object(expected, _encoded(heads), name, data)
+        except ServiceTimeout as error:
+            self._count_retry(error)
+            return False
+        if revision is not None:
+            self._moved(heads, revision)
+        return revision is not None
+
+    def _moved(self, heads: Mapping[int, Head], revision: int) -> None:
         for lane, head in heads.items():
             self.heads[lane] = head
             self._revisions[lane] = revision
@@ -131,7 +159,7 @@ class Leadership:
         was given away because one of the two brokers is gone. Retries until the outcome is known.
         """
         heads = {lane: successor(self.heads[lane], receiver) for lane in lanes}
-        puts = {head_key(lane): encode_head(head) for lane, head in heads.items()} | {MOVED: b""}
+        puts = _encoded(heads) | {MOVED: b""}
         expected = self._expected(lanes) | {BROKERS + receiver: receiver_revision}
         while True:
             revision: int | None = None
@@ -169,6 +197,10 @@ class Leadership:
         """Whether the lane's head names this broker. Raises: ServiceTimeout."""
         stored = await self.keys.get(head_key(lane))
         return stored is not None and decode_head(stored.value).owner == self.incarnation
+
+
+def _encoded(heads: Mapping[int, Head]) -> dict[str, bytes]:
+    return {head_key(lane): encode_head(head) for lane, head in heads.items()}
 
 
 def _was_stored(found: Head, mine: Head) -> bool | None:

@@ -74,6 +74,8 @@ class ClusterMaintenance:
         self.checkpointed_s = clock.monotonic()
         """The monotonic time of the last checkpoint of all lanes, or of the start if there was none."""
         self.checkpoint_size = 0
+        self.segment_size: int | None = None
+        """For a store that needs smaller segments than usual."""
         self.object_count = 0
         """Objects that this broker's lanes needed at its last checkpoint."""
         self.writer = ObjectWriter(leadership.incarnation, pipeline.put, gate)
@@ -216,7 +218,8 @@ class ClusterMaintenance:
         covered = self.commits if merge and only is None else 0
         if merge:
             settings = {spec.log_id: spec.settings for spec in self._partitions.specs()}
-            await SegmentMerge(lanes, self._partitions.cache, self._objects, self.writer, settings).run()
+            cache = self._partitions.cache
+            await SegmentMerge(lanes, cache, self._objects, self.writer, settings, self.segment_size).run()
         if merge and only is None and self._gate.is_open:
             await self.paging.shorten_tails(lanes)
         given = dict.fromkeys((CHECKPOINTS, SEGMENTS, PACKS), self.writer.last_number)

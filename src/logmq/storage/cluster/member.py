@@ -16,6 +16,7 @@ from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError
+from logmq.limits import CLUSTER_DATABASE_SEGMENT_SIZE
 from logmq.runtime.clock import Clock
 from logmq.storage.cluster.catalog_writer import CatalogWriter
 from logmq.storage.cluster.drops import finish_drops
@@ -37,9 +38,11 @@ from logmq.storage.cluster.membership import ClusterMembership
 from logmq.storage.cluster.meta import ClusterMeta
 from logmq.storage.cluster.moves import Mover, Moves
 from logmq.storage.cluster.outage import StoreWatch
+from logmq.storage.cluster.pipeline import JointCommits
 from logmq.storage.cluster.services.hedging import HedgedObjects
 from logmq.storage.cluster.services.services import (
     DatabaseKeys,
+    KeysWithObjects,
     Objects,
     ServiceTimeout,
     StoredValue,
@@ -89,6 +92,9 @@ class ClusterMember:
         self.meta = meta = ClusterMeta(keys, incarnation, leadership.alive, config, clock, self._catalog)
         fenced = FencedObjects(hedged, self._catalog.fence, self._catalog.wait_until_saved)
         self.store = ClusterStore(leadership, fenced, (), config, clock, on_lost)
+        if config.objects is None and isinstance(keys, KeysWithObjects):
+            self.store.pipeline.joint = JointCommits(keys, self._catalog.wait_until_saved)
+            self.store.maintenance.segment_size = CLUSTER_DATABASE_SEGMENT_SIZE
         self.suspicions = Suspicions(leadership, lambda: self.store.failure is None)
         self._store_watch = StoreWatch(leadership, hedged, self.store.lose_presence)
         self.membership = ClusterMembership(node, self.store, self.suspicions, self._store_watch)

@@ -8,6 +8,9 @@ The linger is the least time between two objects, which cost money: what comes a
 A short linger ends early for idempotent producers that can send nothing more until they are answered (five requests in
 flight): these have an object as soon as one commit at most is in progress.
 
+If one database has both keys and objects, a small batch is a *joint commit*: its transaction also writes its object.
+Since those cannot overlap, small appends wait for the commit in progress, and then form one batch.
+
 Nothing is acknowledged before its transaction. If this broker is declared dead, everything that waits gets an error:
 NotLeader if it was certainly not stored, Unavailable if nobody can know.
 """
@@ -16,15 +19,15 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.errors import LogMQError, NotLeader, Throttled, Unavailable
-from logmq.limits import CLUSTER_OBJECT_SIZE_MAX, CLUSTER_OBJECTS_IN_FLIGHT
+from logmq.limits import CLUSTER_JOINT_SIZE_MAX, CLUSTER_OBJECT_SIZE_MAX, CLUSTER_OBJECTS_IN_FLIGHT
 from logmq.model import Octets, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.runtime.pacing import Backoff
@@ -34,7 +37,14 @@ from logmq.storage.cluster.lane import Lane
 from logmq.storage.cluster.leadership import Fenced, Leadership
 from logmq.storage.cluster.partitions import Partitions
 from logmq.storage.cluster.plan import NOTHING, CommitBatch, CommitPlan
-from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, Objects, ServiceTimeout
+from logmq.storage.cluster.services.services import (
+    RETRY_MAX_S,
+    RETRY_S,
+    KeysWithObjects,
+    Objects,
+    ServiceTimeout,
+    until_answered,
+)
 from logmq.storage.engine import Append, AppendResult
 from logmq.storage.producers import BATCHES_REMEMBERED
 from logmq.storage.waiters import set_outcome
@@ -64,6 +74,14 @@ class PipelineListener(Protocol):
         ...
 
 
+class JointCommits(NamedTuple):
+    """What the pipeline needs in order to write objects through the keys."""
+
+    keys: KeysWithObjects
+    wait_for_catalog: Callable[[], Awaitable[None]]
+    """See `FencedObjects.put`."""
+
+
 class Pipeline:
     """Commits appends for the lanes that this broker leads: one object and one transaction for all of them."""
 
@@ -79,6 +97,7 @@ class Pipeline:
     ) -> None:
         self.failure: LogMQError | None = None
         self.closed = False
+        self.joint: JointCommits | None = None
         self.put_error: ServiceTimeout | None = None
         """Why the last attempt to write an object failed; None if it succeeded."""
         self.stuck_puts: dict[str, ServiceTimeout] = {}
@@ -286,6 +305,8 @@ class Pipeline:
         is_needed = self._calls or self._changes or self._is_commit_requested
         if len(self._under_way) >= CLUSTER_OBJECTS_IN_FLIGHT or not is_needed:
             return
+        if self._under_way and self._fits_joint_commit():
+            return
         if self._buffered >= CLUSTER_OBJECT_SIZE_MAX:
             self.flush()
         elif self._is_cut_short() and len(self._under_way) <= 1:
@@ -295,6 +316,9 @@ class Pipeline:
         elif self._timer is None:
             gathered_s = self._loop.time() + min(_GATHERING_S, self._config.cluster_linger_ms / 1000)
             self._timer = self._loop.call_at(max(self._due_s, gathered_s), self.flush)
+
+    def _fits_joint_commit(self) -> bool:
+        return self.joint is not None and self._buffered <= CLUSTER_JOINT_SIZE_MAX
 
     def flush(self) -> None:
         """Make a batch of what is buffered, if there is anything and not too much is in progress."""
@@ -308,6 +332,7 @@ class Pipeline:
         if not (self._calls or self._changes):
             return
         self._was_full = self._buffered >= CLUSTER_OBJECT_SIZE_MAX
+        joint = self.joint if self._fits_joint_commit() and not self._under_way else None
         self._object_number += 1
         name = f"{WAL}{self._leadership.incarnation}/{self._object_number:012d}"
         batch = self._plan.batch(
@@ -316,7 +341,11 @@ class Pipeline:
         )  # fmt: skip
         self._trims, self._drops, self._changes, self._skips, self._marks = {}, [], [], {}, []
         batch.began = self._clock.monotonic()
-        batch.put = self._loop.create_task(self.put(batch.name, *batch.parts()))
+        if joint is not None and batch.sections:
+            batch.is_joint = True
+            batch.put = self._loop.create_task(until_answered(joint.wait_for_catalog))
+        else:
+            batch.put = self._loop.create_task(self.put(batch.name, *batch.parts()))
         self._due_s = self._loop.time() + self._config.cluster_linger_ms / 1000
         self._under_way.append(batch)
         self._begun.set()
@@ -434,10 +463,22 @@ class Pipeline:
                 head = heads.get(section.lane, current[section.lane])
                 heads[section.lane] = Head(head.term, head.owner, section.commit_number, batch.name, head.checkpoint)
         relied_on = set[int]().union(*(batch.relied_on for batch in batches))
-        if heads:
+        if batches[0].is_joint:  # no later one can be
+            await self._commit_jointly(batches[0], heads, relied_on)
+        elif heads:
             await self._leadership.move(heads, relied_on)
         elif relied_on:
             await self._leadership.prove(relied_on)
+
+    async def _commit_jointly(self, batch: CommitBatch, heads: Mapping[int, Head], relied_on: set[int]) -> None:
+        """If that fails, the two separate steps take care of retries and reports. Raises: Fenced."""
+        assert self.joint is not None
+        data = b"".join(batch.parts())
+        if await self._leadership.try_move_with(self.joint.keys, heads, relied_on, batch.name, data):
+            self._metrics.put_bytes += len(data)
+        else:
+            await self.put(batch.name, data)
+            await self._leadership.move(heads, relied_on)
 
     def _complete(self, batch: CommitBatch) -> None:
         """Apply a committed batch to the lanes, show it to readers, and acknowledge it."""

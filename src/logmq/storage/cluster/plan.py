@@ -59,6 +59,8 @@ class CommitBatch:
     relied_on: set[int]
     """Lanes that a verdict on a batch or a guard relies on: this broker must still lead them when it is returned."""
     put: asyncio.Task[None] | None = None
+    is_joint: bool = False
+    """Whether the object is written by the transaction that commits it."""
     began: float = 0.0
     record_count: int = 0
     record_size: int = 0

@@ -67,8 +67,10 @@ class SegmentMerge:
         objects: Objects,
         writer: ObjectWriter,
         settings: Mapping[int, TopicSettings],
+        segment_size: int | None,
     ) -> None:
         """`settings` has those of each log, by log id."""
+        self._segment_size = segment_size
         self._settings = settings
         self._lanes = lanes
         self._cache = cache
@@ -108,7 +110,8 @@ class SegmentMerge:
 
     async def _merge(self, log_id: int, log: LaneLog, limits: Limits) -> None:
         offset = log.settled
-        while run := _next_run(log, offset, limits):
+        run_limits = Limits(min(limits.size, self._segment_size or limits.size), limits.period_ms)
+        while run := _next_run(log, offset, run_limits):
             offset = run[-1].next_offset
             last = offset == log.next_offset
             size = sum([extent.size for extent in run])
@@ -131,7 +134,7 @@ class SegmentMerge:
             return
         self._pack = self._pack or _Object(self._writer.next_name(PACKS))
         await self._add(self._pack, log, run)
-        if self._pack.size >= CLUSTER_SEGMENT_SIZE:
+        if self._pack.size >= (self._segment_size or CLUSTER_SEGMENT_SIZE):
             pack, self._pack = self._pack, None
             await self._finish(pack)
 

@@ -34,6 +34,8 @@ async def connect_keys(url: str, *, creates: bool = True) -> EtcdKeys | Postgres
 
 async def connect_objects(keys: Keys, url: str | None, *, to_read: bool = False) -> ScannableObjects:
     """The objects at `--objects`; without one, those in the database of the keys. Raises: StartupError."""
+    if is_postgresql(url):
+        raise StartupError("--objects cannot be a database: name that in --cluster, and leave --objects out")
     if url is not None:
         return await connect(url, to_read=to_read)
 

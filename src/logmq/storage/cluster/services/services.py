@@ -84,7 +84,7 @@ class Keys(Protocol):
     async def watch(self, prefix: str, on_change: Callable[[], None]) -> None:
         """Call `on_change` when the watch has begun, and soon after each change of a key that begins with `prefix`.
 
-        Returns after some seconds, so that the caller watches again in case this watch broke unnoticed. Changes are
+        May return after some seconds, so that the caller watches again in case this watch broke unnoticed. Changes are
         missed until then. Raises: ServiceTimeout.
         """
         ...
@@ -135,6 +135,17 @@ class DatabaseKeys(Keys, Protocol):
 
     async def size(self) -> int:
         """The bytes that the cluster takes up in the database. Raises: ServiceTimeout."""
+        ...
+
+
+@runtime_checkable
+class KeysWithObjects(Protocol):
+    """Keys in a database that can hold the objects too."""
+
+    async def commit_with_object(
+        self, expected: Mapping[str, int], puts: Mapping[str, bytes], name: str, data: bytes
+    ) -> int | None:
+        """As `Keys.commit`, and writes an object in the same transaction, which saves a round trip and a sync."""
         ...
 
 

@@ -6,6 +6,7 @@ schema.py       creates those, checks their version, and identifies the server
 connection.py   sends one statement at a time
 errors.py       what the server's errors mean to callers and operators
 database.py     a few connections, all to the server that this process knows
+gathering.py    combines concurrent reads
 keys.py         `Keys` and `Presence`
 watches.py      one poll for all watches
 objects.py      `Objects`

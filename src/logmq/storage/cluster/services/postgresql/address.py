@@ -54,6 +54,7 @@ class PostgresAddress:
 
         if len(hosts) > 1:
             options.setdefault("target_session_attrs", "read-write")
+            options.setdefault("connect_timeout", "2")  # each new connection waits this long for a dead host
         endpoints = (f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in zip(hosts, cycle(ports)))
         return cls(tuple(endpoints), database, schema, options)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import struct
 from collections.abc import Sequence
 from typing import Any
 
@@ -24,10 +25,16 @@ from logmq.storage.cluster.services.postgresql.address import PostgresAddress
 from logmq.storage.cluster.services.postgresql.errors import connection_error, one_line, statement_error
 from logmq.storage.cluster.services.services import ServiceTimeout
 
-Parameter = bytes | str | int | None | Sequence[bytes | str | int | None]
+Parameter = bytes | str | int | Sequence[bytes | None] | Sequence[str | int] | None
 Row = tuple[Any, ...]
 
+_ARRAY_HEADER = struct.Struct(">5i")
+"""The number of dimensions, whether there are nulls, the type of the elements, their number, and the first index."""
+_BYTEA_OID = 17
+_NULL = (-1).to_bytes(4, signed=True)
+
 _DEFAULTS = {"fallback_application_name": "logmq", "connect_timeout": "4"}
+_TLS_PAUSE_S = 0.005
 _TIMEOUT_S = 30.0
 """For how long a statement may make no progress. A dead connection is found much sooner, see runtime/liveness.py."""
 
@@ -50,7 +57,7 @@ class Connection:
         self._error: ServiceTimeout | None = None
 
         driver.add_notice_handler(self._on_notice)
-        self._loop.add_reader(self._socket.fileno(), self._receive)
+        self._loop.add_reader(self._socket.fileno(), self._on_readable)
 
     @classmethod
     async def open(cls, address: PostgresAddress, watchdog: Watchdog) -> Connection:
@@ -64,8 +71,9 @@ class Connection:
     def query(self, statement: str, *parameters: Parameter) -> asyncio.Future[list[Row]]:
         """Send a statement with the parameters $1, $2 and so on. The future has its rows, or a ServiceTimeout."""
         assert self._answer is None, "one statement at a time"
-        values = [_encode(parameter) for parameter in parameters]
-        formats = [Format.BINARY if isinstance(parameter, bytes) else Format.TEXT for parameter in parameters]
+        encoded = [_encode(parameter) for parameter in parameters]
+        values = [value.encode() if isinstance(value, str) else value for value in encoded]
+        formats = [Format.TEXT if isinstance(value, str) else Format.BINARY for value in encoded]
         answer = self._answer = self._loop.create_future()
 
         self._wait = replace(self._wait, since_s=monotonic(), size=sum(map(len, filter(None, values))), traffic=None)
@@ -97,8 +105,16 @@ class Connection:
         except psycopg.Error as error:
             self.close(one_line(error))
 
-    def _receive(self) -> None:
+    def _on_readable(self) -> None:
         self._wait.since_s = monotonic()
+        self._receive()
+        if self._answer is not None and self._libpq.ssl_in_use:
+            # libpq may leave the rest of a large TLS record in OpenSSL's buffer, which the socket does not show.
+            self._loop.call_later(_TLS_PAUSE_S, self._receive)
+
+    def _receive(self) -> None:
+        if self.is_closed:
+            return
         try:
             self._libpq.consume_input()
             while self._answer is not None and not self._libpq.is_busy():
@@ -119,6 +135,8 @@ class Connection:
             code = result.error_field(DiagnosticField.SQLSTATE) or b""
             message = result.error_field(DiagnosticField.MESSAGE_PRIMARY) or result.error_message
             self._error = statement_error(code.decode(), message.decode(errors="replace"))
+            if result.error_field(DiagnosticField.SEVERITY_NONLOCALIZED) == b"PANIC":  # perhaps during the commit
+                self._error = ServiceTimeout(str(self._error))
 
     def _on_notice(self, notice: psycopg.errors.Diagnostic) -> None:
         """If a timeout or an administrator ends the wait for a standby, the server warns and reports success."""
@@ -137,19 +155,14 @@ class Connection:
             answer.set_exception(error)
 
 
-def _encode(parameter: Parameter) -> bytes | None:
-    """Bytes are sent as they are, and all else as text."""
-    if parameter is None or isinstance(parameter, bytes):
+def _encode(parameter: Parameter) -> bytes | str | None:
+    """Bytes and arrays of bytes in PostgreSQL's binary format, and all else as text."""
+    if parameter is None or isinstance(parameter, bytes | str):
         return parameter
-    if isinstance(parameter, str | int):
-        return str(parameter).encode()
-    return ("{" + ",".join(map(_array_element, parameter)) + "}").encode()
-
-
-def _array_element(value: bytes | str | int | None) -> str:
-    if value is None:
-        return "null"
-    if isinstance(value, bytes):
-        return rf"\\x{value.hex()}"
-    escaped = str(value).replace("\\", "\\\\").replace('"', '\\"')
-    return f'"{escaped}"'
+    if isinstance(parameter, int):
+        return str(parameter)
+    if parameter and not isinstance(parameter[0], str | int):
+        header = _ARRAY_HEADER.pack(1, None in parameter, _BYTEA_OID, len(parameter), 1)
+        return header + b"".join([len(one).to_bytes(4) + one if isinstance(one, bytes) else _NULL for one in parameter])
+    escaped = [str(one).replace("\\", "\\\\").replace('"', '\\"') for one in parameter]
+    return "{" + ",".join([f'"{one}"' for one in escaped]) + "}"

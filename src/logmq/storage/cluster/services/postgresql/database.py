@@ -13,6 +13,7 @@ from contextlib import closing
 from enum import Enum, auto
 from functools import partial
 
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import StartupError
 from logmq.runtime.liveness import Watchdog
 from logmq.storage.cluster.services.postgresql.address import PostgresAddress
@@ -20,6 +21,8 @@ from logmq.storage.cluster.services.postgresql.connection import Connection, Par
 from logmq.storage.cluster.services.postgresql.errors import RunEnded, WrongServer
 from logmq.storage.cluster.services.postgresql.schema import Server, prepare
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, answered_within
+
+_log = logger(__name__)
 
 _START_TIMEOUT_S = 8.0
 """A server that is just starting or being promoted answers within this time."""
@@ -50,7 +53,6 @@ class Database:
         """See `DatabaseKeys`."""
         self.on_break: Callable[[], None] = lambda: None
         self._creates = creates
-        self._admitting = asyncio.Lock()
         self._shares = {purpose: asyncio.Semaphore(count) for purpose, count in _CONNECTIONS_MAX.items()}
         self._connections: set[Connection] = set()
         self._idle: list[Connection] = []
@@ -65,6 +67,8 @@ class Database:
             database._idle.append(await answered_within(_START_TIMEOUT_S, database._open))
         except ServiceTimeout as error:
             raise StartupError(f"{database.address.shown} cannot be used: {error}") from error
+        if database.server is not None and not database.server.syncs:
+            _log.warning("PostgreSQL runs with fsync=off, so a power cut can destroy acknowledged messages")
         return database
 
     async def close(self) -> None:
@@ -124,9 +128,7 @@ class Database:
         connection = await Connection.open(self.address, self._watchdog)
         self._connections.add(connection)
         try:
-            async with self._admitting:
-                self._check_open()
-                await self._examine(connection)
+            await self._examine(connection)
         except BaseException:
             connection.close()
             self._connections.discard(connection)

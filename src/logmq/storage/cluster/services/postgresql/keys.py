@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from logmq.storage.cluster.services.postgresql.database import Database, Purpose
+from logmq.storage.cluster.services.postgresql.gathering import Gathering
 from logmq.storage.cluster.services.postgresql.watches import Snapshot, Watches
-from logmq.storage.cluster.services.services import Run, StoredValue
+from logmq.storage.cluster.services.services import Run, ServiceRefused, StoredValue
 
 _SIZE = """
 select coalesce(sum(pg_total_relation_size(format('%I.%I', schemaname, tablename))), 0)::bigint from pg_tables
@@ -21,14 +22,14 @@ class PostgresKeys:
     def __init__(self, database: Database) -> None:
         server, address = database.server, database.address
         assert server is not None
-        timeline = f"{server.system_id}/{server.timeline}/{server.table_id}"
         addresses = tuple(replace(address, endpoints=(endpoint,)).shown for endpoint in address.endpoints)
-        self.run = Run(server.token, timeline, server.revision, addresses)
+        self.run = Run(server.token, server.timeline, server.revision, addresses)
         self.name = "PostgreSQL"
         self.identity = "0" * 16
         """`Continuity` replaces it with the stored one."""
         self.database = database
         self._watches = Watches(self._read)
+        self._listings = Gathering(self._under_each)
         self._is_in_doubt = False
         """Whether a commit has ever gone unanswered. It may arrive at any later time."""
         self._durable_revision = 0
@@ -59,7 +60,11 @@ class PostgresKeys:
 
     async def under(self, prefix: str) -> dict[str, StoredValue]:
         """See `Keys.under`."""
-        return (await self._read([prefix], None)).keys
+        return await self._listings.ask(prefix)
+
+    async def _under_each(self, prefixes: list[str]) -> list[dict[str, StoredValue]]:
+        snapshot = await self._read(set(prefixes), None)
+        return [snapshot.under(prefix) for prefix in prefixes]
 
     async def _read(self, prefixes: Iterable[str], earlier: Snapshot | None) -> Snapshot:
         """The keys with these prefixes. An `earlier` snapshot of them is returned if it is still current."""
@@ -76,20 +81,30 @@ class PostgresKeys:
         self, expected: Mapping[str, int], puts: Mapping[str, bytes], deletes: Iterable[str] = ()
     ) -> int | None:
         """See `Keys.commit`."""
-        changes = {**puts, **dict.fromkeys(deletes)}
-        compared = [key.encode() for key in expected]
-        changed = [key.encode() for key in changes]
-        revision: int | None
+        return await self._commit(expected, {**puts, **dict.fromkeys(deletes)}, None, None)
+
+    async def commit_with_object(
+        self, expected: Mapping[str, int], puts: Mapping[str, bytes], name: str, data: bytes
+    ) -> int | None:
+        """See `KeysWithObjects.commit_with_object`."""
+        return await self._commit(expected, puts, name, data)
+
+    async def _commit(
+        self, expected: Mapping[str, int], changes: Mapping[str, bytes | None], name: str | None, data: bytes | None
+    ) -> int | None:
+        compared = [key.encode() for key in expected], list(expected.values())
+        changed = [key.encode() for key in changes], list(changes.values())
         try:
-            (revision,) = await self.database.call(
-                Purpose.COMMIT, "commit_keys", compared, list(expected.values()), changed, list(changes.values())
-            )
+            (revision,) = await self.database.call(Purpose.COMMIT, "commit_keys", *compared, *changed, name, data)
+        except ServiceRefused:  # so it was certainly not carried out
+            raise
         except BaseException:
             self._is_in_doubt = True
             raise
-        if revision is not None:
-            self._committed(revision, changes)
-        return revision
+        if revision is None:
+            return None
+        self._committed(revision, changes)
+        return int(revision)
 
     def _committed(self, revision: int, keys: Iterable[str]) -> None:
         self.database.see(revision)

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from logmq.limits import GIB
+from logmq.limits import GIB, KIB
 from logmq.model import Octets
 from logmq.storage.cluster.services.postgresql.database import Database, Purpose
+from logmq.storage.cluster.services.postgresql.gathering import Gathering
 from logmq.storage.objects.contract import ObjectMissing, TakeNames
 
 _PAGE = 1_000
 """Names that one statement lists or deletes."""
+_SMALL_SIZE = 64 * KIB
+"""Reads up to this size are combined. A takeover makes one for each commit since the checkpoint."""
 _VALUE_SIZE_MAX = GIB - 1
 """PostgreSQL's limit."""
 _FIRST_CHARACTER, _LAST_CHARACTER = "\x01", "\x7f"
@@ -22,6 +25,7 @@ class PostgresObjects:
 
     def __init__(self, database: Database) -> None:
         self._database = database
+        self._small_reads = Gathering(self._read)
 
     async def put(self, name: str, *parts: Octets) -> None:
         """See `Objects.put`."""
@@ -29,11 +33,19 @@ class PostgresObjects:
 
     async def get(self, name: str, start: int, size: int) -> bytes:
         """See `Objects.get`."""
-        data: bytes | None
-        (data,) = await self._database.call(Purpose.OBJECTS, "get_object", name, start, min(size, _VALUE_SIZE_MAX))
+        wanted = (name, start, min(size, _VALUE_SIZE_MAX))
+        if size <= _SMALL_SIZE:
+            data = await self._small_reads.ask(wanted)
+        else:
+            (data,) = await self._read([wanted])
         if data is None:
             raise ObjectMissing(name)
         return data
+
+    async def _read(self, ranges: list[tuple[str, int, int]]) -> list[bytes | None]:
+        names, starts, sizes = zip(*ranges, strict=True)
+        (contents,) = await self._database.call(Purpose.OBJECTS, "read_objects", names, starts, sizes)
+        return list(contents)
 
     async def names(self, prefix: str) -> list[str]:
         """See `Objects.names`."""

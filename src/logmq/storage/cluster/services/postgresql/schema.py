@@ -32,10 +32,7 @@ do $create$ begin
 end $create$
 """
 _IDENTIFY = """
-select "{name}".server_token(), system_identifier,
-    ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int,
-    '"{name}".keys'::regclass::oid::bigint, "{name}".last_revision()
-from pg_control_system()
+select "{name}".server_token(), "{name}".timeline(), "{name}".last_revision(), current_setting('fsync')::boolean
 """
 
 
@@ -44,12 +41,10 @@ class Server(NamedTuple):
 
     token: str
     """Changes with each restart, promotion and restore."""
-    system_id: int
-    """The same for a server, its standbys and its physical backups."""
-    timeline: int
-    table_id: int
-    """Of the table of keys. It usually changes when a dump is restored."""
+    timeline: str
+    """Changes with each promotion and restore."""
     revision: int
+    syncs: bool
 
 
 async def prepare(connection: Connection, name: str, *, creates: bool) -> Server:

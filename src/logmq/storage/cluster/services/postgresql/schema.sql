@@ -54,12 +54,23 @@ begin
     );
 end $$;
 
--- Changes with a restart, with the timeline, and when the tables are restored from a dump.
-create function {schema}.server_token() returns text language sql as $$
-    select extract(epoch from pg_postmaster_start_time())::text
-        || '/' || left(pg_walfile_name(pg_current_wal_lsn()), 8)
-        || '/' || '{schema}.keys'::regclass::oid::text
+-- Changes with a restart or a failover, and when the tables are restored from a dump.
+create function {schema}.server_token() returns text language sql stable as $$
+    select extract(epoch from pg_postmaster_start_time())::text || '/' || '{schema}.keys'::regclass::oid::text
 $$;
+
+-- Likewise, but survives a restart, unless the provider withholds these functions.
+create function {schema}.timeline() returns text language plpgsql as $$
+begin
+    return concat_ws(
+        '/',
+        (pg_control_system()).system_identifier,
+        left(pg_walfile_name(pg_current_wal_lsn()), 8),
+        '{schema}.keys'::regclass::oid
+    );
+exception when insufficient_privilege or feature_not_supported or object_not_in_prerequisite_state then
+    return {schema}.server_token();
+end $$;
 
 -- Sets up the transaction, and refuses it unless this is the server that the caller knows, with all that it has seen.
 create procedure {schema}.enter(token text, seen bigint) language plpgsql as $$
@@ -190,10 +201,11 @@ begin
     commit;
 end $$;
 
--- `latest` stays null if a key does not have the expected revision.
+-- Changes keys, and writes an object unless its name is null. If a key does not have the expected revision, it does
+-- neither, and `latest` stays null.
 create procedure {schema}.commit_keys(
     token text, seen bigint, compared bytea[], expected bigint[], changed bytea[], new_values bytea[],
-    inout latest bigint = null
+    object_name text, content bytea, inout latest bigint = null
 ) language plpgsql as $$
 begin
     call {schema}.enter(token, seen);
@@ -204,6 +216,9 @@ begin
             return;
         end if;
     end loop;
+    if object_name is not null then
+        insert into {schema}.objects values (object_name, content) on conflict do nothing;
+    end if;
     latest := {schema}.write_keys(changed, new_values);
     commit;
 end $$;
@@ -250,12 +265,15 @@ begin
     commit;
 end $$;
 
-create procedure {schema}.get_object(
-    token text, seen bigint, wanted text, start integer, size integer, inout content bytea = null
+-- One range of each object, or null if it is missing.
+create procedure {schema}.read_objects(
+    token text, seen bigint, names text[], starts integer[], sizes integer[], inout contents bytea[] = null
 ) language plpgsql as $$
 begin
     call {schema}.enter(token, seen);
-    select substr(data, start + 1, size) into content from {schema}.objects where name = wanted;
+    for i in 1 .. cardinality(names) loop
+        contents[i] := (select substr(data, starts[i] + 1, sizes[i]) from {schema}.objects where name = names[i]);
+    end loop;
     commit;
 end $$;
 

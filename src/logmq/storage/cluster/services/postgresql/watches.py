@@ -23,6 +23,10 @@ class Snapshot(NamedTuple):
     revision: int
     keys: dict[str, StoredValue]
 
+    def under(self, prefix: str) -> dict[str, StoredValue]:
+        """Those of the keys that begin with `prefix`."""
+        return {key: stored for key, stored in self.keys.items() if key.startswith(prefix)}
+
 
 @dataclass(slots=True, eq=False)
 class _Watch:
@@ -31,7 +35,7 @@ class _Watch:
     seen: dict[str, int] | None = None
 
     def compare(self, snapshot: Snapshot) -> None:
-        revisions = {key: stored.revision for key, stored in snapshot.keys.items() if key.startswith(self.prefix)}
+        revisions = {key: stored.revision for key, stored in snapshot.under(self.prefix).items()}
         if revisions != self.seen:
             self.seen = revisions
             self.on_change()

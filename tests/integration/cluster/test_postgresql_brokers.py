@@ -1,0 +1,123 @@
+"""Brokers on PostgreSQL: with a pooler, an outage, a full disk and a bucket, and on the dump of an earlier release."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from uuid import uuid4
+
+import httpx
+import pytest
+from tests.faults.small_disk import fill, small_disk
+from tests.integration.broker import BrokerProcess, logmq
+from tests.integration.cluster.tcp_proxy import TcpProxy
+from tests.support.pgbouncer import pgbouncer_before
+from tests.support.ports import free_ports
+from tests.support.postgresql import postgresql_server
+from tests.support.postgresql_fixtures import create_database, new_url, run_sql
+from tests.support.waiting import until
+
+from logmq import Client
+
+pytestmark = pytest.mark.needs("postgresql")
+
+PARTITIONS = range(8)
+
+
+def start(directory, url, *flags):
+    return BrokerProcess(directory / "unused", f"--cluster={url}", f"--port={free_ports(1)[0]}", *flags)
+
+
+def client_of(*brokers):
+    return Client(",".join(f"127.0.0.1:{broker.port}" for broker in brokers), timeout=120)
+
+
+def send_to_all(mq, value):
+    for partition in PARTITIONS:
+        mq.topic("t").send(value, partition=partition)
+
+
+def values_in(mq, topic="t"):
+    return sorted(message.value for message in mq.topic(topic).read())
+
+
+@pytest.mark.needs("pgbouncer")
+def test_a_killed_broker_is_replaced_behind_a_pooler(tmp_path, postgresql_directory):
+    """Without waiting for its lease, and with small and large commits."""
+    values, lease = [b"a", b"b" * 300_000, b"c"], "--cluster-lease-ms=600s"
+    with pgbouncer_before(postgresql_directory) as pooler:
+        url = new_url(pooler)
+        with start(tmp_path, url, lease) as first, start(tmp_path, url, lease) as second, client_of(second) as mq:
+            mq.create_topic("t", partitions=len(PARTITIONS))
+            send_to_all(mq, values[0])
+            send_to_all(mq, values[1])
+            first.kill()
+            send_to_all(mq, values[2])
+            assert values_in(mq) == sorted(values * len(PARTITIONS))
+
+
+def test_both_brokers_return_after_an_outage_that_outlasts_their_leases(tmp_path, postgresql_directory):
+    """The requests that the network has held arrive afterwards."""
+    schema, lease = f"s{uuid4().hex}", "--cluster-lease-ms=3s"
+
+    def lease_count(condition):
+        return len(run_sql(postgresql_directory, f"select key from {schema}.leases where {condition}"))
+
+    with TcpProxy(f"{postgresql_directory}/.s.PGSQL.5432") as proxy:
+        url = f"postgresql://app@{proxy.address}/app?schema={schema}"
+        with start(tmp_path, url, lease) as first, start(tmp_path, url, lease) as second:
+            with client_of(first, second) as mq:
+                mq.create_topic("t", partitions=len(PARTITIONS))
+                send_to_all(mq, b"a")
+                proxy.freeze()
+                until(lambda: lease_count("expires > now() - interval '1 s'") == 0, pause_s=0.2)
+                proxy.mend()
+                send_to_all(mq, b"b")
+                assert values_in(mq) == sorted([b"a", b"b"] * len(PARTITIONS))
+            until(lambda: lease_count("true") == 2, pause_s=0.2)
+
+
+@pytest.mark.needs("tmpfs")
+def test_a_full_database_is_reported_until_it_has_space(tmp_path):
+    """Meanwhile readers are served, and a send waits."""
+    value = b"b" + os.urandom(100_000)
+    with postgresql_server() as directory, small_disk(Path(directory, "small"), 16 << 20) as disk:
+        create_database(directory)
+        shutil.chown(disk, "nobody")
+        run_sql(directory, f"create tablespace small owner app location '{disk}'")
+        run_sql(directory, "alter user app set default_tablespace = small")
+        with start(tmp_path, new_url(directory)) as broker, client_of(broker) as mq, ThreadPoolExecutor() as threads:
+
+            def is_reported():
+                answer = httpx.get(f"http://127.0.0.1:{broker.port}/broker", verify=False).raise_for_status()
+                return "PostgreSQL is full" in answer.text
+
+            mq.topic("t").send(b"a")
+            fill(disk / "filler")
+            sending = threads.submit(mq.topic("t").send, value)
+            try:
+                until(is_reported, pause_s=0.2)
+                assert values_in(mq) == [b"a"]
+                assert not sending.done()
+            finally:
+                (disk / "filler").unlink()
+
+            sending.result()
+            assert values_in(mq) == [b"a", value]
+            until(lambda: not is_reported(), pause_s=0.2)
+
+
+def test_a_bucket_alone_is_enough(tmp_path, postgresql_directory, postgresql_url):
+    """G13: with --objects, the database has no messages, and a recovery replaces it."""
+    bucket, schema = f"--objects=file://{tmp_path}/objects", postgresql_url.rpartition("=")[2]
+    with start(tmp_path, postgresql_url, bucket) as broker, client_of(broker) as mq:
+        mq.topic("t").send(b"a")
+        broker.kill()
+    assert run_sql(postgresql_directory, f"select name from {schema}.objects") == []
+    run_sql(postgresql_directory, f"drop schema {schema} cascade")
+
+    assert logmq("cluster", "recover", f"--cluster={postgresql_url}", bucket)[0] == 0
+    with start(tmp_path, postgresql_url, bucket) as broker, client_of(broker) as mq:
+        assert values_in(mq) == [b"a"]

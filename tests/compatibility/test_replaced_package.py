@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 
 import pytest
@@ -54,3 +55,34 @@ def test_parent_and_child_may_be_of_different_releases(earlier, is_upgrade, tmp_
         variables = {"PYTHONPATH": parent, "LOGMQ_SERVER": broker.address}
         _, output = run([sys.executable, "app.py", child], cwd=tmp_path, variables=variables)
     assert "found: True True [(2, 'ValueError'), (1, 'TimeoutError')]" in output, output
+
+
+UPGRADE_IN_PLACE = """
+import multiprocessing, os, sys
+from app import mq, logmq, release
+
+multiprocessing.set_start_method("forkserver")
+multiprocessing.set_forkserver_preload(["app"])
+for _ in range(2):
+    job = release.enqueue()
+    mq.work(processes=2, timeout=0)
+    print("is the parent's:", job.result() == logmq.__version__, flush=True)
+    os.remove("installed")
+    os.symlink(sys.argv[1], "installed")
+"""
+RELEASE_TASK = """
+@mq.task(name="release")
+def release() -> str:
+    return logmq.__version__
+"""
+
+
+@pytest.mark.parametrize("earlier", ["3756e8d3"], indirect=True)
+def test_a_fork_server_that_has_loaded_the_earlier_release_is_replaced(earlier, tmp_path):
+    (tmp_path / "app.py").write_text(APP + RELEASE_TASK)
+    (tmp_path / "installed").symlink_to(earlier["PYTHONPATH"])
+    with Broker() as broker:
+        variables = {"PYTHONPATH": str(tmp_path / "installed"), "LOGMQ_SERVER": broker.address}
+        _, output = run([sys.executable, "-c", UPGRADE_IN_PLACE, str(ROOT / "src")], cwd=tmp_path, variables=variables)
+    assert re.findall(r"is the parent's: (\w+)", output) == ["True", "False"], output
+    assert "fork server is replaced" in output

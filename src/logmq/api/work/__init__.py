@@ -3,4 +3,8 @@
 Stored results of `django.tasks` may name such a class too. Importing the code declares them, with `pickled_in`.
 """
 
-import logmq.api.worker.slots.process.parent  # noqa: F401
+from logmq.api.work.fork_server import end_if_outdated
+
+end_if_outdated()
+
+import logmq.api.worker.slots.process.parent  # noqa: E402, F401

@@ -1,0 +1,5 @@
+"""See child.py."""
+
+from logmq.api.work.fork_server import end_if_outdated
+
+end_if_outdated()

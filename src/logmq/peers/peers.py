@@ -15,6 +15,7 @@ from logmq.model import Octets
 from logmq.peers.handshake import PeerIdentity, certificate_hash, client_handshake
 from logmq.peers.link import PeerLink, PeerResponse, Posted, Procedure
 from logmq.peers.wire import BadPeer
+from logmq.runtime.liveness import Watchdog
 from logmq.storage.engine import Node
 
 _log = logger(__name__)
@@ -67,6 +68,7 @@ class Peers:
         self._deadlines: dict[Node, asyncio.Timeout] = {}
         """Of the attempts to connect."""
         self._loop = asyncio.get_running_loop()
+        self._watchdog = Watchdog(self._probe)
         self._closed = False
 
     async def post(self, node: Node, call: Procedure[Q, A], request: Q, body: Iterable[Octets] = ()) -> Posted[A]:
@@ -121,6 +123,7 @@ class Peers:
             task.cancel()
         for link in self._links.values():
             link.close()
+        await self._watchdog.close()
 
     async def _link(self, node: Node) -> PeerLink:
         link = self._links.get(node)
@@ -169,4 +172,8 @@ class Peers:
         except BaseException:
             writer.close()
             raise
-        return PeerLink(node.node_id, reader, writer)
+        return PeerLink(node, reader, writer, self._watchdog)
+
+    async def _probe(self, node: Node) -> None:
+        link = await self._open(node)
+        link.close()

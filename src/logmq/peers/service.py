@@ -19,7 +19,7 @@ from logmq.limits import PEER_REQUESTS_MAX, PEER_UNDER_WAY_SIZE_MAX
 from logmq.model import Octets
 from logmq.peers.handshake import PeerIdentity, server_handshake
 from logmq.peers.link import Procedure, decoder
-from logmq.peers.wire import CANCEL, ERROR, GOODBYE, OK, BadPeer, PeerFrame, frame_of, read_frame
+from logmq.peers.wire import CANCEL, ERROR, GOODBYE, OK, PING, BadPeer, PeerFrame, frame_of, read_frame
 from logmq.wire.failures import failure_of
 
 _log = logger(__name__)
@@ -121,7 +121,9 @@ class _Connection:
                 if task is not None:
                     task.cancel()
                 continue
-            if self._draining:  # refused before anything is done, so that the caller may ask the next leader
+            if frame.kind == PING:
+                self._write(frame_of(frame.id, OK, None))
+            elif self._draining:  # refused before anything is done, so that the caller may ask the next leader
                 stops = PeerUnreachable(node_id, "it is shutting down")
                 self._write(frame_of(frame.id, ERROR, failure_of(stops)))
             else:

@@ -5,6 +5,7 @@
     header       [id, kind, fields]     id: of the call, chosen by the caller
                                         kind: the call's name in a request, "ok" or "error" in an answer,
                                         "cancel" from a caller that no longer wants an answer,
+                                        "ping", to which any answer will do, such as an older broker's error,
                                         "goodbye" (id 0) from a broker that is closing the connection, and has begun
                                         none of the calls that are still unanswered
 
@@ -26,6 +27,7 @@ from logmq.model import Octets
 OK = "ok"
 ERROR = "error"
 CANCEL = "cancel"
+PING = "ping"
 GOODBYE = "goodbye"
 
 _SIZES = struct.Struct(">II")

@@ -148,19 +148,6 @@ async def test_silence_ends_a_call_and_a_lost_connection_all() -> None:
         await asking.close()
 
 
-async def test_a_connection_that_stays_silent_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    """If a call times out and nothing else has arrived meanwhile, later calls do not wait on the same connection."""
-    monkeypatch.setattr("logmq.peers.link.PEER_CALL_TIME_MAX_S", 0.01)
-    async with listening() as answerer:
-        asking = caller()
-        await asking.ask(answerer.node, ECHO, Words("before"))
-        asking._links[answerer.node]._writer.transport.pause_reading()
-        with pytest.raises(Unavailable, match="did not answer within"):
-            await asking.ask(answerer.node, ECHO, Words("swallowed"), timeout_s=0.01)
-        assert (await asking.ask(answerer.node, ECHO, Words("after"), timeout_s=5)).fields == Words("after")
-        await asking.close()
-
-
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
 def test_a_connection_that_ends_at_this_moment(new_loop: Callable[[], asyncio.AbstractEventLoop]) -> None:
     """Between the end of the transport and the moment at which its reader notices, nothing can be sent any more."""

@@ -8,6 +8,7 @@ import httpx
 import pytest
 from tests.integration.backup.backup_state import QUICK, values, wait_until
 from tests.integration.broker import KIB, BrokerProcess, logmq, run
+from tests.integration.cluster.tcp_proxy import TcpProxy
 from tests.support.waiting import until
 
 from logmq import Broker
@@ -58,6 +59,23 @@ async def test_a_stalled_transfer_times_out(s3, monkeypatch):
     for request in (objects.get("large", 0, len(DATA)), objects.put("a", b"a"), objects.names(""), objects.delete("a")):
         with pytest.raises(ServiceTimeout, match="no answer in time"):
             await request
+
+
+@pytest.mark.slow
+async def test_connections_that_a_proxy_has_forgotten_are_replaced_together(s3, monkeypatch):
+    with TcpProxy(f"127.0.0.1:{s3.server_port}") as proxy:
+        monkeypatch.setenv("AWS_ENDPOINT", f"http://{proxy.address}")
+        objects = await connect(URL)
+        await asyncio.gather(*[objects.put(f"old/{number}", b"x") for number in range(10)])
+        proxy.forget()
+        requests = [
+            objects.get("old/0", 0, 1),
+            objects.names("new/"),
+            objects.put("a", b"a"),
+            objects.delete(["old/1"]),
+        ]
+        assert await asyncio.gather(*requests) == [b"x", [], None, None]
+    assert s3.objects["backup/a"] == b"a"
 
 
 async def test_uploads_adapt_to_a_link_that_has_become_slower(s3, monkeypatch):

@@ -7,6 +7,7 @@ import signal
 import socket
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -223,3 +224,20 @@ def test_a_leader_whose_way_to_etcd_is_cut(nodes: EtcdNodes, brokers: Brokers) -
             load.await_more(50)
         load.audit()
         assert first.is_running()
+
+
+async def test_a_connection_that_a_proxy_has_forgotten_is_replaced(nodes: EtcdNodes) -> None:
+    async def answers() -> bool:
+        with suppress(ServiceTimeout):
+            return await keys.get("missing") is None
+        return False
+
+    nodes.await_agreement()
+    with TcpProxy(nodes.address.split(",")[0]) as proxy:
+        keys = await EtcdKeys.connect(f"etcd://{proxy.address}/forgotten")
+        proxy.forget()
+        assert not await answers()
+        async with asyncio.timeout(60):
+            while not await answers():
+                pass
+        await keys.close()

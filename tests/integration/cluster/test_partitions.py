@@ -17,6 +17,8 @@ from tests.integration.cluster.kafka_load import TOPIC, KafkaLoad
 from tests.integration.cluster.networks import OBJECTS, Networks
 from tests.integration.cluster.processes import Seaweed
 
+import logmq
+
 pytestmark = pytest.mark.needs("etcd", "namespaces")
 
 NODES = ["etcd0", "etcd1", "etcd2"]
@@ -145,4 +147,22 @@ def test_a_leader_that_briefly_cannot_reach_the_object_store_waits(networks: Net
         load.await_more(50, timeout_s=60)
         print(f"producing again {time.monotonic() - back:.1f} s after the store was back")
     load.audit()
+    assert brokers.lanes() == before
+
+
+@pytest.mark.long
+@pytest.mark.needs("nftables")
+def test_brokers_keep_their_lanes_when_all_connections_are_dropped(networks: Networks, brokers: Brokers) -> None:
+    """Those to each other, to etcd, to the object store and from the client."""
+    first, _ = start_two(brokers, networks)
+    before = brokers.lanes()
+    with logmq.Client(f"{networks.address('first')}:{first.port}") as mq:
+        ship = mq.task(name="ship")(lambda: None)
+        jobs = [ship.enqueue() for _ in range(20)]
+        assert all([networks.drop_connections("first"), networks.drop_connections("second")])
+        began = time.monotonic()
+        jobs += [ship.enqueue() for _ in range(4)]
+        print(f"paused for {time.monotonic() - began:.1f} s")
+        mq.work(timeout=LEASE_S, concurrency=24)
+        assert {job.status().state for job in jobs} == {"done"}
     assert brokers.lanes() == before

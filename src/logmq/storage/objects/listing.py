@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 
 import obstore
 from obstore.exceptions import BaseError
-from obstore.store import ObjectStore
 
+from logmq.storage.objects.connections import Connections
 from logmq.storage.objects.contract import CLUSTER_MARK, FIRST_GENERATION, PROBES, ServiceTimeout
 from logmq.storage.objects.errors import NOT_FROM_STORE, is_missing_object, is_not_found, is_past_end, is_unlistable
 
@@ -33,8 +33,8 @@ _ROOT = ""
 class Lister:
     """Lists a store, and remembers what it needs to check a doubtful listing."""
 
-    def __init__(self, store: ObjectStore) -> None:
-        self._store = store
+    def __init__(self, connections: Connections) -> None:
+        self._connections = connections
         self._last_seen: dict[str, str] = {}
         """The name of the last object that was written, read or listed, by top-level directory."""
         self._last_listed = _ROOT
@@ -51,7 +51,7 @@ class Lister:
         is_contradicted = False
         while True:
             count = 0
-            async for page in obstore.list(self._store, directory, chunk_size=_PAGE_COUNT):
+            async for page in obstore.list(self._connections.store, directory, chunk_size=_PAGE_COUNT):
                 count += len(page)
                 if page[-1]["size"]:  # an empty one may be a folder marker
                     self.note(page[-1]["path"])
@@ -77,7 +77,7 @@ class Lister:
         """Whether a listing shows any object. Only first pages are requested."""
         try:
             for directory in dict.fromkeys([self._last_listed, _ROOT]):
-                async for _ in obstore.list(self._store, directory, chunk_size=1):
+                async for _ in obstore.list(self._connections.store, directory, chunk_size=1):
                     return True
         except BaseError as error:
             if not is_unlistable(error):
@@ -105,7 +105,7 @@ class Lister:
     async def _may_exist(self, name: str, *, needs_code: bool) -> bool:
         """False if a read gets status 404; with `needs_code`, only if that has the store's error code."""
         try:
-            await obstore.get_range_async(self._store, name, start=0, length=1)
+            await obstore.get_range_async(self._connections.store, name, start=0, length=1)
         except (BaseError, OSError) as error:
             if is_not_found(error):
                 return needs_code and not is_missing_object(error)

@@ -23,8 +23,9 @@ import os
 import sys
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager
 from datetime import timedelta
+from functools import partial
 from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -36,6 +37,7 @@ from logmq.errors import StartupError
 from logmq.limits import KIB
 from logmq.model import Octets
 from logmq.runtime.clock import SYSTEM_CLOCK, monotonic
+from logmq.storage.objects.connections import Connections, note_progress
 from logmq.storage.objects.contract import ObjectMissing, ScannableObjects, ServiceRefused, ServiceTimeout, TakeNames
 from logmq.storage.objects.credentials import check, without_credentials
 from logmq.storage.objects.errors import (
@@ -86,12 +88,9 @@ def open_remote(url: str) -> ScannableObjects:
         options["credential_provider"] = RenewedCredentials(fetch, SYSTEM_CLOCK)
 
     try:
-        store = without_bulk_delete = _open(url, **options)
+        return RemoteObjects(Connections(partial(_open, url, **options)))
     except (BaseError, ValueError) as error:
         raise StartupError(_why_not_opened(url, error)) from error
-    with suppress(BaseError, ValueError):  # only the client for S3 has this option
-        without_bulk_delete = _open(url, disable_bulk_delete=True, **options)
-    return RemoteObjects(store, without_bulk_delete)
 
 
 def _why_not_opened(url: str, error: Exception) -> str:
@@ -145,6 +144,7 @@ async def _request(action: str, timeout_s: float) -> AsyncIterator[asyncio.Timeo
 
 
 def _note_progress(deadline: asyncio.Timeout) -> None:
+    note_progress()
     if not deadline.expired():
         deadline.reschedule(asyncio.get_running_loop().time() + _STALL_S)
 
@@ -189,10 +189,9 @@ async def _body_of(response: GetResult, size: int, deadline: asyncio.Timeout) ->
 class RemoteObjects:
     """A bucket, or a prefix in one."""
 
-    def __init__(self, store: ObjectStore, without_bulk_delete: ObjectStore) -> None:
-        self._store = store
-        self._without_bulk_delete = without_bulk_delete
-        self._lister = Lister(store)
+    def __init__(self, connections: Connections) -> None:
+        self._connections = connections
+        self._lister = Lister(connections)
         self._rate: float = _FIRST_RATE
         """The bytes per second below which an upload is taken to be stuck."""
         self._genuine: set[_Appearance] = set()
@@ -201,6 +200,9 @@ class RemoteObjects:
     async def put(self, name: str, *parts: Octets) -> None:
         """See `Objects.put`."""
         size = sum(map(len, parts))
+        await self._connections.run(partial(self._put, name, parts, size), size / self._rate)
+
+    async def _put(self, name: str, parts: Sequence[Octets], size: int) -> None:
         if size <= _CHUNK_SIZE:
             etag = await self._upload(name, parts, size)
             md5 = _md5(parts)
@@ -217,7 +219,7 @@ class RemoteObjects:
         began_s = loop.time()
         try:
             async with _request(f"writing {name}", _STALL_S + size / self._rate):
-                result = await obstore.put_async(self._store, name, parts, use_multipart=False)
+                result = await obstore.put_async(self._connections.store, name, parts, use_multipart=False)
         except ServiceTimeout as error:
             if isinstance(error.__cause__, TimeoutError):
                 self._measure(size, loop.time() - began_s)
@@ -249,7 +251,7 @@ class RemoteObjects:
 
     async def _read(self, name: str, start: int, size: int, deadline: asyncio.Timeout) -> _Range:
         """A range of an object, or of whatever answers in the store's place. Raises: the client's errors."""
-        response = await obstore.get_async(self._store, name, options={"range": (start, start + size)})
+        response = await obstore.get_async(self._connections.store, name, options={"range": (start, start + size)})
         meta = response.meta
         etag = _bare(meta["e_tag"])
         appearance = _Appearance(response.attributes.get("Content-Type"), len(etag))
@@ -257,6 +259,9 @@ class RemoteObjects:
 
     async def get(self, name: str, start: int, size: int) -> bytes:
         """See `Objects.get`."""
+        return await self._connections.run(partial(self._get, name, start, size))
+
+    async def _get(self, name: str, start: int, size: int) -> bytes:
         async with _request(f"reading {name}", _STALL_S) as deadline:
             try:
                 found = await self._read(name, start, size, deadline)
@@ -318,6 +323,9 @@ class RemoteObjects:
 
     async def scan(self, prefix: str, take: TakeNames) -> None:
         """See `ScannableObjects.scan`."""
+        await self._connections.run(partial(self._scan, prefix, take))
+
+    async def _scan(self, prefix: str, take: TakeNames) -> None:
         async with _request(f"listing {prefix}", _STALL_S) as deadline:
             async for page in self._list(prefix.rstrip("/"), deadline):
                 names = [one["path"] for one in page]
@@ -337,7 +345,7 @@ class RemoteObjects:
         Raises: the client's error, if no whole answer has arrived.
         """
         try:
-            await obstore.get_range_async(self._store, name, start=0, length=1)
+            await obstore.get_range_async(self._connections.store, name, start=0, length=1)
         except (BaseError, OSError) as error:
             if is_unanswered(error):
                 raise
@@ -346,12 +354,14 @@ class RemoteObjects:
 
     async def delete(self, names: Iterable[str]) -> None:
         """See `Objects.delete`."""
-        name_list = list(names)
+        await self._connections.run(partial(self._delete, list(names)))
+
+    async def _delete(self, name_list: list[str]) -> None:
         async with _request(deleting(name_list), _STALL_S) as deadline:
             for start in range(0, len(name_list), _BULK_COUNT_MAX):
                 some = name_list[start : start + _BULK_COUNT_MAX]
                 try:
-                    await obstore.delete_async(self._store, some)
+                    await obstore.delete_async(self._connections.store, some)
                 except (BaseError, OSError):  # the store has no bulk delete, or it ends at the first missing object
                     await self._delete_singly(some, deadline)
                 else:
@@ -368,7 +378,7 @@ class RemoteObjects:
 
     async def _delete_one(self, name: str, deadline: asyncio.Timeout) -> None:
         try:
-            await obstore.delete_async(self._without_bulk_delete, name)
+            await obstore.delete_async(self._connections.without_bulk_delete, name)
         except (BaseError, OSError) as error:
             if not await self._is_missing(name, error, deadline):
                 raise

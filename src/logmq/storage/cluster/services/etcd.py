@@ -6,9 +6,7 @@ the cluster's name, so that several clusters can share an etcd.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 from hashlib import sha256
 from typing import Any
 
@@ -142,9 +140,7 @@ class EtcdKeys:
                 stream.cancel()
             raise ServiceTimeout("etcd has ended the watch")
 
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_WATCH_S):
-                await self._nodes.ask(follow)
+        await self._nodes.follow(follow, _WATCH_S)
 
     async def lease_left_s(self, key: str) -> float:
         """See `Keys.lease_left_s`."""

@@ -3,6 +3,9 @@
 If calls were spread over all nodes, every third would fail while one of three nodes is frozen or cut off from the
 others, and a lease would be lost. So each node has its own channel, and a node that failed is not used again until all
 others have failed too, or it is the first to answer when all are asked.
+
+gRPC hides its sockets, so the sign of a dead connection is a call that times out. If the node then answers on a new
+channel (runtime/liveness.py), all channels are replaced. Calls on the old ones run on, so a wrong guess is cheap.
 """
 
 from __future__ import annotations
@@ -32,6 +35,8 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import StartupError
 from logmq.limits import MIB
 from logmq.runtime.background import Tasks
+from logmq.runtime.clock import monotonic
+from logmq.runtime.liveness import SILENCE_S, Wait, Watchdog
 from logmq.storage.cluster.services.etcd_advice import FULL
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, answered_within
 
@@ -52,14 +57,15 @@ _ANSWER_SIZE_MAX = 16 * MIB
 """Four times gRPC's default. One value has 1.5 MiB at most, unless etcd runs with another --max-request-bytes."""
 _CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", _ANSWER_SIZE_MAX),
-    ("grpc.keepalive_time_ms", 10_000),
-    ("grpc.keepalive_timeout_ms", 5_000),
+    ("grpc.use_local_subchannel_pool", 1),  # or a new channel would share the connection of the old one
     ("grpc.initial_reconnect_backoff_ms", 250),
     ("grpc.max_reconnect_backoff_ms", 500),  # two minutes by default: a restarted etcd would go unnoticed
     ("grpc.dns_min_time_between_resolutions_ms", 1000),  # 30 s by default, and a restarted pod has a new address
 ]
 _RETIRED_S = 15.0
 """How long a replaced channel stays open. Closing it would cancel its calls, of which a watch is the longest."""
+_SUSPECTED_S = 60.0
+"""For how long a node is probed after a timeout. It may have been left for another one, and get no more calls."""
 _TLS_ARGUMENTS = {"ca": "root_certificates", "cert": "certificate_chain", "key": "private_key"}
 _ADVICE = {
     "database space exceeded": FULL,
@@ -122,6 +128,7 @@ class EtcdNode:
 
     def __init__(self, endpoint: str, tls: Mapping[str, bytes]) -> None:
         """`tls` has the contents of `EtcdAddress.tls_files`."""
+        self.endpoint = endpoint
         self.tls = tls
         if not tls:
             self.channel = grpc.aio.insecure_channel(endpoint, options=_CHANNEL_OPTIONS)
@@ -167,6 +174,10 @@ class Nodes:
         self._token: str | None = None
         self._logging_in: asyncio.Task[None] | None = None
         self._retiring = Tasks()
+        self._watchdog = Watchdog(self._probe, lambda _: self._replace_all())
+        self._silences: dict[EtcdNode, Wait] = {}
+        """For each node that has not answered since a call timed out."""
+        self._watches: set[asyncio.Timeout] = set()
 
     async def ask(self, call: Callable[[EtcdNode], Awaitable[T]], number: int | None = None) -> T:
         """Make a call to the node of this number, or the one to use now. Raises: ServiceTimeout.
@@ -187,15 +198,65 @@ class Nodes:
     async def _ask_once(self, call: Callable[[EtcdNode], Awaitable[T]], number: int | None = None) -> T:
         """After most errors the next call goes to another node. Raises: ServiceTimeout."""
         number = self._asked if number is None else number
+        node = self._nodes[number]
         try:
-            return await call(self._nodes[number])
+            answer = await call(node)
         except grpc.aio.UsageError as error:  # a background task that outlives `close`
             raise ServiceTimeout("the connection to etcd is closed") from error
         except (EtcdError, grpc.RpcError, TimeoutError) as error:
+            if _is_timeout(error) and node is self._nodes[number]:
+                self._note_silence(node)
             if not _is_refusal(error):
                 self._leave(number)
                 self._reload_certificates(number)
             raise _as_outcome_unknown(error) from error
+        self._end_silence(node)
+        return answer
+
+    async def follow(self, watch: Callable[[EtcdNode], Awaitable[None]], duration_s: float) -> None:
+        """Run a watch for so long, or until the channels are replaced. Raises: ServiceTimeout."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(duration_s) as scope:
+                self._watches.add(scope)
+                try:
+                    await self.ask(watch)
+                finally:
+                    self._watches.remove(scope)
+
+    def _note_silence(self, node: EtcdNode) -> None:
+        """The probe is due at once, since a lease leaves no time to wait any longer."""
+        if node not in self._silences:
+            wait = Wait(node.endpoint, monotonic() - SILENCE_S, _SUSPECTED_S, lambda _: self._end_silence(node))
+            self._silences[node] = wait
+            self._watchdog.watch(wait)
+
+    def _end_silence(self, node: EtcdNode) -> None:
+        if (wait := self._silences.pop(node, None)) is not None:
+            self._watchdog.forget(wait)
+
+    async def _probe(self, endpoint: str) -> None:
+        node = EtcdNode(endpoint, self._nodes[self._address.endpoints.index(endpoint)].tls)
+        try:
+            await node.kv.get("/logmq/")
+        except (EtcdError, grpc.RpcError) as error:
+            if not _is_refusal(error):
+                raise
+        finally:
+            await node.channel.close()
+
+    def _replace_all(self) -> None:
+        for number, node in enumerate(self._nodes):
+            self._replace(number, node.tls)
+        for scope in self._watches:
+            if not scope.expired():
+                scope.reschedule(0)
+
+    def _replace(self, number: int, tls: Mapping[str, bytes]) -> None:
+        old = self._nodes[number]
+        self._nodes[number] = EtcdNode(old.endpoint, tls)
+        self._nodes[number].set_token(self._token)
+        self._end_silence(old)
+        self._retiring.start(_close_later(old))
 
     def _reload_certificates(self, number: int) -> None:
         """Give a node that has failed a new channel if the files have changed. A working connection needs none."""
@@ -206,12 +267,8 @@ class Nodes:
         old = self._nodes[number]
         if tls == old.tls or not all(tls.values()):
             return
-        endpoint = self._address.endpoints[number]
-        self._nodes[number] = EtcdNode(endpoint, tls)
-        self._nodes[number].set_token(self._token)
-        _log.info("loaded new certificates for etcd", extra={"endpoint": endpoint})
-
-        self._retiring.start(_close_later(old))
+        self._replace(number, tls)
+        _log.info("loaded new certificates for etcd", extra={"endpoint": old.endpoint})
 
     def _leave(self, number: int) -> None:
         if number == self._asked:  # else a concurrent call has done so
@@ -283,6 +340,7 @@ class Nodes:
 
     async def close(self) -> None:
         """Close the connections."""
+        await self._watchdog.close()
         await self._retiring.cancel()
         for node in self._nodes:
             await node.channel.close()
@@ -303,6 +361,13 @@ def _needs_login(error: BaseException | None, token: str | None) -> bool:
         return "user name is empty" in message or "permission denied" in message
     users_have_changed = "revision of auth store is old" in message
     return isinstance(error, EtcdUnauthenticatedError) or "auth token" in message or users_have_changed
+
+
+def _is_timeout(error: BaseException) -> bool:
+    cause = error.__cause__ if isinstance(error, EtcdError) else error
+    if isinstance(cause, grpc.aio.AioRpcError):
+        return cause.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+    return isinstance(error, TimeoutError)
 
 
 def _is_refusal(error: BaseException) -> bool:

@@ -79,5 +79,6 @@ def test_every_allowed_name_is_guarded() -> None:
     """The others fail loudly: imports, a function that each forked child calls, and names of other Python versions."""
     others = {"_protobuf", "_socket", "_clear", "_run_exitfuncs", "_thread_shutdown", "_shutdown_locks", "_tstate_lock"}
     others |= {"_create_worker_context", "_initializer"}
+    others |= {"_usock"}  # of pg8000, which the tests do not install
     others |= {"_ConnectionRecord__pool"}  # it is not spelled out; tests/integration/databases fails without it
     assert {name for names, _ in ALLOWED.values() for name in names} == {*OWNERS, *others}

@@ -18,7 +18,7 @@ from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import count
@@ -31,15 +31,17 @@ import msgspec
 from logmq.api import hooks, job_features
 from logmq.api.arguments.values import header_bytes
 from logmq.api.outbox_databases import is_conflict
+from logmq.api.outbox_liveness import Statement, StatementWatch
 from logmq.api.record import Record
 from logmq.api.sending.sender import REQUEST_OVERHEAD_SIZE, RequestTooLarge, Sender
 from logmq.api.session.handles import TopicHandle
 from logmq.api.topic import Buffer, Topic
-from logmq.client.errors import SendError, ServerError
+from logmq.client.errors import ClientClosed, SendError, ServerError
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import RequestError, UnknownTopic
 from logmq.records.job_headers import DEDUP_ID
 from logmq.runtime.clock import monotonic
+from logmq.runtime.liveness import LOOK_S
 from logmq.runtime.sources import random_below
 from logmq.wire.fencing import TokenRevoked, TokensRequest
 
@@ -85,6 +87,8 @@ _FLUSH_S = 15.0
 _FLUSH_CHECK_S = 0.002
 _BLOCKED_S = 5.0
 """A statement that takes longer is reported."""
+_ROW_LOCK_S = 10.0
+"""A write may wait this long for a locked row, before its silence suggests that a proxy has lost the connection."""
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 
@@ -199,6 +203,12 @@ class Table(Protocol):
 
     def disconnect(self) -> None:
         """Close the relay's connection. A later call connects again."""
+
+    def driver_connection(self) -> object:
+        """For any thread: the driver's object for the relay's connection, or None."""
+
+    def probe(self) -> None:
+        """For another thread: read the table on a new connection, and close that."""
 
 
 class RelayClient(Protocol):
@@ -325,7 +335,7 @@ class Relay(ABC):
         self._senders: dict[tuple[SessionThread, str], Sender] = {}
         """By topic. Each has got its fencing tokens before the current claim was made or renewed."""
         self._row_seen_s = -inf
-        self._statement_began_s = inf
+        self._statement: Statement | None = None
 
         self._stop = threading.Event()
         self._wake = threading.Event()
@@ -403,17 +413,29 @@ class Relay(ABC):
         return min(max(quiet_s * _POLL_SHARE, _POLL_MIN_S), _POLL_MAX_S)
 
     def _watch(self) -> None:
-        """Report each statement that hangs, since the database may wait for a lock without any limit."""
-        reported_s = None
-        while not self._stop.wait(_BLOCKED_S):
-            began_s = self._statement_began_s
-            if began_s != reported_s and monotonic() - began_s > _BLOCKED_S:
-                reported_s = began_s
+        """Look after each statement that hangs: its connection may be dead, or it may wait for a lock for ever."""
+        with closing(StatementWatch(self._table.driver_connection, self._table.probe)) as watch:
+            while not self._stop.wait(LOOK_S):
+                statement = self._statement
+                if statement is not None and monotonic() - statement.began_s > LOOK_S:
+                    with suppress(ClientClosed):
+                        self._log._runner().call(self._follow(statement, watch))
+
+    async def _follow(self, statement: Statement, watch: StatementWatch) -> None:
+        def is_running() -> bool:
+            return self._statement is statement and not self._stop.is_set()
+
+        def report() -> None:
+            if is_running():
                 problem = f"the outbox is not being relayed: its database has not answered for over {_BLOCKED_S:g} s"
                 _log.warning("%s; look for a transaction that has locked the table or its rows", problem)
 
+        asyncio.get_running_loop().call_later(statement.began_s + _BLOCKED_S - monotonic(), report)
+        await watch.follow(statement, is_running)
+
     def _execute(self, statement: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        self._statement_began_s = monotonic()
+        is_read = statement in (self._table.oldest, self._table.rows)
+        self._statement = Statement(monotonic(), 0 if is_read else _ROW_LOCK_S)
         try:
             for _ in range(_CONFLICT_RETRIES):
                 try:
@@ -424,7 +446,7 @@ class Relay(ABC):
                 sleep(_CONFLICT_PAUSE_S)
             return statement(*args, **kwargs)
         finally:
-            self._statement_began_s = inf
+            self._statement = None
 
     def relay_batch(self) -> bool:
         """Relay the oldest rows, unless another relay is doing that. Returns whether there were any."""

@@ -40,6 +40,9 @@ class RelayConnection(Protocol):
     def close(self) -> None:
         """Disconnect."""
 
+    def driver_connection(self) -> object:
+        """For any thread: the driver's object, or None."""
+
 
 def is_shared(engine: sa.Engine) -> bool:
     """Whether the engine's only connection may be the only way to its database."""
@@ -91,6 +94,7 @@ class _OwnConnection:
         self._dialect_name = engine.dialect.name
         self._pool: sa.Pool | None = None
         self._connection: sa.Connection | None = None
+        self._driver_connection: object = None
         self._connected_s = 0.0
         self._mode = _Mode.AUTOCOMMIT
         self._trusts_session = True
@@ -110,6 +114,9 @@ class _OwnConnection:
             connection.close()
         if pool is not None:
             pool.dispose()
+
+    def driver_connection(self) -> object:
+        return self._driver_connection
 
     def _write(self, connection: sa.Connection, statement: sa.Executable) -> int:
         if self._dialect_name == "sqlite":
@@ -158,6 +165,7 @@ class _OwnConnection:
             if self._dialect_name == "postgresql":
                 sa.event.listen(self._pool, "checkout", self._avoid_serializable, insert=True)
         connection = self._connection = sa.Connection(self._engine, self._pool.connect())
+        self._driver_connection = connection.connection.driver_connection
         self._connected_s = monotonic()
         connection.execution_options(stream_results=False, yield_per=0)
 
@@ -258,6 +266,9 @@ class _SharedConnection:
     def close(self) -> None:
         pass
 
+    def driver_connection(self) -> object:
+        return None
+
     def _is_in_use(self) -> bool:
         pool = self._engine.pool
         if not isinstance(pool, sa.StaticPool):  # then the pool makes the relay wait
@@ -288,6 +299,9 @@ class _OnOwnLoop:
         with self._runner, suppress(sa.exc.SQLAlchemyError):
             self._run(self._connection.close)
         self._runner = asyncio.Runner()
+
+    def driver_connection(self) -> object:
+        return self._connection.driver_connection()
 
     def _run(self, function: Callable[[], T]) -> T:
         from sqlalchemy.ext.asyncio import AsyncSession  # noqa: PLC0415 - it needs greenlet, which is optional

@@ -121,6 +121,15 @@ class OutboxTable:
         """Close the relay's connection."""
         self._connection.close()
 
+    def driver_connection(self) -> object:
+        """The driver's object for the relay's connection."""
+        return self._connection.driver_connection()
+
+    def probe(self) -> None:
+        """Read the table on a new connection."""
+        with closing(relay_connection(self._engine)) as connection:
+            connection.read(self._oldest, {"now_ms": 0, "count_max": 1})
+
     def _has_claim(self, ids: Sequence[int], claimed_until_ms: int) -> sa.ColumnElement[bool]:
         columns = self._table.c
         return sa.and_(columns.id.in_(ids), columns.claimed_until_ms == claimed_until_ms)

@@ -16,6 +16,7 @@ from uuid import uuid4
 import psycopg
 import pytest
 from tests.integration.broker import environment, run
+from tests.integration.cluster.tcp_proxy import TcpProxy
 from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6, ROOT
 from tests.support.ports import refusing_address
 from tests.support.postgresql import postgresql_server
@@ -207,3 +208,23 @@ def test_jobs_keep_the_connection_of_their_lifespan(database: dict[str, Any], tm
     flags = ["--processes", "1", "--lifespan", "prepared:lifespan"]
     with working([sys.executable, "-m", "logmq", "worker", "prepared:mq", *flags], tmp_path, database) as mq:
         assert results_of(mq, "read_prepared", [(), ()]) == [7, 7]
+
+
+@needs_postgresql
+def test_the_relay_replaces_a_pool_that_a_proxy_has_forgotten(database: dict[str, Any], tmp_path: Path) -> None:
+    enqueue = "from library.tasks import title_of; print(title_of.enqueue(1).result(timeout=60))"
+    with logmq.testing.Broker() as broker, TcpProxy(f"{database['HOST']}/.s.PGSQL.5432") as proxy:
+        direct = variables_for(PROJECT, DATABASE=json.dumps(database), LOGMQ_SERVER=broker.address)
+        check([sys.executable, "-m", "django", "migrate", "--run-syncdb"], tmp_path, direct)
+        with connected_to(database) as connection:
+            connection.execute("INSERT INTO library_book VALUES (1, 'book 1')")
+
+        host, port = proxy.address.split(":")
+        proxied = {"DATABASE": json.dumps(database | {"HOST": host, "PORT": port, "OPTIONS": {"pool": True}})}
+        with subprocess.Popen([sys.executable, *WORKER], cwd=tmp_path, env=environment(direct | proxied)) as worker:
+            try:
+                for _ in range(2):
+                    assert "book 1" in check([sys.executable, "-m", "django", "shell", "-c", enqueue], tmp_path, direct)
+                    proxy.forget()
+            finally:
+                worker.kill()

@@ -33,11 +33,27 @@ def borrowed(database: str) -> Iterator[bool]:
         yield loan is not None
 
 
+@contextmanager
+def outside_pool(database: str) -> Iterator[None]:
+    """Within this block, this thread has a new connection, even if the database has a pool."""
+    connection = connections.create_connection(database)
+    options = {name: value for name, value in connection.settings_dict["OPTIONS"].items() if name != "pool"}
+    connection.settings_dict = connection.settings_dict | {"OPTIONS": options}
+    connections[database] = connection
+    try:
+        yield
+    finally:
+        del connections[database]
+        connection.close()
+
+
 class RelayConnection:
     """The connection of the thread that uses this."""
 
     def __init__(self, database: str) -> None:
         self._database = database
+        self._wrapper: Any = None
+        """Django's connection of that thread, unless it is borrowed."""
         self._prepared: object = None
         """The driver's connection that has the settings."""
         self._close_at_s = inf
@@ -47,8 +63,9 @@ class RelayConnection:
     def reading(self) -> Iterator[None]:
         """A block with one query."""
         with borrowed(self._database) as is_borrowed:
+            self._wrapper = None if is_borrowed else connections[self._database]
             if not is_borrowed:
-                self._prepare(connections[self._database])
+                self._prepare(self._wrapper)
             yield
 
     @contextmanager
@@ -64,6 +81,18 @@ class RelayConnection:
                     yield
             else:
                 yield
+
+    def driver_connection(self) -> object:
+        """For any thread: the driver's object, or None."""
+        return getattr(self._wrapper, "connection", None)
+
+    def close(self) -> None:
+        """Disconnect. If the connection is broken, the idle ones in its pool probably are too."""
+        connection = connections[self._database]
+        is_broken = getattr(connection.connection, "broken", False)
+        connection.close()
+        if is_broken and hasattr(pool := getattr(connection, "pool", None), "drain"):  # since psycopg-pool 3.3
+            pool.drain()
 
     def _prepare(self, connection: Any) -> None:
         if monotonic() >= self._close_at_s and not connection.in_atomic_block:

@@ -18,7 +18,7 @@ from logmq.api.outbox_databases import mysql_delete_hint
 from logmq.api.task_queue.outboxes import NewRow
 from logmq.api.worker.databases import django
 from logmq.api.worker.databases.django import lending
-from logmq.django.outbox.connection import RelayConnection, borrowed
+from logmq.django.outbox.connection import RelayConnection, borrowed, outside_pool
 
 _APP = "logmq.django.outbox"
 _INSERT_COUNT_MAX = 100
@@ -140,7 +140,14 @@ class _RelayTable:
         return isinstance(error, Error) and connection.connection is not None and not connection.is_usable()
 
     def disconnect(self) -> None:
-        connections[self._database].close()
+        self._connection.close()
+
+    def driver_connection(self) -> object:
+        return self._connection.driver_connection()
+
+    def probe(self) -> None:
+        with outside_pool(self._database):
+            self._rows.exists()
 
     def _claimed(self, ids: Sequence[int], claimed_until_ms: int) -> Any:
         return self._rows.filter(id__in=ids, claimed_until_ms=claimed_until_ms)

@@ -65,6 +65,9 @@ spec:
           env:
             - name: LOGMQ_BACKUP_RESTORE
               value: "true"
+            # If another pod takes the backup over, this one refuses writes and is no longer ready.
+            - name: LOGMQ_BACKUP_FENCE
+              value: "true"
             - name: LOGMQ_PORT
               value: "8080"
             - name: POD_NAMESPACE

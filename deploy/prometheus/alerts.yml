@@ -61,10 +61,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left"
-          description: When it is full, writes fail until space is freed. Reads continue.
+          description: When it is full, new messages are refused until space is freed. Workers and consumers continue.
+
+      - alert: LogMQNoSpaceForMessages
+        expr: logmq_problems{kind="disk_space"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has little or no disk space left for new messages"
+          description: Workers and consumers continue with the reserve. Add space, reduce the retention, or add workers.
 
       - alert: LogMQDiskFullSoon
-        expr: predict_linear(logmq_disk_free_bytes[1h], 4 * 3600) < 0
+        expr: predict_linear(logmq_disk_free_bytes[1h], 4 * 3600) < 0 and logmq_disk_bytes > 0
         for: 15m
         labels: {severity: warning}
         annotations:

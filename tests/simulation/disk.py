@@ -262,8 +262,7 @@ class SimulatedDisk:
 
     def free_size(self) -> int:
         """The rest of `capacity`; a large number if there is no limit."""
-        used = sum(self.sizes().values())
-        return (1 << 50) if self.capacity is None else max(0, self.capacity - used)
+        return (1 << 50) if self.capacity is None else max(0, self.capacity - sum(self.sizes().values()))
 
     def disk_size(self) -> int:
         """`capacity`; a large number if there is no limit."""

@@ -37,7 +37,7 @@ from logmq.errors import (
 from logmq.model import QUEUES_TOPIC, SCHEDULES_TOPIC, SCHEMAS_TOPIC, STREAMS_TOPIC, TopicMetadata, TopicPartition
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import Clock
-from logmq.storage.engine import LogStore, Membership, Meta
+from logmq.storage.engine import LogStore, Membership, Meta, PendingWork
 from logmq.storage.refreshing import REFRESH_TIME_MAX_S, Refresher
 
 if TYPE_CHECKING:
@@ -172,10 +172,14 @@ class BrokerCore(TopicLogs):
         await self._end_hanging_transactions()
         if not self.alone or len(self.queue_registry) or QUEUES_TOPIC in self.topics.names():
             await self.queues.start()
+        self._own_store.reserve_space_for(self._pending_work)
         if not self.alone or STREAMS_TOPIC in self.topics.names():
             await self.streams.coordinators.start()  # streams expire even if nobody asks for them
         if (examining := self._examine_codecs()) is not None and self.alone:  # a cluster may not have leaders yet
             await examining
+
+    def _pending_work(self) -> PendingWork:
+        return self.queues.pending_work() if len(self.queue_registry) else PendingWork()
 
     def _examine_codecs(self) -> asyncio.Task[None] | None:
         """Start to decide on the codecs that earlier releases have stored, if there are any."""

@@ -15,7 +15,7 @@ from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_groups, listed_topics, needing_http
 from logmq.values.escaping import visible_line
-from logmq.wire.http.broker import SHOW_STATISTICS, StatisticsAnswer
+from logmq.wire.http.broker import DESCRIBE_BROKER, SHOW_STATISTICS, StatisticsAnswer
 from logmq.wire.http.groups import GroupLine
 from logmq.wire.http.topics import TopicLine
 
@@ -33,6 +33,7 @@ class Sample(NamedTuple):
     broker: StatisticsAnswer | None
     topics: Mapping[str, TopicLine]
     groups: Mapping[str, GroupLine]
+    problems: Sequence[str] = ()
 
 
 async def take_sample(link: HttpLink) -> Sample:
@@ -46,7 +47,9 @@ async def take_sample(link: HttpLink) -> Sample:
         broker = None
     at_s = time.monotonic()
     topics = {topic.name: topic for topic in await listed_topics(link)}
-    return Sample(at_s, broker, topics, {line.group: line for line in await listed_groups(link)})
+    groups = {line.group: line for line in await listed_groups(link)}
+    problems = () if broker is None else (await link.call(DESCRIBE_BROKER())).problems
+    return Sample(at_s, broker, topics, groups, problems)
 
 
 class BrokerRates(NamedTuple):
@@ -91,6 +94,7 @@ class SampleRates(NamedTuple):
     free_bytes: int
     topics: list[TopicRates]
     groups: list[GroupRates]
+    problems: Sequence[str] = ()
 
 
 def rates(before: Sample, now: Sample) -> SampleRates:
@@ -102,6 +106,7 @@ def rates(before: Sample, now: Sample) -> SampleRates:
         now.broker.disk_free_bytes if now.broker else -1,
         [_topic_rates(before.topics.get(topic.name, topic), topic, seconds) for topic in now.topics.values()],
         [_group_rates(before.groups.get(name, line), line, seconds) for name, line in now.groups.items()],
+        now.problems,
     )
 
 
@@ -208,12 +213,13 @@ def _whole(rate: float | None) -> int | None:
 
 
 def summary(rates: SampleRates) -> list[str]:
-    """The broker's rates, in two lines of less than 80 characters."""
+    """The broker's rates, in two lines of less than 80 characters, and then its problems."""
     broker = rates.broker
     if broker is None:
         return ["Broker-wide rates are hidden: they need the permission `describe cluster`."]
     disk = f"   disk free {_size(rates.free_bytes)}" if rates.free_bytes >= 0 else ""  # a cluster has none
-    return [_traffic(broker), f"connections {rates.connections:,}{disk}"]
+    problems = [f"problem: {visible_line(problem)}" for problem in rates.problems]
+    return [_traffic(broker), f"connections {rates.connections:,}{disk}", *problems]
 
 
 def _traffic(broker: BrokerRates) -> str:

@@ -101,6 +101,9 @@ class Config(Struct, frozen=True):
     )
     backup_restore: bool = _setting(False, kinds.SWITCH, "restore the backup at startup if data_dir is empty")
     backup_protect: bool = _setting(False, kinds.SWITCH, "refuse to take the backup over with a restored data_dir")
+    backup_fence: bool = _setting(
+        False, kinds.SWITCH, "refuse writes and fail the readiness check once another broker has taken the backup over"
+    )
     backup_interval_ms: int = _setting(SECOND, kinds.duration(10), "interval between uploads to the backup")
     backup_retention_ms: int = _setting(
         DAY, kinds.duration(0), "how far back in time the backup can be restored; older history is deleted"
@@ -281,6 +284,9 @@ class Config(Struct, frozen=True):
     )
     drain_timeout_ms: int = _setting(
         10 * SECOND, kinds.duration(0, "no wait"), "how long a shutdown waits for requests in progress"
+    )
+    disk_reserve: bool = _setting(
+        True, kinds.BOOLEAN, "whether messages must leave disk space for finishing jobs and committing offsets"
     )
     journal_file_size_bytes: int = _setting(64 * MIB, kinds.size(JOURNAL_FIRST_FILE_SIZE), "size of one journal file")
     checkpoint_interval_ms: int = _setting(

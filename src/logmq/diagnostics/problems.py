@@ -29,6 +29,7 @@ class ProblemKind(StrEnum):
     ACCESS = "access"
     TLS = "tls"
     BACKUP = "backup"
+    DISK_SPACE = "disk_space"
     CHECKPOINT = "checkpoint"
     RETENTION = "retention"
     COMPACTION = "compaction"

@@ -94,6 +94,8 @@ async def open_engine(
 
     if config.backup_restore and config.backup is None:
         raise InvalidConfig("--backup-restore needs --backup, the address of the backup")
+    if config.backup_fence and config.backup is None:
+        raise InvalidConfig("--backup-fence needs --backup, the address of the backup")
     if config.backup is not None:
         if directory is None:
             raise InvalidConfig("--backup is for a single broker: back up a cluster with logmq cluster backup")
@@ -123,6 +125,9 @@ async def _open_with_backup(
     if backup is None:
         return None
     engine = await local.LocalEngine.open(directory, config, address, stack, on_failure, clock)
+    if config.backup_fence:
+        backup.refuse_writes = engine.refuse_writes
+        stack.callback(engine.refuse_writes, None)  # the clients are gone by then, and a clean stop is recorded
     stack.push_async_callback(backup.close)
     await backup.start(engine.store.backup_source())
     engine.store.backup_statistics = backup.statistics

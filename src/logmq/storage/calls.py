@@ -17,12 +17,14 @@ _log = logger(__name__)
 class AppendCall:
     """One call of `Records.append`; `results` is complete once its commit is written."""
 
-    __slots__ = ("appends", "atomic", "results")
+    __slots__ = ("appends", "atomic", "refusals", "results")
 
     def __init__(self, appends: Sequence[Append], atomic: bool = False) -> None:
         self.appends = appends
         self.atomic = atomic
         self.results: list[AppendResult] = []
+        self.refusals: Sequence[LogMQError | None] | None = None
+        """For each append, the error that it gets instead of being stored, unless it repeats one that is."""
 
 
 class PendingCall(AppendCall):
@@ -34,6 +36,7 @@ class PendingCall(AppendCall):
         self.appends = appends
         self.atomic = atomic
         self.results = []
+        self.refusals = None
         self.size = size
         self._done = False
         self._callbacks: tuple[Callable[[Any], object], ...] = ()

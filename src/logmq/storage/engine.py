@@ -127,6 +127,8 @@ class Append(Struct):
     guard: Guard | None = None
     """Set if the append has a condition. It is checked after `producer`, and only by the broker's own store: such an
     append must never be forwarded. An atomic call with a guard has no other append."""
+    is_outcome: bool = False
+    """Set for the results, records and dead letters of jobs, which may use a full disk's reserve."""
 
 
 class Appended(NamedTuple):
@@ -221,6 +223,16 @@ def specs_of(topic: TopicMetadata, first: int = 0) -> list[LogSpec]:
         for index, log_id in enumerate(topic.log_ids)
         if index >= first
     ]
+
+
+class PendingWork(Struct, frozen=True):
+    """What unfinished jobs will store when they end."""
+
+    size: int = 0
+    job_sizes: Mapping[str, int] = {}
+    """By topic, the bytes that each new message adds to `size`."""
+    outcome_topics: frozenset[str] = frozenset()
+    """The topics in which workers store outcomes themselves."""
 
 
 class ActiveProducer(NamedTuple):
@@ -505,6 +517,10 @@ class LogStore(LedRecords, Inspectable, Protocol):
         """Let retention and compaction leave the records alone that `held_from` names. `trim` ignores it."""
         ...
 
+    def reserve_space_for(self, count_work: Callable[[], PendingWork]) -> None:
+        """From now on, refuse messages that would leave the disk without space for this work, and for offsets."""
+        ...
+
     def find_moved_keys_with(self, find: FindMovedKeys) -> None:
         """Let compaction ask `find` about a log's keys in other partitions, whenever it checks whether that is due."""
         ...
@@ -707,7 +723,7 @@ class Membership(Protocol):
 
     @property
     def outage(self) -> str | None:
-        """Which service of the cluster this broker cannot use at the moment, in words; None if all work."""
+        """Why this broker cannot serve at the moment, such as a service of its cluster being down; else None."""
         ...
 
     def on_change(self, callback: Callable[[], None]) -> None:

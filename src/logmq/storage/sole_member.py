@@ -12,11 +12,13 @@ _SECRET_SIZE = 32
 
 
 class SoleMember:
-    """The only broker. Nothing ever changes."""
+    """The only broker, which leads everything."""
 
     def __init__(self, host: str, port: int, node_id: int = 0) -> None:
         self._node = Node(node_id, host, port)
         self._secret = os.urandom(_SECRET_SIZE)
+        self.outage: str | None = None
+        """See `Membership.outage`."""
 
     @property
     def node(self) -> Node:
@@ -58,10 +60,6 @@ class SoleMember:
     def is_upgraded(self) -> bool:
         """See `Membership.is_upgraded`."""
         return True
-
-    @property
-    def outage(self) -> None:
-        """See `Membership.outage`."""
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """See `Membership.on_change`. The callback is never called."""

@@ -67,6 +67,9 @@ class StoreStatistics(Struct, frozen=True):
     """None for a store on local files."""
     backup: BackupStatistics | None = None
     """None without a continuous backup."""
+    disk_reserve_size: int = 0
+    disk_room_size: int = -1
+    """What new messages can use before they are refused."""
 
 
 class RecoveryStatistics(Struct, frozen=True):

@@ -16,7 +16,7 @@ class Status(StrEnum):
     FAILED = "failed"
     """A sync failed: nothing is acknowledged any more, and the process is about to exit."""
     UNAVAILABLE = "unavailable"
-    """The broker cannot reach etcd or the object store of its cluster, and is waiting for it."""
+    """The broker is waiting for etcd or the object store of its cluster, or has been replaced (`backup_fence`)."""
 
 
 class BackupStatistics(Struct, frozen=True):

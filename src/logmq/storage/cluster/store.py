@@ -391,6 +391,9 @@ class ClusterStore:
         """See `LogStore.hold_back`."""
         self.maintenance.held_from = held_from
 
+    def reserve_space_for(self, count_work: object) -> None:
+        """See `LogStore.reserve_space_for`. An object store does not tell how much space it has left."""
+
     def find_moved_keys_with(self, find: FindMovedKeys) -> None:
         """See `LogStore.find_moved_keys_with`."""
         self.compaction.find_moved_keys = find

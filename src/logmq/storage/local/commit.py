@@ -25,9 +25,9 @@ from typing import TypeAlias
 from msgspec import Struct
 
 from logmq.diagnostics.metrics import StorageMetrics
-from logmq.errors import LogMQError, RetriableError, Unavailable, UnknownPartition
+from logmq.errors import LogMQError, OutOfOrderSequence, RetriableError, Unavailable, UnknownPartition
 from logmq.limits import INLINE_SIZE_MAX, SPAN_SIZE_MIN
-from logmq.model import Format, Octets, TopicPartition
+from logmq.model import INTERNAL_TOPICS, Format, Octets, TopicPartition
 from logmq.records.checksum import crc32c
 from logmq.runtime.clock import Clock, monotonic
 from logmq.storage.calls import AppendCall
@@ -39,6 +39,7 @@ from logmq.storage.local.files import File
 from logmq.storage.local.journal import TOGETHER, Journal, PartKind, encode_part
 from logmq.storage.local.log import PartitionLog, PlacedAppends
 from logmq.storage.local.refusal import refusal_of
+from logmq.storage.local.reserve import SegmentLimits
 from logmq.storage.local.tail import LogEnd
 from logmq.storage.producers import Before
 from logmq.storage.transactions import LogTransactions
@@ -62,6 +63,8 @@ class _LogAppends(Struct):
     """Whether some were sent by idempotent producers."""
     guarded: bool = False
     """Whether some have guards, or the log is watched for those of later commits."""
+    refusals: dict[int, LogMQError] = {}
+    """See `AppendCall.refusals`; by their numbers in `appends`."""
     left_out: list[_Place] = []
     """The places of batches that were stored before, or are refused."""
 
@@ -99,6 +102,7 @@ class Commits:
         self.metrics = StorageMetrics()
         self.leader_epoch = 0
         """The epoch with which batches are marked."""
+        self.segment_limits = SegmentLimits()
         self._checkpointer = checkpointer
         self._clock = clock
         self._executor = executor
@@ -150,11 +154,15 @@ class Commits:
         # The journal names the offsets and positions, so they are assigned before anything is written.
         placed: list[_Stored] = []
         for group in groups:
-            if group.idempotent or group.guarded:
+            if group.idempotent or group.guarded or group.refusals:
                 self._leave_out_unwanted(group, timestamp_ms)
                 if not group.appends:
                     continue
+            is_table = group.log.spec.partition.topic in INTERNAL_TOPICS
+            segment_size_max = self.segment_limits.table_size if is_table else self.segment_limits.topic_size
             try:
+                if group.log.tail.end.position > segment_size_max:
+                    group.log.roll()
                 place = group.log.place(group.appends, group.size, timestamp_ms, self.leader_epoch)
             except OSError as error:
                 self._restore_producers(group.log)
@@ -194,6 +202,8 @@ class Commits:
                 group = groups.get(log)
                 if group is None:
                     group = groups[log] = _LogAppends(log, guarded=log.spec.log_id in self._guards.watched)
+                if call.refusals is not None and (refusal := call.refusals[index]) is not None:
+                    group.refusals[len(group.appends)] = refusal
                 group.appends.append(append)
                 group.places.append((append, results, index))
                 group.size += len(append.data)
@@ -205,17 +215,19 @@ class Commits:
         return groups.values(), size
 
     def _leave_out_unwanted(self, group: _LogAppends, timestamp_ms: int) -> None:
-        """Leave out batches that were sent before or out of order, or fail their guards, and set their results."""
+        """Leave out batches that are repeated, out of order or refused, or fail their guards, and set their results."""
         log = group.log
         places = group.places
         group.appends = []
         group.places = []
         offset = log.tail.end.offset
-        for append, results, index in places:
+        for number, (append, results, index) in enumerate(places):
             batch = append.producer
             known = None if batch is None else log.producers.check(batch)
             if known is None and append.guard is not None:
                 known = self._guards.refusal(append.guard, log.spec.log_id, offset)
+            if number in group.refusals and (known is None or isinstance(known, OutOfOrderSequence)):
+                known = group.refusals[number]  # a batch is out of order if the one before it was refused too
             if known is not None:
                 results[index] = known
                 group.left_out.append((append, results, index))

@@ -20,6 +20,8 @@ from logmq.storage.local.meta import SqliteMeta, finish_drops
 from logmq.storage.local.names import COMPACTED, DATE, META, RESTORING, parse_segment, stored_partition
 from logmq.storage.local.recovery.findings import found_facts, recovery_summary, report_loss, report_recovery
 from logmq.storage.local.refusal import NameCollides
+from logmq.storage.local.reserve import BASE_SIZE_MAX
+from logmq.storage.local.reserve_file import release
 from logmq.storage.local.store import LocalStore
 from logmq.storage.sole_member import SoleMember
 
@@ -59,6 +61,7 @@ class LocalEngine:
                 f"a restore into {config.data_dir} was interrupted: run the same `logmq restore` again, or start the"
                 " broker with --backup and --backup-restore"
             )
+        release(directory, BASE_SIZE_MAX, allows_less=True)  # for recovery; the broker takes back what is left
         is_known = (config.data_dir / META).exists()
         meta = SqliteMeta(config.data_dir, config, clock, on_failure)
         stack.push_async_callback(meta.close)
@@ -92,6 +95,12 @@ class LocalEngine:
     def is_drained(self) -> bool:
         """See `Engine.is_drained`. A single broker cannot be drained."""
         return False
+
+    def refuse_writes(self, reason: str | None) -> None:
+        """Refuse all changes and fail the readiness check with this reason; with None, stop doing so."""
+        self.store.refusal = reason
+        self.meta.refusal = reason
+        self.membership.outage = reason
 
     async def leave(self) -> None:
         """See `Engine.leave`. There is no other broker to hand over to."""

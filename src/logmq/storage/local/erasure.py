@@ -52,6 +52,10 @@ class ErasureHost(Protocol):
         """See `Maintenance.report_problem`."""
         ...
 
+    def is_space_low(self) -> bool:
+        """See `LocalMaintenance.is_space_low`."""
+        ...
+
     async def run_job(self, function: Callable[[], T], /) -> T:
         """Run `function` on the commit thread. Raises: what it raises, Unavailable."""
         ...
@@ -200,7 +204,8 @@ class LocalErasure:
         except Unavailable:
             raise
         except (LogMQError, OSError) as error:
-            self._retry_s[log] = self._clock.monotonic() + _RETRY_S
+            pause_s = 0 if self._maintenance.is_space_low() else _RETRY_S  # other cuts may free the space for it
+            self._retry_s[log] = self._clock.monotonic() + pause_s
             reason = {"partition": str(log.spec.partition), "reason": str(error)}
             _log.warning("cannot erase deleted records from a segment; will retry", extra=reason)
             message = f"cannot erase deleted records of {log.spec.partition}: {error}"
@@ -212,6 +217,7 @@ class LocalErasure:
     async def _close_segment(self, log: PartitionLog) -> bool:
         """Close the segment in which a log starts; returns False if its copy is large and can wait."""
         may_wait = self._clock.monotonic() < self._trimmed[log] + LARGE_COPY_DELAY_S
+        may_wait = may_wait and not self._maintenance.is_space_low()
 
         def close() -> bool:
             if self._logs.get(log.spec.partition) is not log:

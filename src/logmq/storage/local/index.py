@@ -209,6 +209,10 @@ class Index:
             return hint + 1
         return self._bisect(offset, 0)
 
+    def find_position(self, position: int) -> int:
+        """The number of the first entry beyond this byte of the segment."""
+        return self._bisect(position, 1)
+
     def find_timestamp(self, timestamp_ms: int) -> int:
         """The number of the first entry that was committed at or after `timestamp_ms`."""
         return self._bisect(timestamp_ms - 1, 2)

@@ -30,6 +30,7 @@ from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.meta import SqliteMeta, delete_logs
 from logmq.storage.local.recovery.recovery import Recovered
 from logmq.storage.local.refusal import NO_SPACE
+from logmq.storage.local.reserve import Reserve
 from logmq.storage.local.retention import Retention
 from logmq.storage.moved_keys import FindMovedKeys, find_none
 
@@ -105,6 +106,16 @@ class LocalMaintenance:
         """Where drops are marked; None if nobody asked for them to be finished."""
         self.staging: Staging | None = None
         """Set by a continuous backup, which uploads rewritten files before they replace the old ones."""
+        self.reserve: Reserve | None = None
+        """Set once a broker serves the store."""
+
+    def is_space_low(self) -> bool:
+        """Whether the disk is almost full, so that nothing which frees space should be put off."""
+        return self.reserve is not None and self.reserve.is_low
+
+    def is_copying(self) -> bool:
+        """Whether a segment is being compacted or cut."""
+        return self._compaction is not None and self._compaction.is_copying
 
     def held_from(self, partition: TopicPartition, /) -> int | None:
         """The offset from which retention and compaction must keep the records; None if they need not keep any."""
@@ -114,6 +125,8 @@ class LocalMaintenance:
         """See `LogStore.maintain`."""
         if self._stopped:
             return
+        if self.reserve is not None:
+            self.reserve.check()
         now = self._clock.monotonic()
         if change_ms := self._date_changes.take():
             await self._follow_date(change_ms)
@@ -257,7 +270,10 @@ class LocalMaintenance:
             return
         number = journal.next_number
         size = self._config.journal_file_size_bytes
-        if self._files.free_size() < 2 * size:
+        room = self._files.free_size()
+        if self.reserve is not None:
+            room = min(room, self.reserve.room)
+        if room < 2 * size:
             return  # what is left is for messages: the file in use can be restarted after a checkpoint
         create = partial(create_journal_file, is_temporary=self._config.sync.is_temporary)
         try:

@@ -13,6 +13,7 @@ import sqlite3
 from base64 import urlsafe_b64encode
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -107,6 +108,8 @@ class SqliteMeta:
         self._clock = clock
         self._on_failure = on_failure
         self._failure: SyncFailed | None = None
+        self.refusal: str | None = None
+        """While this is set, it is the reason why nothing is changed."""
         self.unfinished_drops: set[str] = set()
         """Topics that stay marked, as something of them could not be removed. The store tries it again."""
         self._freezing = asyncio.Lock()
@@ -161,6 +164,8 @@ class SqliteMeta:
     def _transaction(self, function: Callable[[], T], loop: asyncio.AbstractEventLoop, grows: bool) -> T:
         if self._failure is not None:
             raise Unavailable(f"the broker no longer accepts changes: {self._failure}")
+        if (refusal := self.refusal) is not None:
+            function = partial(self._read_only, function, refusal)
         try:
             return self._file.change(function, grows=grows)
         except SyncFailed as error:
@@ -171,6 +176,14 @@ class SqliteMeta:
             raise meta_refusal_of(error) from error
         except sqlite3.DatabaseError as error:
             raise UnreadableDirectory(f"{META} cannot be read: {error}") from error
+
+    def _read_only(self, function: Callable[[], T], refusal: str) -> T:
+        """Run `function`, and have its transaction rolled back if it has changed anything."""
+        change_count = self._database.total_changes
+        result = function()
+        if self._database.total_changes != change_count:
+            raise RetriableError(refusal)
+        return result
 
     async def topics(self) -> list[TopicMetadata]:
         """See `Meta.topics`."""

@@ -5,7 +5,7 @@
     orders@3+00000000001073741824.log       partition 3, the segment that begins at this offset
     orders@3+00000000001073741824.index     its index
     orders@3+00000000001073750000.torn      doubtful bytes from this offset on, set aside at a start
-    journal.1  journal.2  checkpoint  date  not topics: their names do not end in .log or .index
+    journal.1  checkpoint  date  reserve    not topics: their names do not end in .log or .index
     compacted  compaction  compaction.records  compaction.boundaries  backup  restoring  seal  unconfirmed  the same
 
 `@`, `+` and `~` cannot occur in a topic name, so no two logs share a file name. The file of a topic's first segment
@@ -32,6 +32,7 @@ COMPACTION_RECORDS = "compaction.records"
 COMPACTION_BOUNDARIES = "compaction.boundaries"
 DATE = "date"
 META = "meta.sqlite"
+RESERVE = "reserve"
 RESTORING = "restoring"
 SEAL = "seal"
 UNCONFIRMED = "unconfirmed"

@@ -4,6 +4,9 @@ A segment is too old when its newest record is. So that this is soon after the o
 segment when the last one has a certain age. A full one is closed by the next append (`PartitionLog.place`), or here
 if the log is compacted.
 
+A segment from before `retention.bytes` was lowered can be far too large. Then the log's start moves into it, and
+erasure frees the space.
+
 All logs are checked from time to time. Those that would exceed their retention by much until then are checked more
 often: they keep records for seconds only, or have received more than they may keep.
 """
@@ -20,6 +23,7 @@ from typing import Protocol, TypeVar
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import UnknownTopic
+from logmq.limits import RETAINED_SEGMENT_SIZE_MIN, RETAINED_SEGMENTS
 from logmq.model import Format, TopicPartition
 from logmq.runtime.clock import DATE_CHANGE_MIN_MS, Clock, moved_date
 from logmq.storage.engine import unheld_end
@@ -241,7 +245,7 @@ class Retention:
 def first_kept_offset(log: PartitionLog, now_ms: int) -> int:
     """The log's start offset after all expired segments are deleted; unchanged if none has expired.
 
-    The last segment always stays, whatever its size. Raises: IndexDamaged, OSError.
+    It lies inside a segment only if the log would otherwise remain far too large. Raises: IndexDamaged, OSError.
     """
     settings = log.spec.settings
     if not settings.has_retention:  # the event loop may have changed them since the caller looked
@@ -259,6 +263,10 @@ def first_kept_offset(log: PartitionLog, now_ms: int) -> int:
             break
         excess -= size
 
+    if excess > max((settings.retention_bytes or 0) // RETAINED_SEGMENTS, RETAINED_SEGMENT_SIZE_MIN):
+        boundary = first_kept.boundary(first_kept.index.find_position(excess))
+        if boundary.position:
+            return max(boundary.offset, log.log_start_offset)
     if first_kept is log.segments[0]:
         return log.log_start_offset  # records that are missing before the first segment stay reported
     return max(first_kept.base_offset, log.log_start_offset)

@@ -36,6 +36,7 @@ from logmq.storage.engine import (
     HeldFrom,
     Led,
     LogSpec,
+    PendingWork,
     PlannedRead,
     ProducerBatch,
     Switched,
@@ -54,6 +55,7 @@ from logmq.storage.local.recent import RecentCommits
 from logmq.storage.local.recovery.inventory import RecoveryReport
 from logmq.storage.local.recovery.recovery import Recovered, recover
 from logmq.storage.local.refusal import refusal_of
+from logmq.storage.local.reserve import Reserve
 from logmq.storage.moved_keys import FindMovedKeys
 from logmq.storage.read_checks import wrong_read
 from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
@@ -112,6 +114,8 @@ class LocalStore:
         self._clock = clock
         self._failure: LogMQError | None = None
         self._closed = False
+        self.refusal: str | None = None
+        """While this is set, it is the reason why nothing is appended or trimmed."""
         self.backup_statistics: Callable[[], BackupStatistics | None] = lambda: None
         """Set by the continuous backup, if there is one."""
         self._committer = Committer(self._commits, config.sync, self)
@@ -169,9 +173,13 @@ class LocalStore:
         call = PendingCall(appends, size, atomic=atomic)
         if self._failure is not None or self._closed:
             call.complete([self._failure or Unavailable("the broker is stopping")] * len(appends))
+        elif self.refusal is not None:
+            call.complete([RetriableError(self.refusal)] * len(appends))
         elif self._waiting_bytes >= 2 * self._config.append_queue_size_bytes:
             call.complete([Throttled(_QUEUE_IS_FULL)] * len(appends))
         else:
+            if (reserve := self._maintenance.reserve) is not None:
+                call.refusals = reserve.refusals(appends, size, self._waiting_bytes)
             self._waiting_bytes += size
             self._waiting_calls += 1
             self._committer.submit(call, at_once=at_once)
@@ -366,6 +374,7 @@ class LocalStore:
 
     def store_statistics(self) -> StoreStatistics:
         """See `LogStore.store_statistics`."""
+        reserve = self._maintenance.reserve
         return StoreStatistics(
             waiting_bytes=self._waiting_bytes,
             waiting_calls=self._waiting_calls,
@@ -376,6 +385,8 @@ class LocalStore:
             disk_free_size=self._files.free_size(),
             disk_size=self._files.disk_size(),
             backup=self.backup_statistics(),
+            disk_reserve_size=0 if reserve is None else reserve.size,
+            disk_room_size=-1 if reserve is None else max(0, reserve.room),
         )
 
     @property
@@ -411,6 +422,22 @@ class LocalStore:
     def hold_back(self, held_from: HeldFrom) -> None:
         """See `LogStore.hold_back`."""
         self._maintenance.held_by_queues = held_from
+
+    def reserve_space_for(self, count_work: Callable[[], PendingWork]) -> None:
+        """See `LogStore.reserve_space_for`."""
+        if not self._files.disk_size():
+            return  # the file system does not tell
+        reserve = Reserve(
+            self._files,
+            self._logs,
+            self.metrics.problems,
+            count_work,
+            self._maintenance.is_copying,
+            is_enabled=self._config.disk_reserve,
+        )
+        reserve.check()
+        self._maintenance.reserve = reserve
+        self._commits.segment_limits = reserve.segment_limits
 
     def find_moved_keys_with(self, find: FindMovedKeys) -> None:
         """See `LogStore.find_moved_keys_with`."""
@@ -535,6 +562,8 @@ class LocalStore:
     async def trim(self, partition: TopicPartition, offset: int) -> int:
         """See `Records.trim`."""
         await self._gate.wait_until_open(partition.topic)
+        if self.refusal is not None:
+            raise RetriableError(self.refusal)
         log = self._find(partition)
         await self._maintenance.trim(log, min(offset, log.committed.offset))
         return log.log_start_offset

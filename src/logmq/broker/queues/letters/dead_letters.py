@@ -300,9 +300,8 @@ class DeadLetters:
             producer=(move.producer_id, move.epoch, 0),
         )
         partition = TopicPartition(move.destination.topic, move.destination.partition)
-        append = Append(
-            partition, data, (0,), (0,), count, now_ms, ProducerBatch(move.producer_id, move.epoch, 0, count)
-        )
+        producer = ProducerBatch(move.producer_id, move.epoch, 0, count)
+        append = Append(partition, data, (0,), (0,), count, now_ms, producer, is_outcome=True)
         (place,) = all_stored(await self._logs.records.append([append]))
         failed = self._state.partitions[move.partition].failed
         attempts = [failed[offset].attempts for offset in move.offsets]

@@ -5,6 +5,7 @@ workers.py         the operations of workers
 search.py          searches the jobs of several queues, and retries or cancels those that match
 failures.py        the failures and the activity of several queues
 job_watcher.py     the jobs that one client waits for
+pending_work.py    the disk space that unfinished jobs will need
 preconditions.py   what an operation checks first
 ack_checks.py      checks the arguments of acknowledgements
 """

@@ -22,6 +22,7 @@ from logmq.broker.queues.lookup.parents import parents_of, report_parents
 from logmq.broker.queues.messages.arrivals import TopicEnds
 from logmq.broker.queues.messages.reading import JobReader
 from logmq.broker.queues.operations.failures import FailureReports
+from logmq.broker.queues.operations.pending_work import pending_work
 from logmq.broker.queues.operations.preconditions import Preconditions
 from logmq.broker.queues.operations.search import JobSearch
 from logmq.broker.queues.operations.workers import WAIT_SLICE_MS, WorkerOperations
@@ -39,7 +40,7 @@ from logmq.errors import InvalidJobRequest, LogMQError, UnknownGroup, UnknownJob
 from logmq.limits import GROUP_PARTITION_COUNT, JOBS_LISTED_MAX
 from logmq.model import QUEUES_TOPIC, TopicMetadata, TopicPartition
 from logmq.runtime.turns import in_turns, uninterrupted
-from logmq.storage.engine import LogStore
+from logmq.storage.engine import LogStore, PendingWork
 from logmq.wire.jobs import (
     NOT_READY,
     NOT_RUNNING,
@@ -164,6 +165,10 @@ class Queues:
     async def _copy_settings(self, group: str) -> None:
         for coordinator in self.coordinators.all().values():
             await coordinator.copy_settings(group)
+
+    def pending_work(self) -> PendingWork:
+        """What the unfinished jobs of this broker's queues will store."""
+        return pending_work(served for coordinator in self.coordinators.all().values() for served in coordinator)
 
     def settings_of(self, group: str, topic: str = "") -> QueueSettings:
         """The settings in force for a group or one of its queues: the same object until something changes."""

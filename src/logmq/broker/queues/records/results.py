@@ -295,7 +295,8 @@ class Results:
     async def _append_batch(self, messages: list[BatchRecord]) -> int:
         """Returns the offset of the first message."""
         time_ms = max([message.timestamp_ms for message in messages])
-        append = Append(TopicPartition(self._name, 0), encode(messages), (0,), (0,), len(messages), time_ms)
+        partition = TopicPartition(self._name, 0)
+        append = Append(partition, encode(messages), (0,), (0,), len(messages), time_ms, is_outcome=True)
         return all_stored(await self._logs.records.append([append]))[0].first_offset
 
     # -- keeping -----------------------------------------------------------------------------------------------------
@@ -598,4 +599,4 @@ def _append_of(partition: TopicPartition, ends: list[StoredEnd]) -> Append:
         base_timestamp_ms=first_ms,
         max_timestamp_ms=max(times_ms),
     )
-    return Append(partition, data, (0,), (0,), count, max(times_ms))
+    return Append(partition, data, (0,), (0,), count, max(times_ms), is_outcome=True)

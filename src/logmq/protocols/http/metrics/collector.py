@@ -118,6 +118,8 @@ class BrokerCollector:
         yield _gauge("logmq_open_files", held.open_file_count)
         yield _gauge("logmq_disk_free_bytes", held.disk_free_size)
         yield _gauge("logmq_disk_bytes", held.disk_size)
+        yield _gauge("logmq_disk_reserve_bytes", held.disk_reserve_size)
+        yield _gauge("logmq_disk_available_bytes", held.disk_room_size)
 
     def _backup(self) -> Iterator[Metric]:
         backup = self._broker.store.store_statistics().backup

@@ -94,6 +94,8 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_journal_files": Family("gauge", "Files of the journal"),
     "logmq_journal_bytes": Family("gauge", "Size of the journal's files, which are allocated ahead"),
     "logmq_open_files": Family("gauge", "Log and index files that are open"),
+    "logmq_disk_reserve_bytes": Family("gauge", "Bytes that are reserved for finishing jobs and committing offsets"),
+    "logmq_disk_available_bytes": Family("gauge", "Bytes that new messages can use before they are refused"),
     "logmq_disk_free_bytes": Family("gauge", "Bytes that can still be written to the data directory's file system"),
     "logmq_disk_bytes": Family("gauge", "Size of the data directory's file system"),
     # The continuous backup

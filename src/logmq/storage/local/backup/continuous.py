@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from math import inf
 
@@ -42,12 +42,15 @@ _REJOIN_S = 60.0
 """After a refusal. A broker that took the backup over has written its first point by then, or it has given up."""
 _IDLE_CHECK_INTERVAL_S = 60.0
 """How often a broker with nothing to upload checks that the backup is still there, and still its own."""
+_FENCING_CHECK_INTERVAL_S = 5.0
+"""The same with `backup_fence`, since what a replaced broker acknowledges before it notices is lost."""
 _LATE_S = 10.0
 """The lag, beyond the interval, from which the state is `behind`."""
 _LAST_TIDYING_S = 5.0
 """How long a stop waits for tidying, without which a broker that always stops soon would never finish any."""
 _WARNING_INTERVAL_S = 60.0
 _PROGRESS_INTERVAL_S = 5.0
+_FENCED = "this broker refuses writes, because its backup is no longer its own (backup_fence); use its replacement"
 _PROTECTED = (
     "this data directory was restored, and backup_protect keeps it from taking the backup over. For a rehearsal, leave"
     " out --backup. If the original broker is gone for good, start once without backup_protect"
@@ -76,6 +79,8 @@ class ContinuousBackup:
         self._stopping = asyncio.Event()
         self._has_tried = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
+        self.refuse_writes: Callable[[str | None], None] = lambda _: None
+        """Called with a reason when the backup is refused, and with None only once it has worked again."""
 
     @classmethod
     async def prepare(cls, directory: Directory, config: Config, clock: Clock) -> ContinuousBackup:
@@ -211,6 +216,7 @@ class ContinuousBackup:
         except (LogMQError, OSError) as error:
             self._report("failing", error)
             return
+        self.refuse_writes(None)
         self._covered = writer.covered
         self._point_ms = None if writer.point is None else writer.point.time_ms
         self._has_tried.set()
@@ -223,7 +229,8 @@ class ContinuousBackup:
             self._source.problems.clear(ProblemKind.BACKUP)
 
     def _postpone_check(self) -> None:
-        self._check_due_s = self._clock.monotonic() + _IDLE_CHECK_INTERVAL_S
+        interval_s = _FENCING_CHECK_INTERVAL_S if self._config.backup_fence else _IDLE_CHECK_INTERVAL_S
+        self._check_due_s = self._clock.monotonic() + interval_s
 
     async def _pause(self, seconds: float) -> bool:
         """Wait, but not once the broker is stopping. Returns whether it is."""
@@ -234,6 +241,10 @@ class ContinuousBackup:
     def _report(self, state: str, error: Exception) -> None:
         is_news = state == "refused" and self._state != state
         self._state, self._error = state, str(error) or repr(error)
+        if state == "refused":
+            self.refuse_writes(_FENCED)
+            if is_news and self._config.backup_fence:
+                _log.error(_FENCED)
         if self._source is not None:
             self._source.problems.report(ProblemKind.BACKUP, f"the backup is not working: {self._error}")
         self._has_tried.set()

@@ -33,6 +33,7 @@ from logmq.storage.local.compaction.sealed import part_of, read_segment
 from logmq.storage.local.files import File, Files, SyncFailed
 from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.opened import OpenFiles
+from logmq.storage.local.reserve_file import release
 from logmq.storage.local.segment import Segment
 from logmq.storage.moved_keys import NONE_MOVED, MovedKeys
 
@@ -167,8 +168,11 @@ def rewrite(files: Files, opened: OpenFiles, work: Round, outdated: Outdated, pa
 
 
 def check_free_space(files: Files, size: int) -> None:
-    """Raise OSError unless the disk has space for a new segment of this size, and as much again for new records."""
-    if files.free_size() < 2 * size:
+    """Raise OSError unless the disk has space for a new segment of this size, and as much again for new records.
+
+    The reserve counts, since the new segment replaces a larger one.
+    """
+    if not release(files, 2 * size):
         raise OSError(errno.ENOSPC, "not enough free disk space: rewriting a segment needs twice its size")
 
 

@@ -102,6 +102,11 @@ class LocalCompaction:
         self.task: asyncio.Task[None] | None = None
         """What is in progress."""
 
+    @property
+    def is_copying(self) -> bool:
+        """Whether the work files are in use."""
+        return self._work_files.locked()
+
     def begin(self) -> None:
         """Compact the logs that are due, in the background."""
         if self.task is None and not self._pace.is_stopped:

@@ -15,6 +15,7 @@ from typing import Any
 from unittest.mock import patch
 
 from msgspec.structs import replace
+from tests.simulation.cluster.database import Database, DatabaseLink
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.network import Network
@@ -23,12 +24,14 @@ from tests.support.brokers import store_on
 
 from logmq.broker.broker import BrokerCore
 from logmq.config import Config, SyncMode
+from logmq.config.kinds import is_postgresql
 from logmq.errors import LogMQError
 from logmq.security.security import Security
-from logmq.server.engines import maintain
+from logmq.server.engines import maintain, unless_stopped
 from logmq.server.peering import make_peering
 from logmq.server.reception import Reception
 from logmq.storage.cluster import engine as cluster_engine
+from logmq.storage.cluster.continuity import Witness
 from logmq.storage.engine import Engine
 from logmq.storage.local.continuity import Continuity
 from logmq.storage.local.engine import LocalEngine
@@ -230,10 +233,22 @@ class _DiskHost(Host):
 
 
 class _ClusterHost(Host):
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._witness = Witness()
+
+    async def _after_exit(self) -> None:
+        was_stopped = self._stopping.is_set() and not self._is_evicted
+        if was_stopped or self._death.done():  # otherwise a real broker rejoins in the same process
+            self._witness = Witness()
+
     async def _open_engine(self, stack: AsyncExitStack) -> Engine | None:
         with suppress(LogMQError):
             address = self.name, PORT
-            return await cluster_engine.ClusterEngine.open(self._config, address, stack, self._on_lost, salvages=True)
+            opening = cluster_engine.ClusterEngine.open(
+                self._config, address, stack, self._on_lost, salvages=True, witness=self._witness
+            )
+            return await (unless_stopped(opening, self._stopping) if self._config.is_on_postgresql else opening)
 
     def _on_lost(self, _error: BaseException) -> None:
         if current_party() is self.party:
@@ -252,10 +267,11 @@ class _Etcd(Link):
 
 
 class Services:
-    """The etcd and the object store of a cluster."""
+    """The etcd or the database of a cluster, and its object store."""
 
     def __init__(self, random: Random) -> None:
         self.world = World()
+        self.database = Database(self.world)
         self.faults = Faults(delay_max_s=0.002)
         self._random = random
 
@@ -263,13 +279,15 @@ class Services:
     def in_use(self) -> Iterator[None]:
         """Within this block, an engine that connects to its services gets these."""
 
-        async def connect_to_etcd(_url: str) -> _Etcd:
+        async def connect_to_keys(url: str) -> Link:
+            if is_postgresql(url):
+                return DatabaseLink(self.database, self._random, self.faults, url)
             return _Etcd(self.world, self._random, self.faults)
 
-        async def connect_to_store(_keys: _Etcd, _url: str) -> LinkObjects:
-            return LinkObjects(Link(self.world, self._random, self.faults))
+        async def connect_to_store(keys: Link, url: str | None) -> LinkObjects:
+            return LinkObjects(keys if url is None else Link(self.world, self._random, self.faults))
 
-        with patch.multiple(cluster_engine, connect_keys=connect_to_etcd, connect_objects=connect_to_store):
+        with patch.multiple(cluster_engine, connect_keys=connect_to_keys, connect_objects=connect_to_store):
             yield
 
 
@@ -278,5 +296,6 @@ def single_broker(network: Network, config: Config, random: Random, skew_s: floa
 
 
 def cluster(network: Network, config: Config, random: Random, skew_s: float, count: int) -> list[Host]:
-    config = replace(config, cluster="etcd://etcd", objects="s3://objects", cluster_linger_ms=LINGER_MS)
+    if not config.is_on_postgresql:
+        config = replace(config, cluster="etcd://etcd", objects="s3://objects", cluster_linger_ms=LINGER_MS)
     return [_ClusterHost(f"broker-{number}", network, config, random, skew_s) for number in range(1, count + 1)]

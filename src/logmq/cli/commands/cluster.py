@@ -253,7 +253,7 @@ def lanes(cluster: str, objects: str | None, output: OutputFormat) -> None:
         (one.lane, one.leader or "nobody", one.term, one.commits, one.object or "", one.checkpoint or "")
         for one in found
     ]
-    if objects is not None:
+    if objects is not None or any(one.logs is not None for one in found):
         headers += ["logs", "bytes"]
         rows = [(*row, one.logs or 0, one.size_bytes or 0) for row, one in zip(rows, found, strict=True)]
     print_table(headers, rows)

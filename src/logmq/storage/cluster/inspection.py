@@ -100,6 +100,11 @@ async def _connect(url: str, *, to_read: bool = False) -> ScannableObjects:
     return CommandObjects(await connect(url, to_read=to_read), url)
 
 
+async def has_bucket(keys: Keys) -> bool:
+    """Whether the cluster keeps its objects apart from its keys. Raises: ServiceTimeout."""
+    return not isinstance(keys, DatabaseKeys) or (await Continuity.open(keys)).has_bucket
+
+
 def no_such_cluster(cluster: str) -> str:
     """The message for an address under which there is nothing."""
     if is_postgresql(cluster):
@@ -127,12 +132,14 @@ async def topic_names(cluster: str) -> list[str]:
 
 
 async def lanes_of(cluster: str, objects_url: str | None) -> list[LaneOverview]:
-    """All lanes; with an object store, also the number of logs and bytes in each.
+    """All lanes; if the objects are at hand, also the number of logs and bytes in each.
 
     Raises: StartupError: a service does not answer, or the lanes cannot be read.
     """
     if objects_url is None:
-        return (await look(cluster)).lanes
+        async with connected(cluster) as keys:
+            if await has_bucket(keys):
+                return (await overview(keys)).lanes
     async with _with_objects(cluster, objects_url) as (keys, objects):
         found = (await overview(keys)).lanes
         await check(keys, objects)

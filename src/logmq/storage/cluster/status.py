@@ -6,11 +6,10 @@ from msgspec import UNSET, UnsetType
 
 from logmq.diagnostics.problems import Problem, ProblemKind
 from logmq.storage.cluster.confirmation import read_doubts, waiting_message
-from logmq.storage.cluster.continuity import Continuity
 from logmq.storage.cluster.cost import request_rates
 from logmq.storage.cluster.etcd_space import space_problem, space_warning
 from logmq.storage.cluster.formats import COUNTERS, STALLED
-from logmq.storage.cluster.inspection import connected, no_such_cluster, orphaned_lanes
+from logmq.storage.cluster.inspection import connected, has_bucket, no_such_cluster, orphaned_lanes
 from logmq.storage.cluster.overview import overview
 from logmq.storage.cluster.reports import read_problems
 from logmq.storage.cluster.services.services import DatabaseKeys, Keys
@@ -21,15 +20,14 @@ async def status_of(cluster: str) -> ClusterStatus:
     """Read the status from the keys at this address. Raises: StartupError: it does not answer."""
     async with connected(cluster) as keys:
         found = await overview(keys)
-        requests = await request_rates(keys, {broker.incarnation for broker in found.brokers})
+        incarnations = {broker.incarnation for broker in found.brokers}
+        requests = await request_rates(keys, incarnations) if await has_bucket(keys) else UNSET
         etcd: EtcdStatus | UnsetType = UNSET
         database: DatabaseStatus | UnsetType = UNSET
         if isinstance(keys, DatabaseKeys):
             database = DatabaseStatus(await keys.size())
-            has_bucket = (await Continuity.open(keys)).has_bucket
         else:
             etcd = await keys.status()
-            has_bucket = True
         exists = bool(found.lanes) or await keys.get(COUNTERS) is not None
         problems = await problems_of(keys, found, etcd)
 
@@ -39,9 +37,7 @@ async def status_of(cluster: str) -> ClusterStatus:
         problems.insert(0, f"{orphaned} lanes have no leader: their partitions cannot be written or read")
     warning = None if etcd is UNSET else space_warning(etcd)
     warnings = [warning] if warning else []
-    return ClusterStatus(
-        found.brokers, found.lanes, etcd, requests if has_bucket else UNSET, problems, warnings, database
-    )
+    return ClusterStatus(found.brokers, found.lanes, etcd, requests, problems, warnings, database)
 
 
 async def problems_of(keys: Keys, found: Overview, etcd: EtcdStatus | UnsetType) -> list[str]:

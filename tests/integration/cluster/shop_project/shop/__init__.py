@@ -1,0 +1,1 @@
+"""Takes orders, and bills each of them in a task."""

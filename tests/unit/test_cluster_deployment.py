@@ -56,6 +56,25 @@ def test_the_brokers_of_compose_know_the_s3_servers_key() -> None:
     assert key["secretKey"] == environment["AWS_SECRET_ACCESS_KEY"]
 
 
+def test_compose_runs_two_brokers_on_postgresql_alone() -> None:
+    """They have the database's login, and the image has its driver."""
+    services = yaml.safe_load((DEPLOY / "postgresql" / "compose.yaml").read_text())["services"]
+    url = "postgresql://{POSTGRES_USER}:{POSTGRES_PASSWORD}@database/{POSTGRES_DB}"
+    for name in ("broker1", "broker2"):
+        config = settings(services[name]["environment"])
+        assert (config.cluster, config.objects) == (url.format(**services["database"]["environment"]), None)
+    assert re.search(r"logmq\[.*postgresql", (DEPLOY.parent / "Dockerfile").read_text())
+
+
+@pytest.mark.needs("helm")
+def test_the_chart_for_postgresql_has_no_bucket_and_no_linger() -> None:
+    """The password is in the secret."""
+    made = by_kind(chart("credentials.PGPASSWORD=secret", file="values-postgresql.yaml"))
+    assert made["Secret"]["stringData"].keys() == {"LOGMQ_CLUSTER", "PGPASSWORD"}
+    (container,) = made["Deployment"]["spec"]["template"]["spec"]["containers"]
+    assert {"name": "LOGMQ_CLUSTER_LINGER_MS", "value": "0"} in container["env"]
+
+
 def test_kubernetes_keeps_nothing_on_its_nodes() -> None:
     """The three brokers have no persistent volume, and their credentials are in a secret."""
     assert KUBERNETES["Deployment"]["spec"]["replicas"] == 3

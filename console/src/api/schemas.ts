@@ -896,6 +896,7 @@ export interface components {
             objects: components["schemas"]["ClusterObjects"];
             checkpoint: components["schemas"]["ClusterCheckpoint"];
             events: components["schemas"]["ClusterEvent"][];
+            database?: components["schemas"]["ClusterDatabase"] | null;
         };
         ClusterBroker: {
             incarnation: string;
@@ -935,6 +936,10 @@ export interface components {
             address: string | null;
             lane_count: number;
             of?: string | null;
+        };
+        ClusterDatabase: {
+            used_bytes: number;
+            has_objects: boolean;
         };
         StatusAnswer: {
             status: string;

@@ -77,7 +77,7 @@ def test_migrating_in_both_directions(postgresql_directory, tmp_path):
 
 
 def test_a_declared_loss_and_a_restored_dump(postgresql_directory, tmp_path):
-    """Each opens an epoch. A dump in another database has to be called a replacement first."""
+    """Each opens an epoch. Another database is recognised, even if it was created with this one as its template."""
     name = f"d{uuid4().hex}"
     url = url_of(postgresql_directory, name)
     write(url, tmp_path)
@@ -94,3 +94,6 @@ def test_a_declared_loss_and_a_restored_dump(postgresql_directory, tmp_path):
     command(moved, "cluster", "recover", "--replacement")
     values, restored = served(moved, tmp_path)
     assert values == [b"one"] and restored > declared
+
+    run_sql(postgresql_directory, f"create database staging_{name} template {name} owner app")
+    assert "recover --copy" in command(url.replace("/app?", f"/staging_{name}?"), "cluster", "verify", code=1)

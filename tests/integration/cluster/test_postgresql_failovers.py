@@ -13,7 +13,7 @@ from shutil import copytree
 import pytest
 from confluent_kafka import KafkaException, Producer
 from tests.integration.broker import environment
-from tests.integration.cluster.kafka_load import KafkaLoad
+from tests.integration.cluster.kafka_load import CLIENT, KafkaLoad
 from tests.integration.cluster.on_postgresql import brokers_on, command, rejoining, url_of
 from tests.integration.python import bank
 from tests.needs import ROOT
@@ -80,6 +80,17 @@ def bank_at_work(directory: Path, mq: logmq.Client, brokers: str):
         bank.check_books(bank.read_histories(mq), customers.outcomes, bank.read_balances(directory))
 
 
+def begin_transfer(brokers: str) -> Producer:
+    """A Kafka producer whose open transaction has a debit in the topic `ledger`."""
+    settings = {"transactional.id": "teller", "transaction.timeout.ms": 300_000, **CLIENT}
+    producer = Producer({"bootstrap.servers": brokers, **settings})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce("ledger", b"debit")
+    assert producer.flush(60) == 0
+    return producer
+
+
 def test_applications_keep_their_books(servers, tmp_path):
     """Through kill -9, a rolling restart, a restart of PostgreSQL and the promotion of a synchronous standby."""
     url = url_of(servers.address)
@@ -108,6 +119,7 @@ def test_applications_keep_their_books(servers, tmp_path):
             brokers.await_share(*brokers.running.values())
             await_progress()
 
+            producer = begin_transfer(brokers.servers)
             with rejoining(brokers):
                 servers.restart()
             await_progress()
@@ -117,6 +129,9 @@ def test_applications_keep_their_books(servers, tmp_path):
             await_progress()
 
         load.audit()
+        producer.produce("ledger", b"credit")
+        producer.commit_transaction(60)
+        until(lambda: [message.value for message in mq.topic("ledger").read()] == [b"debit", b"credit"])
         assert not mq.describe_topic("accounts").loss_epoch
         assert "confirm" not in command(url, "cluster", "status", code=None)
 
@@ -131,12 +146,7 @@ def test_the_promotion_of_a_lagging_standby_is_a_loss(servers, tmp_path):
     ):
         topic = mq.topic("t")
         topic.send(b"kept")
-        mq.create_topic("ledger")
-        producer = Producer({"bootstrap.servers": brokers.servers, "transactional.id": "teller", "log_level": 0})
-        producer.init_transactions(60)
-        producer.begin_transaction()
-        producer.produce("ledger", b"debit")
-        assert producer.flush(60) == 0
+        producer = begin_transfer(brokers.servers)
 
         standby = servers.lagging_standby()
         producer.produce("ledger", b"credit")

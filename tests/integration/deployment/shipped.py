@@ -111,13 +111,14 @@ def manifests() -> dict[str, Any]:
     return by_kind((ROOT / "deploy" / "kubernetes" / "logmq.yaml").read_text())
 
 
-def chart(*values: str) -> str:
+def chart(*values: str, file: str = "values.yaml") -> str:
     """The manifests that Helm makes with these `NAME=VALUE`. Raises: ValueError: the chart refuses them."""
     command = [
         "helm",
         "template",
         "logmq",
         str(ROOT / "deploy" / "helm" / "logmq"),
+        f"--values={ROOT / 'deploy' / 'helm' / 'logmq' / file}",
         *[f"--set={one}" for one in values],
     ]
     done = subprocess.run(command, capture_output=True, text=True, timeout=40, check=False)

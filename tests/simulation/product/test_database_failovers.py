@@ -34,6 +34,12 @@ async def rejoined(hosts) -> None:
         await host.wait_until_listening()
 
 
+async def transact(mq, value: bytes) -> None:
+    async with mq.transaction() as transaction:
+        transaction.send(mq.topic("ledger"), value)
+    await asyncio.sleep(1)
+
+
 async def values(topic) -> list[bytes]:
     return [message.value async for message in topic.read()]
 
@@ -41,36 +47,33 @@ async def values(topic) -> list[bytes]:
 @pytest.mark.parametrize("sign", ["promote", "restart", None])
 @on_a_database
 async def test_clients_survive_a_loss(simulation: Simulation, sign: str | None) -> None:
-    """The reader skips nothing, the open transaction fails as a whole, and the brokers open one epoch between them."""
+    """The reader skips nothing, the transactional producer is fenced, no id is reused, and one epoch begins."""
     database = simulation.services.database
     mq = simulation.client()
     topic = mq.topic("t")
     await topic.send(b"kept")
-    await mq.create_topic("ledger")
+    await transact(mq, b"first")
 
     async with simulation.client().topic("t").subscribe() as messages:
-        with pytest.raises(logmq.LogMQError):
-            async with mq.transaction() as transaction:
-                transaction.send(mq.topic("ledger"), b"first")
-                await asyncio.sleep(1)
-                snapshot = database.snapshot()
-                transaction.send(mq.topic("ledger"), b"second")
-                await topic.send(b"lost")
-                await mq.create_topic("lost")
-                await asyncio.sleep(1)
-                lost_id = simulation.hosts[0].broker.topics.get("lost").id
-                assert [(await anext(messages)).value for _ in range(2)] == [b"kept", b"lost"]
+        snapshot = database.snapshot()
+        await topic.send(b"lost")
+        await mq.create_topic("lost")
+        await asyncio.sleep(1)
+        lost_id = simulation.hosts[0].broker.topics.get("lost").id
+        assert [(await anext(messages)).value for _ in range(2)] == [b"kept", b"lost"]
 
-                database.go_back(snapshot)
-                if sign is not None:
-                    getattr(database, sign)()
-                await rejoined(simulation.hosts)
-
+        database.go_back(snapshot)
+        if sign is not None:
+            getattr(database, sign)()
+        await rejoined(simulation.hosts)
         await topic.send(b"new")
         await topic.send(b"newer")
         assert (await anext(messages)).value == b"new"
 
-    assert await values(mq.topic("ledger")) == []
+    with pytest.raises(logmq.LogMQError):
+        await transact(mq, b"fenced")
+    await transact(mq, b"second")
+    assert await values(mq.topic("ledger")) == [b"first", b"second"]
     await mq.create_topic("other")
     await asyncio.sleep(1)
     assert simulation.hosts[0].broker.topics.get("other").id > lost_id
@@ -80,22 +83,19 @@ async def test_clients_survive_a_loss(simulation: Simulation, sign: str | None) 
 
 @pytest.mark.parametrize(("event", "down_s"), [("restart", 0), ("promote", 0), ("promote", 15)])
 @on_a_database
-async def test_a_transaction_survives_if_nothing_is_lost(simulation: Simulation, event: str, down_s: int) -> None:
+async def test_no_producer_is_fenced_if_nothing_is_lost(simulation: Simulation, event: str, down_s: int) -> None:
     """Also when the outage outlasts the leases."""
     database = simulation.services.database
     mq = simulation.client()
-    async with mq.transaction() as transaction:
-        transaction.send(mq.topic("t"), b"first")
-        await asyncio.sleep(1)
-        database.is_down = True
-        await asyncio.sleep(down_s)
-        database.is_down = False
-        getattr(database, event)()
-        await rejoined(simulation.hosts)
-        transaction.send(mq.topic("t"), b"second")
+    await transact(mq, b"first")
+    database.is_down = True
+    await asyncio.sleep(down_s)
+    database.is_down = False
+    getattr(database, event)()
+    await rejoined(simulation.hosts)
 
-    await asyncio.sleep(1)
-    assert await values(mq.topic("t")) == [b"first", b"second"]
+    await transact(mq, b"second")
+    assert await values(mq.topic("ledger")) == [b"first", b"second"]
     assert recovery_count(simulation) == 0
 
 

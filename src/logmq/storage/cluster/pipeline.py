@@ -474,7 +474,9 @@ class Pipeline:
         """If that fails, the two separate steps take care of retries and reports. Raises: Fenced."""
         assert self.joint is not None
         data = b"".join(batch.parts())
+        began = self._clock.monotonic()
         if await self._leadership.try_move_with(self.joint.keys, heads, relied_on, batch.name, data):
+            self._metrics.put_seconds.observe(self._clock.monotonic() - began)
             self._metrics.put_bytes += len(data)
         else:
             await self.put(batch.name, data)

@@ -23,7 +23,7 @@ class PostgresKeys:
         server, address = database.server, database.address
         assert server is not None
         addresses = tuple(replace(address, endpoints=(endpoint,)).shown for endpoint in address.endpoints)
-        self.run = Run(server.token, server.timeline, server.revision, addresses)
+        self.run = Run(f"{server.token} {server.timeline}", server.timeline, server.revision, addresses)
         self.name = "PostgreSQL"
         self.identity = "0" * 16
         """`Continuity` replaces it with the stored one."""

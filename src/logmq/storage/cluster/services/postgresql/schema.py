@@ -32,8 +32,11 @@ do $create$ begin
 end $create$
 """
 _IDENTIFY = """
-select "{name}".server_token(), "{name}".timeline(), "{name}".last_revision(), current_setting('fsync')::boolean
+select "{name}".server_token(), "{name}".timeline() || '/' || oid, "{name}".last_revision(),
+    current_setting('fsync')::boolean
+from pg_database where datname = current_database()
 """
+"""A database that was created from a template differs from it in nothing but its own oid."""
 
 
 class Server(NamedTuple):

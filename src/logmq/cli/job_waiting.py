@@ -12,18 +12,16 @@ from msgspec import Raw
 from logmq.api.arguments.settings import TIMEOUT_S
 from logmq.cli.reconnecting import retried
 from logmq.client.connection import CONNECT_TIMEOUT_S
-from logmq.client.errors import ConnectionLost
 from logmq.client.http_link import HttpLink
 from logmq.client.older_brokers import refused_as_too_old
 from logmq.errors import UnknownGroup, UnknownQueue
 from logmq.runtime.clock import monotonic
+from logmq.runtime.liveness import POLL_S
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.queues import DESCRIBE_JOB, JobAnswer, JobQuery
 from logmq.wire.job_records import as_uuid
 from logmq.wire.jobs import JobId
 
-_POLL_S = 10.0
-"""The longest wait in one request, so that a broker that has gone silent is noticed."""
 _QUEUE_CHECK_S = 0.2
 
 
@@ -52,11 +50,8 @@ async def wait_for_job(link: HttpLink, group: str, topic: str, id: str, timeout_
 
 
 async def _poll(link: HttpLink, group: str, topic: str, id: str, deadline_s: float) -> Raw:
-    poll_s = max(0, min(deadline_s - monotonic(), _POLL_S))
+    poll_s = max(0, min(deadline_s - monotonic(), POLL_S))
     request = DESCRIBE_JOB(JobQuery(timeout_ms=ceil(poll_s * 1000)), group=group, topic=topic, job=id)
-    try:
-        async with asyncio.timeout(poll_s + CONNECT_TIMEOUT_S):
-            with refused_as_too_old("wait for a job"):
-                return await link.call(request.with_answer(Raw))
-    except TimeoutError:
-        raise ConnectionLost("the broker does not answer") from None
+    link.answer_timeout_s = poll_s + CONNECT_TIMEOUT_S
+    with refused_as_too_old("wait for a job"):
+        return await link.call(request.with_answer(Raw), hold_s=poll_s)

@@ -6,15 +6,20 @@ import asyncio
 import base64
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
+from functools import partial
 from http import HTTPStatus
+from math import inf
 from typing import Any, Protocol, Self, TypeVar, cast
 
 import httptools
 import msgspec
 
 from logmq.client.address import Address
-from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError
+from logmq.client.errors import CannotConnect, ConnectionLost, ProtocolViolation, ServerError
 from logmq.client.link import IDLE_MAX_S, close_without_loop, reached
+from logmq.client.probe import NO_ROOM, probe
+from logmq.runtime.clock import monotonic
+from logmq.runtime.liveness import DEAD, Wait, Watchdog
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.problems import Problem
@@ -23,8 +28,6 @@ from logmq.wire.http.registry import ErrorAnswer
 A = TypeVar("A")
 
 _READ_SIZE = 256 * 1024
-_NO_ROOM = b"ERR TOO_MANY_CONNECTIONS "
-"""A broker refuses a connection before it knows its protocol, and so with a line of the text protocol."""
 
 
 class RequestRefused(ServerError):
@@ -34,6 +37,14 @@ class RequestRefused(ServerError):
         first, space, rest = detail.partition(" ")  # a sentence, which continues one of the caller's
         super().__init__(code, f"{first.lower() if first.istitle() else first}{space}{rest}")
         self.field = field
+
+
+class _FoundDead(ConnectionAbortedError):
+    """The broker answers, but not on this connection, which has made no progress for `silence_s`."""
+
+    def __init__(self, silence_s: float) -> None:
+        super().__init__(DEAD)
+        self.silence_s = silence_s
 
 
 class Caller(Protocol):
@@ -47,7 +58,12 @@ class Caller(Protocol):
 class HttpLink:
     """A connection for requests that are answered with JSON or events."""
 
-    def __init__(self, address: Address, timeout_s: float) -> None:
+    def __init__(self, address: Address, timeout_s: float, watchdog: Watchdog | None = None) -> None:
+        """`timeout_s` is for connecting. Links that have a `watchdog` in common share their probes."""
+        self.answer_timeout_s = inf
+        """For how long a request may make no progress."""
+        self._watchdog = watchdog or Watchdog(probe)
+        self._owns_watchdog = watchdog is None
         self._address = address
         self._timeout_s = timeout_s
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
@@ -59,20 +75,37 @@ class HttpLink:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    async def call(self, request: HttpRequest[A], *, idempotency_key: str = "") -> A:
+    async def call(self, request: HttpRequest[A], *, idempotency_key: str = "", hold_s: float | None = None) -> A:
         """Send a request that was built from a call of `wire/http/`, and decode the response. Raises: as `ask`."""
-        body = await self.ask(request.method, request.target, request.body, idempotency_key=idempotency_key)
+        body = await self.ask(
+            request.method, request.target, request.body, idempotency_key=idempotency_key, hold_s=hold_s
+        )
         return cast("A", None) if request.answer is None else decode_answer(body, request.answer)
 
-    async def ask(self, method: str, target: str, body: bytes = b"", *, idempotency_key: str = "") -> bytes:
+    async def ask(
+        self, method: str, target: str, body: bytes = b"", *, idempotency_key: str = "", hold_s: float | None = None
+    ) -> bytes:
         """Send a request, and return the body of the response.
+
+        `hold_s` is how long the broker may hold the answer on purpose. It also says that the caller can repeat the
+        request, which may therefore be given up on a guess. A GET whose connection is dead is repeated here.
 
         Raises: CannotConnect; RequestRefused; ConnectionLost: whether the request was carried out is unknown.
         """
-        async with aclosing(self._answers(method, target, body, "application/json", idempotency_key)) as answers:
-            async for answer in answers:
-                found = answer
-        return bytes(found.body)
+        if hold_s is None:
+            hold_s = 0 if method == "GET" else inf
+        spent_s = 0.0
+        while True:
+            answers = self._answers(method, target, body, "application/json", idempotency_key, hold_s, spent_s)
+            try:
+                async with aclosing(answers):
+                    async for answer in answers:
+                        found = answer
+                return bytes(found.body)
+            except ConnectionLost as error:
+                if method != "GET" or not isinstance(error.__cause__, _FoundDead):
+                    raise
+                spent_s += error.__cause__.silence_s
 
     async def events(self, request: HttpRequest[Any]) -> AsyncGenerator[tuple[str, bytes], None]:
         """Yield the name and the data of each Server-Sent Event of the response. Raises: as `ask`."""
@@ -95,10 +128,26 @@ class HttpLink:
                     yield part
 
     async def _answers(
-        self, method: str, target: str, body: bytes, accept: str, key: str = ""
+        self,
+        method: str,
+        target: str,
+        body: bytes,
+        accept: str,
+        key: str = "",
+        hold_s: float = inf,
+        spent_s: float = 0.0,
     ) -> AsyncGenerator[_Answer, None]:
         """Send a request, and yield the response whenever more of it has arrived, until it is complete."""
-        reader, writer = await self._connected()
+        began_s = monotonic()
+        timeout_s = self.answer_timeout_s - spent_s
+        reader, writer = await self._connected(timeout_s)
+
+        def give_up(reason: str) -> None:
+            reader.set_exception(_FoundDead(monotonic() - wait.since_s) if reason == DEAD else TimeoutError(reason))
+
+        wait = Wait(self._address, began_s, timeout_s, give_up, writer.get_extra_info("socket"), len(body), hold_s)
+        wait.is_last_chance = hold_s == inf
+        self._watchdog.watch(wait)
         answer = _Answer()
         is_first = True
         try:
@@ -107,26 +156,28 @@ class HttpLink:
                 data = await reader.read(_READ_SIZE)
                 if not data:
                     raise ConnectionResetError("the broker closed it")
-                if is_first and data.startswith(_NO_ROOM):
-                    raise ConnectionRefusedError(data[len(_NO_ROOM) : 300].decode(errors="replace").strip())
+                if is_first and data.startswith(NO_ROOM):
+                    raise ConnectionRefusedError(data[len(NO_ROOM) : 300].decode(errors="replace").strip())
                 is_first = False
+                wait.since_s = monotonic()
                 answer.parser.feed_data(data)
                 if answer.complete:
                     break
                 yield answer
         except httptools.HttpParserError:
-            await self.close()
+            self.disconnect()
             raise self._wrong_protocol() from None
         except OSError as error:
-            await self.close()
+            self.disconnect()
             raise ConnectionLost(f"the connection to {self._address} is lost: {error}") from error
         except BaseException:  # the rest of the answer would be taken for the next one
-            await self.close()
+            self.disconnect()
             raise
         finally:
+            self._watchdog.forget(wait)
             del answer.parser  # it refers to the answer, and the cycle would keep the body until a garbage collection
         if not answer.keeps_alive:
-            await self.close()
+            self.disconnect()
         self._used_s = asyncio.get_running_loop().time()
         if answer.is_refusal:
             if answer.body.lstrip().startswith(b"<"):
@@ -138,7 +189,13 @@ class HttpLink:
         return ProtocolViolation(f"the server at {self._address} is not a LogMQ broker")
 
     async def close(self) -> None:
-        """Close the connection, if one is open."""
+        """Close the connection, if one is open, and end any probe."""
+        self.disconnect()
+        if self._owns_watchdog:
+            await self._watchdog.close()
+
+    def disconnect(self) -> None:
+        """Make the next request open a new connection."""
         streams, self._streams = self._streams, None
         if streams is not None:
             streams[1].transport.abort()
@@ -148,18 +205,19 @@ class HttpLink:
         if self._streams is not None:
             close_without_loop(self._streams[1].transport)
 
-    async def _connected(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def _connected(self, timeout_s: float) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         await asyncio.sleep(0)  # the caller may have blocked the loop, which learns only now that the broker has closed
         idle_s = asyncio.get_running_loop().time() - self._used_s
-        if self._streams is not None and (self._streams[0].at_eof() or idle_s > IDLE_MAX_S):
-            await self.close()
+        if self._streams is not None and (
+            self._streams[0].at_eof() or self._streams[0].exception() or idle_s > IDLE_MAX_S
+        ):
+            self.disconnect()
         if self._streams is None:
             address = self._address
-            self._streams = await reached(
-                address,
-                self._timeout_s,
-                lambda context: asyncio.open_connection(address.host, address.port, ssl=context, limit=_READ_SIZE),
-            )
+            connect = partial(asyncio.open_connection, address.host, address.port, limit=_READ_SIZE)
+            hold_s = inf if self._owns_watchdog else 0  # a command makes only one attempt to connect
+            async with self._watchdog.watching(address, timeout_s, partial(CannotConnect, str(address)), hold_s=hold_s):
+                self._streams = await reached(address, self._timeout_s, lambda context: connect(ssl=context))
         return self._streams
 
     def _head(self, method: str, target: str, size: int, accept: str, key: str, writer: asyncio.StreamWriter) -> bytes:

@@ -9,13 +9,17 @@ import ssl
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from math import inf
 from typing import TypeVar, cast
 
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ClientError, ConnectionLost, ProtocolViolation
 from logmq.client.exchanges import Exchange, Single, unexpected
+from logmq.client.probe import probe
 from logmq.client.replies import Failure, Goodbye, Ok, ReplyParser
 from logmq.client.tls import explain
+from logmq.runtime.clock import monotonic
+from logmq.runtime.liveness import Wait, Watchdog
 
 E = TypeVar("E", bound=Exchange)
 T = TypeVar("T")
@@ -40,12 +44,18 @@ class TextLink(asyncio.Protocol):
         self._last_words = ""
         self._writable = asyncio.Event()
         self._closed = asyncio.get_running_loop().create_future()
+        self._watchdog = Watchdog(probe)
+        self._wait = Wait(address, 0, inf, self._lose, hold_s=inf, is_last_chance=True)
+        """Watched while there are exchanges."""
 
     def send(self, request: bytes, exchange: E) -> E:
         """Send a request; its replies go to `exchange`. Raises: ConnectionLost, ProtocolViolation."""
         if self._lost is not None:
             raise self._lost
         assert self._transport is not None
+        if not self._exchanges:
+            self._wait.since_s = monotonic()
+            self._watchdog.watch(self._wait)
         self._exchanges.append(exchange)
         self._transport.write(request)
         return exchange
@@ -64,6 +74,7 @@ class TextLink(asyncio.Protocol):
     async def close(self) -> None:
         """Close the connection and wait until it is closed; requests in flight get ConnectionLost."""
         self._end(ConnectionLost("the connection was closed by this program"))
+        await self._watchdog.close()
         await asyncio.shield(self._closed)
 
     # -- asyncio.Protocol ----------------------------------------------------------------------------------------
@@ -72,6 +83,7 @@ class TextLink(asyncio.Protocol):
         """Called by the loop, once."""
         self._transport = cast(asyncio.Transport, transport)
         self._transport.set_write_buffer_limits(high=_OUTGOING_SIZE_MAX)
+        self._wait.socket = transport.get_extra_info("socket")
         self._writable.set()
 
     def data_received(self, data: bytes) -> None:
@@ -91,9 +103,7 @@ class TextLink(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Called by the loop, once."""
-        reason = self._last_words or (str(exc) if exc else "the broker closed it")
-        under_way = "; whether requests under way were carried out is unknown" if self._exchanges else ""
-        self._end(ConnectionLost(f"the connection to {self._address} is lost: {reason}{under_way}"))
+        self._lose(self._last_words or (str(exc) if exc else "the broker closed it"))
         if not self._closed.done():
             self._closed.set_result(None)
 
@@ -111,7 +121,9 @@ class TextLink(asyncio.Protocol):
             position = exchange.take(replies, position)
             if exchange.finished:
                 self._exchanges.popleft()
-        if self._exchanges and self._exchanges[0].full:
+        if not self._exchanges:
+            self._watchdog.forget(self._wait)
+        elif self._exchanges[0].full:
             assert self._transport is not None
             self._transport.pause_reading()
 
@@ -122,7 +134,12 @@ class TextLink(asyncio.Protocol):
         elif not isinstance(reply, Goodbye):
             raise ProtocolViolation(f"{type(reply).__name__} arrived without a request")
 
+    def _lose(self, reason: str) -> None:
+        under_way = "; whether requests under way were carried out is unknown" if self._exchanges else ""
+        self._end(ConnectionLost(f"the connection to {self._address} is lost: {reason}{under_way}"))
+
     def _end(self, error: ClientError) -> None:
+        self._watchdog.forget(self._wait)
         if self._lost is None:
             self._lost = error
             self._writable.set()  # wakes callers waiting in drain()

@@ -12,6 +12,7 @@ from logmq.client.address import Address
 from logmq.client.errors import too_old
 from logmq.client.http_link import Caller, HttpLink, RequestRefused
 from logmq.client.streams import MessageStream
+from logmq.runtime.liveness import POLL_S
 from logmq.wire.http.producing import PRODUCE_RECORDS, NewRecords, Placed
 from logmq.wire.http.records import (
     READ_KEY,
@@ -26,7 +27,6 @@ from logmq.wire.http.records import (
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 
 _PAGE_COUNT_MAX = 5_000
-_LONG_POLL_MS = 30_000
 
 
 async def produce_records(link: HttpLink, topic: str, records: Sequence[Any]) -> list[Placed]:
@@ -110,12 +110,13 @@ async def record_batches(stream: MessageStream, *, decodes: bool) -> AsyncGenera
 
     Raises: CannotConnect, ConnectionLost; RequestRefused, such as for an offset that is no longer kept.
     """
-    offset, left, wait_ms = stream.offset, stream.count, _LONG_POLL_MS if stream.follows else 0
+    offset, left = stream.offset, stream.count
     async with HttpLink(stream.address, stream.timeout_s) as link:
         while left is None or left > 0:
             count = _PAGE_COUNT_MAX if left is None else min(left, _PAGE_COUNT_MAX)
-            query = ReadQuery(stream.partition, str(offset), count, wait_ms, decode=decodes)
-            page = await link.call(READ_RECORDS(query, topic=stream.topic))
+            wait_s = POLL_S if stream.follows and offset != "latest" else 0  # which would move if it were repeated
+            query = ReadQuery(stream.partition, str(offset), count, round(1000 * wait_s), decode=decodes)
+            page = await link.call(READ_RECORDS(query, topic=stream.topic), hold_s=wait_s)
             if page.records:
                 yield page.records
             if page.next_offset >= page.last_stable_offset and not stream.follows:

@@ -21,7 +21,7 @@ from msgspec import Struct
 
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import monotonic
-from logmq.runtime.tcp import Traffic, traffic_of
+from logmq.runtime.tcp import Traffic, send_keepalives, traffic_of
 
 SILENCE_S = 2.0
 """How long a connection may make no progress before its peer is probed, and the least time between two probes."""
@@ -31,12 +31,13 @@ LOOK_S = 0.5
 """How often the kernel is asked about a wait. A shorter wait costs no system call."""
 PROBE_TIMEOUT_S = 3.0
 _GRACE_MIN_S = 0.1
+_SIBLING_PATIENCE_S = 1.0
 _PATIENCE_FACTOR = 5
 _CALM_S = 10.0
 """Guesses about a peer are forgotten once no wait for it has been silent for this long."""
-_PROXY_BYTES_PER_S = 16_000
+PROXY_BYTES_PER_S = 50_000
 """The lowest rate at which a proxy is expected to pass on what it has acknowledged."""
-_TIMER_MIN_S = 0.002
+TIMER_MIN_S = 0.002
 
 DEAD = "it has gone silent, although new connections work"
 
@@ -58,8 +59,23 @@ class Wait(Struct, eq=False):
     """The bytes of the request, which a proxy may need time to pass on."""
     hold_s: float = 0.0
     """For how long the peer may hold its answer on purpose. With `inf`, it is never given up on a guess."""
+    subject: Any = None
+    """What is waited for, if the owner wants to note that."""
+    doubted_s: float = -inf
+    """When its connection, or a sibling of that, was last found dead."""
+    is_last_chance: bool = False
+    """Whether nobody can repeat the request. It is then given up only if a packet sent after the probe is lost too."""
+    moved_s: float = -inf
+    """When the kernel last showed progress."""
     traffic: Traffic | None = None
     """What the watchdog saw at its last look."""
+    doubted_retry_count: int = 0
+    """The kernel's count when the probe was answered."""
+
+    @property
+    def is_doubted(self) -> bool:
+        """Whether it has made no progress since `doubted_s`, and so needs no probe of its own."""
+        return self.since_s <= self.doubted_s
 
 
 class _Peer(Struct):
@@ -137,7 +153,7 @@ class Watchdog:
         if self._timer is not None:
             self._timer.cancel()
         self._due_s = due_s
-        delay_s = max(_TIMER_MIN_S, due_s - monotonic())
+        delay_s = max(TIMER_MIN_S, due_s - monotonic())
         self._timer = None if due_s == inf else asyncio.get_running_loop().call_later(delay_s, self._check)
 
     def _check(self) -> None:
@@ -145,6 +161,8 @@ class Watchdog:
         self._look([wait for wait in self._waits if wait.traffic or now_s >= wait.since_s + LOOK_S / 2], now_s)
         late = [wait for wait in self._waits if now_s >= wait.since_s + wait.timeout_s]
         self._give_up({wait: f"no answer within {wait.timeout_s:.3g} s" for wait in late})
+        doubted = [wait for wait in self._waits if wait.is_doubted and not wait.is_last_chance]
+        self._give_up({wait: DEAD for wait in doubted if _seems_dead(wait, _SIBLING_PATIENCE_S, now_s)})
         self._start_probes(now_s)
         self._wake_at(min((min(wait.since_s + wait.timeout_s, now_s + LOOK_S) for wait in self._waits), default=inf))
 
@@ -152,21 +170,13 @@ class Watchdog:
         """Note the progress that the kernel has seen, even while this process was frozen."""
         found = {socket: traffic_of(socket) for socket in {wait.socket for wait in waits} - {None}}
         for wait in waits:
-            before = wait.traffic
-            traffic = wait.traffic = found.get(wait.socket)
-            if before is None or traffic is None:
-                continue
-            if traffic.received_size > before.received_size:
-                wait.since_s = now_s
-            elif not before.is_sending:  # this request is out, and later ones are not its progress
-                wait.traffic = traffic._replace(is_sending=False)
-            elif traffic.sent_mark != before.sent_mark:
-                wait.since_s = now_s
+            if wait.socket is not None:
+                _note_traffic(wait, found[wait.socket], now_s)
 
     def _start_probes(self, now_s: float) -> None:
         self._peers = {address: peer for address, peer in self._peers.items() if now_s < peer.silent_s + _CALM_S}
         for wait in self._waits:
-            if not _seems_dead(wait, SILENCE_S, now_s):
+            if wait.is_doubted or not _seems_dead(wait, SILENCE_S, now_s):
                 continue
             peer = self._peers.setdefault(wait.address, _Peer(now_s))
             peer.silent_s = now_s
@@ -186,17 +196,18 @@ class Watchdog:
         finally:
             peer.probed_s = began_s
 
-        waits = [wait for wait in self._waits if wait.address == address]
+        waits = [wait for wait in self._waits if wait.address == address and not wait.is_doubted]
         self._look(waits, monotonic())
         dead = [wait for wait in waits if _seems_dead(wait, peer.patience_s, began_s)]
         if not dead:
             return
         if not any(map(_is_unanswered, dead)):
             peer.patience_s *= _PATIENCE_FACTOR
-        # The siblings that have been waiting since before the probe need no probe of their own.
-        siblings = [wait for wait in waits if wait.since_s < began_s and wait.hold_s < inf and not _is_large(wait)]
+        for wait in waits:
+            wait.doubted_s = monotonic()
+            wait.doubted_retry_count = wait.traffic.retry_count if wait.traffic else 0
         self._drop_idle(address)
-        self._give_up(dict.fromkeys([*dead, *siblings], DEAD))
+        self._give_up({wait: DEAD for wait in dead if not wait.is_last_chance})
 
     def _give_up(self, reasons: dict[Wait, str]) -> None:
         for wait, reason in reasons.items():
@@ -205,16 +216,32 @@ class Watchdog:
                 wait.give_up(reason)
 
 
+def _note_traffic(wait: Wait, traffic: Traffic, now_s: float) -> None:
+    before = wait.traffic
+    wait.traffic = traffic
+    if before is None:
+        if wait.is_last_chance:
+            send_keepalives(wait.socket)
+        return
+
+    has_received = traffic.received_size > before.received_size
+    if has_received or (before.is_sending and traffic.sent_mark != before.sent_mark):
+        wait.since_s = wait.moved_s = now_s
+    elif not before.is_sending:  # this request is out, and later ones are not its progress
+        wait.traffic = traffic._replace(is_sending=False)
+
+    if wait.hold_s == inf and not traffic.retry_count:
+        wait.doubted_s = -inf
+    elif wait.is_doubted and before.retry_count > wait.doubted_retry_count and _is_unanswered(wait):
+        wait.is_last_chance = False  # it has had that chance
+
+
 def _is_unanswered(wait: Wait) -> bool:
     return wait.traffic is not None and wait.traffic.unanswered_s >= SILENCE_S
-
-
-def _is_large(wait: Wait) -> bool:
-    return wait.size > _PROXY_BYTES_PER_S
 
 
 def _seems_dead(wait: Wait, patience_s: float, now_s: float) -> bool:
     silence_s = now_s - wait.since_s
     if _is_unanswered(wait):
         return silence_s >= SILENCE_S
-    return silence_s >= wait.hold_s + wait.size // _PROXY_BYTES_PER_S + patience_s
+    return silence_s >= wait.hold_s + wait.size // PROXY_BYTES_PER_S + patience_s

@@ -26,6 +26,8 @@ class Traffic(NamedTuple):
     received_size: int = 0
     unanswered_s: float = 0.0
     """For how long the other kernel has been silent, if it owes an answer to a retransmission or a keepalive."""
+    retry_count: int = 0
+    """How many of those are unanswered."""
 
 
 def traffic_of(connection: Any) -> Traffic:
@@ -34,8 +36,9 @@ def traffic_of(connection: Any) -> Traffic:
         if hasattr(socket, "TCP_INFO") and sys.platform.startswith("linux"):
             info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO.size)
             retransmits, probes, unacked, silence_ms, sent_size, received_size, unsent_size = TCP_INFO.unpack(info)
-            unanswered_s = silence_ms / 1000 if retransmits or probes else 0.0
-            return Traffic(bool(unacked or unsent_size), sent_size, received_size, unanswered_s)
+            retry_count = retransmits + probes
+            unanswered_s = silence_ms / 1000 if retry_count else 0.0
+            return Traffic(bool(unacked or unsent_size), sent_size, received_size, unanswered_s, retry_count)
         if sys.platform == "darwin":
             queued_size = connection.getsockopt(socket.SOL_SOCKET, _SO_NWRITE)
             return Traffic(queued_size > 0, queued_size)

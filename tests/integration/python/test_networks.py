@@ -122,6 +122,8 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     clock = Clock()
     for module in ("kafka.link", "kafka.direct_link", "kafka.watchdog", "sending.routing"):
         monkeypatch.setattr(f"logmq.api.{module}.monotonic", clock)
+    monkeypatch.setattr("logmq.runtime.liveness.monotonic", clock)
+    monkeypatch.setattr("logmq.client.http_link.monotonic", clock)
     return clock
 
 

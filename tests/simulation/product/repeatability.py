@@ -14,7 +14,6 @@ from logmq.api.jobs.attempt import Attempt
 from logmq.api.kafka import link, member
 from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.retry import Retry
-from logmq.api.kafka.watchdog import Wait
 from logmq.api.reading import follower
 from logmq.api.reading.feed import PartitionCursor, RecordFeed
 from logmq.api.sending import buffer, sender
@@ -24,6 +23,7 @@ from logmq.peers import service
 from logmq.peers.routed_appends import LeaderAppends
 from logmq.protocols.connection import ClientConnection
 from logmq.protocols.detect import Detector
+from logmq.runtime.liveness import Wait
 from logmq.runtime.sources import on_this_thread
 from logmq.server.connections import Waiting, load_protocols
 from logmq.storage.local.log import PartitionLog

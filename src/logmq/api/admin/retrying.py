@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from secrets import token_hex
 from typing import Any, TypeVar
 
@@ -54,7 +55,7 @@ class RetryingCaller:
 
         async def attempt(_: float) -> A:
             try:
-                return await self._attempt(request, max(ATTEMPT_MIN_S, self._retry.left_s))
+                return await self._attempt(request, max(ATTEMPT_MIN_S, self._retry.left_s), hold_s=inf)
             except LogMQError as error:
                 if self.is_in_doubt:
                     raise OutcomeUnknown(f"the broker did not say if it could {self._action}: {error}") from error
@@ -91,10 +92,10 @@ class RetryingCaller:
 
         await retry.run(attempt)
 
-    async def _attempt(self, request: HttpRequest[A], timeout_s: float, key: str = "") -> A:
+    async def _attempt(self, request: HttpRequest[A], timeout_s: float, key: str = "", hold_s: float = 0.0) -> A:
         try:
             async with self._cluster.http(timeout_s) as link:
-                return await link.call(request, idempotency_key=key)
+                return await link.call(request, idempotency_key=key, hold_s=hold_s)
         except LogMQError as error:
             self._retry.in_doubt |= request.method != "GET" and is_in_doubt(error)
             raise

@@ -7,10 +7,11 @@ import asyncio
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.kafka.job_links import JobLinks
 from logmq.errors import LogMQError
+from logmq.runtime.liveness import POLL_S
 from logmq.wire.job_messages import CancellationQuery, JobsRequest
 from logmq.wire.jobs import CancelledJob
 
-_WAIT_MS = 30_000
+_WAIT_MS = round(1000 * POLL_S)
 _RETRY_S = 5.0
 
 

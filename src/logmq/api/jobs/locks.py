@@ -5,8 +5,8 @@ the workers of other event loops, of which it only uses `plan` and `state`. Whil
 all; then the broker renews the locks (`protocols/kafka/kept_locks.py`). Both stop at a job's time limit, in case
 the event loop that should enforce it is blocked.
 
-A connection may have been dropped silently. So a renewal that has no answer after half its interval is sent again on a
-new one, while half of the lock time is still left.
+A connection may have been dropped silently. So a renewal that has no answer after two seconds, or half its interval
+if that is shorter, is sent again on a new one, while at least half of the lock time is left.
 
 For a job that waits for a slot, each renewal starts the broker's count of the time limit again. The job thus starts at
 most a third of the lock time after that count, and the broker's last renewal lasts half the lock time beyond it.
@@ -34,6 +34,7 @@ from logmq.errors import InvalidJobRequest, LogMQError, NotAuthenticated, NotAut
 from logmq.limits import JOBS_ACKNOWLEDGED_MAX, JOBS_TAKEN_MAX
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import monotonic
+from logmq.runtime.liveness import SILENCE_S
 from logmq.wire.job_messages import JobsRequest
 from logmq.wire.jobs import Ack, Outcome
 
@@ -117,9 +118,10 @@ class LockKeeper:
         acks = [_extension(part, worker.state) for part in parts]
         request = JobsRequest(worker.plan.group, acks, None, keeps_locks=True)
         timeout_s = min(max(2 * interval_s, 2.0), self._cluster.timeout_s)
+        hedge_s = min(max(interval_s / 2, _HEDGE_MIN_S), SILENCE_S)
         sent_s = monotonic()
         try:
-            response = await links.ask_hedged(request, timeout_s, hedge_s=max(interval_s / 2, _HEDGE_MIN_S))
+            response = await links.ask_hedged(request, timeout_s, hedge_s)
         except (NotAuthorized, NotAuthenticated) as denial:  # the locks will expire
             for attempt in [attempt for part in parts for attempt in part if attempt.ack is None]:
                 attempt.lose_lock(denial)

@@ -25,13 +25,12 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import monotonic
+from logmq.runtime.liveness import POLL_S
 from logmq.wire.job_messages import JobsRequest
 from logmq.wire.jobs import Outcome, RunReport, TakeRequest
 
 _log = logger("logmq.jobs")
 
-POLL_S = 10.0
-"""The longest wait in one request, so that a broker that has gone silent is noticed."""
 POLL_MIN_S = 0.05
 """Only a group's coordinator lets a worker wait. One that keeps reaching other brokers asks no more often than this."""
 _GOODBYE_S = 3.0
@@ -72,6 +71,7 @@ class JobWorker:
         self._cluster = cluster
         self.links = links
         links.held_tokens = self.state.held_tokens
+        links.on_dead_link = self._renew_now
         self._on_end = on_end
         self._keep_locks = keep_locks
         self.loop = asyncio.get_running_loop()
@@ -313,7 +313,11 @@ class JobWorker:
         if not any(attempt.state is CONCLUDED for attempt in batch):
             return
 
-        self.links.close()  # the broker has kept locks for these connections, so the others are renewed at once
+        self.links.close()
+        self._renew_now()
+
+    def _renew_now(self) -> None:
+        """Move the locks to a new connection, since one is closed for which the broker may have kept them."""
         if self.state.lock_ms != _NEVER:
             self._keep_locks(self, self.state.lock_ms / 1000)
 
@@ -428,7 +432,7 @@ class JobWorker:
         if self.state.is_stopped and not (self.state.held or self.state.pending or self._polls) and not self._has_ended:
             self._has_ended = True
             # These refer to the client, which must be free to close itself.
-            self.on_change = self.on_cancelled = self.topics.on_reconnect = None
+            self.on_change = self.on_cancelled = self.topics.on_reconnect = self.links.on_dead_link = None
             self._on_end(self)
             if self.state.lock_ms != _NEVER:
                 self._keep_locks(self, 0)

@@ -10,19 +10,19 @@ import asyncio
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from math import inf
 from typing import Any, NamedTuple
 
-from logmq.api.kafka.link import KafkaLink, Links, connection_lost, discard_links
+from logmq.api.kafka.link import KafkaLink, Links, discard_links
 from logmq.api.kafka.requests import FIND_COORDINATOR, METADATA, Code, RequestType, check, refusal
 from logmq.api.kafka.retry import Retry, full_attempt_s, is_transient
-from logmq.api.kafka.watchdog import SUSPICION_S, Wait, Watchdog
+from logmq.api.kafka.watchdog import SUSPICION_S, BrokerWatchdog
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost, ProtocolViolation, ServerError
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.errors import LogMQError, UnknownTopic
 from logmq.runtime.clock import monotonic
+from logmq.runtime.liveness import Wait
 
 GROUP, TRANSACTION = 0, 1
 """The kinds of coordinator."""
@@ -61,7 +61,7 @@ class ClusterClient:
 
     def __init__(self, seeds: Sequence[Address], timeout_s: float, connect: ConnectTimeout | None = None) -> None:
         self.timeout_s = timeout_s
-        self.watchdog = Watchdog(self._waits_in_vain)
+        self.watchdog = BrokerWatchdog(self._waits_in_vain)
         self.links = Links(self.watchdog, disconnect_after_s=full_attempt_s(timeout_s))
         """For requests that the broker answers without waiting for new messages. All calls share these."""
         self._inquiries = Links(self.watchdog)
@@ -75,6 +75,13 @@ class ClusterClient:
         self._connect = connect or ConnectTimeout()
         self._refused_s: dict[Address, float] = {}
         """When a connection to each address last failed, since the last answer of any broker."""
+        self.watchdog.add_sibling(self)
+
+    def doubt(self, address: Address) -> None:
+        """Close the idle HTTP connections to a broker."""
+        for own_address, link in self._idle_http:
+            if own_address == address:
+                link.disconnect()
 
     def retry(self, action: str) -> Retry:
         """Attempts with the client's timeout."""
@@ -130,7 +137,7 @@ class ClusterClient:
         known = list(dict.fromkeys([*self._brokers.values(), *self._seeds]))
         if len({*known, *silent}) == 1:
             return {}
-        topics = [{"name": name} for name in {wait.partition[0] for wait in waits if wait.partition}]
+        topics = [{"name": name} for name in {wait.subject[0] for wait in waits if wait.subject}]
         failed_s = self._failed_inquiry_s = {one: self._failed_inquiry_s.get(one, -inf) for one in known}
         for asked in sorted(known, key=lambda one: (failed_s[one], one in silent)):
             try:
@@ -187,10 +194,10 @@ class ClusterClient:
         with self.any_broker() as address:
             while self._idle_http and self._idle_http[-1][0] != address:
                 await self._idle_http.pop()[1].close()
-            link = self._idle_http.pop()[1] if self._idle_http else HttpLink(address, timeout_s)
+            link = self._idle_http.pop()[1] if self._idle_http else HttpLink(address, timeout_s, self.watchdog)
+            link.answer_timeout_s = timeout_s
             try:
-                async with self.watchdog.watching(address, timeout_s, partial(connection_lost, address)):
-                    yield link
+                yield link
             finally:
                 if len(self._idle_http) < _IDLE_HTTP_LINKS_MAX and not self._is_closed:
                     self._idle_http.append((address, link))
@@ -246,7 +253,7 @@ def _reasons_to_give_up(waits: Sequence[Wait], asked: Address, metadata: Any) ->
     for wait in waits:
         if wait.address not in listed.values():
             reasons[wait] = "it does not answer, and the cluster does not list it"
-        elif leaders.get(wait.partition) not in {None, wait.address}:
+        elif leaders.get(wait.subject) not in {None, wait.address}:
             reasons[wait] = "it does not answer, and another broker leads the partition now"
     return reasons
 

@@ -37,11 +37,12 @@ from logmq.api.kafka.link import (
     release_after_fork,
 )
 from logmq.api.kafka.requests import SASL_AUTHENTICATE, RequestType
-from logmq.api.kafka.watchdog import SUSPICION_S, Wait, Watchdog
+from logmq.api.kafka.watchdog import SUSPICION_S, BrokerWatchdog
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost
 from logmq.limits import KIB
 from logmq.runtime.clock import monotonic
+from logmq.runtime.liveness import Wait
 from logmq.runtime.loops import running_loop
 from logmq.wire.kafka_reader import MalformedMessage
 
@@ -64,7 +65,7 @@ class DirectLink:
 
     _socket: socket.socket | None = None  # `__del__` also runs after an interrupted `__init__`
 
-    def __init__(self, twin: KafkaLink, watchdog: Watchdog, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, twin: KafkaLink, watchdog: BrokerWatchdog, loop: asyncio.AbstractEventLoop) -> None:
         self.twin = twin
         self.address = twin.address
         self._peer = twin.peer
@@ -126,7 +127,7 @@ class DirectLink:
         self.is_busy = True
         correlation = self._sent_count & 0x7FFFFFFF
         self._sent_count += 1
-        wait = Wait(self.address, monotonic(), limit_s, self.end, partition)
+        wait = Wait(self.address, monotonic(), limit_s, self.end, connection, len(body), subject=partition)
         if wait.since_s > self.twin.used_s + _IDLE_S:
             self.twin.used_s = wait.since_s
             self._on_loop(partial(self.twin.keep_alive, timeout_s))
@@ -182,6 +183,7 @@ class DirectLink:
             writable = select.poll()
             writable.register(connection, select.POLLOUT)
             self._wait(writable, wait)
+            wait.since_s = monotonic()
 
     def _read(self, connection: socket.socket, correlation: int, wait: Wait) -> bytes:
         received = bytearray()
@@ -205,13 +207,13 @@ class DirectLink:
 
     def _wait(self, poll: select.poll, wait: Wait) -> None:
         """Wait until the socket is ready. The watchdog only hears of a long wait. Raises: TimeoutError."""
-        deadline_s = wait.since_s + wait.timeout_s
-        if poll.poll(1000 * max(0, min(deadline_s - monotonic(), SUSPICION_S))):
+        if poll.poll(1000 * max(0, min(wait.since_s + wait.timeout_s - monotonic(), SUSPICION_S))):
             return
         try:
             self._on_loop(partial(self._watchdog.watch, wait))
-            if not poll.poll(1000 * max(0, deadline_s - monotonic())):
-                raise TimeoutError(f"no answer within {wait.timeout_s:.3g} s")
+            while not poll.poll(1000 * max(0, wait.since_s + wait.timeout_s - monotonic())):
+                if monotonic() >= wait.since_s + wait.timeout_s:  # unless the watchdog has seen progress
+                    raise TimeoutError(f"no answer within {wait.timeout_s:.3g} s")
         finally:
             self._on_loop(partial(self._watchdog.forget, wait))
 
@@ -226,7 +228,7 @@ class DirectLinks:
     Nobody waits for a turn, so a signal handler may call the client while its own thread is in the middle of a call.
     """
 
-    def __init__(self, watchdog: Watchdog) -> None:
+    def __init__(self, watchdog: BrokerWatchdog) -> None:
         self._watchdog = watchdog
         self._loop = asyncio.get_running_loop()
         self._process = os.getpid()
@@ -235,6 +237,12 @@ class DirectLinks:
         self._resting_until_s = -inf if _may_block() else inf
         self.release = self._turn.release
         """End the turn that `acquire` has begun."""
+        watchdog.add_sibling(self)
+
+    def doubt(self, address: Address) -> None:
+        """Treat the link to a broker as one that has been idle for too long."""
+        if (link := self._links.get(address)) is not None:
+            link.used_s = -inf
 
     def acquire(self, twin: KafkaLink | None, *, keeps_locks: bool = False) -> DirectLink | None:
         """The link to the broker that the event loop has reached on `twin`; None if the loop has to make the call.

@@ -55,6 +55,8 @@ class JobLinks:
     """The connections of one worker. Only `direct` and `ask_directly` are thread-safe."""
 
     def __init__(self, cluster: ClusterClient) -> None:
+        self.on_dead_link: Callable[[], None] | None = None
+        """Called when a connection of the client is given up as dead."""
         self.loss_count = 0
         """Grows whenever a connection fails. The broker may have been replaced by one with less data since."""
         self._cluster = cluster
@@ -73,21 +75,30 @@ class JobLinks:
         self.attempt_s = full_attempt_s(cluster.timeout_s)
         """How long the first attempt of a call may wait."""
         self.direct = DirectLinks(cluster.watchdog)
+        cluster.watchdog.add_sibling(self)
+
+    def doubt(self, address: Address) -> None:
+        """Tell the worker. Its idle connections become stale by themselves."""
+        if self.on_dead_link is not None:
+            self.on_dead_link()
 
     async def ask(
         self, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None = None
     ) -> JobsResponse:
         """Make one attempt at a request. A wait for jobs ends early once `stop` is done. Raises: LogMQError."""
-        return await self._use_link(request.group, timeout_s, partial(self._exchange, request, timeout_s, stop))
+        poll = request.take or request.cancellations
+        hold_s = 0 if poll is None else poll.wait_ms / 1000
+        return await self._use_link(request.group, timeout_s, partial(self._exchange, request, timeout_s, hold_s, stop))
 
     async def ask_hedged(self, request: JobsRequest, timeout_s: float, hedge_s: float) -> JobsResponse:
         """As `ask`, but after `hedge_s` without an answer, the request is also sent on a new connection.
 
         The first outcome counts. The other attempts go on, since the broker may keep locks for their connections.
         """
+        exchange = partial(self._exchange, request, timeout_s, inf, None)  # so none is given up on a guess
         attempts = []
         while True:
-            attempt = self._hedged.start(self.ask(request, timeout_s))
+            attempt = self._hedged.start(self._use_link(request.group, timeout_s, exchange))
             attempt.add_done_callback(_mark_error_as_retrieved)
             attempts.append(attempt)
 
@@ -195,9 +206,9 @@ class JobLinks:
         return self._checked(response, group, address)
 
     async def _exchange(
-        self, request: JobsRequest, timeout_s: float, stop: asyncio.Future[None] | None, link: KafkaLink
+        self, request: JobsRequest, timeout_s: float, hold_s: float, stop: asyncio.Future[None] | None, link: KafkaLink
     ) -> JobsResponse:
-        answer = link.exchange(_key_of(request), 0, encoded(request), timeout_s)
+        answer = link.exchange(_key_of(request), 0, encoded(request), timeout_s, hold_s)
         if stop is None:
             data = await answer
         else:
@@ -213,7 +224,8 @@ class JobLinks:
 
     async def _stream(self, run: UseLink, link: KafkaLink) -> JobsResponse:
         """The watchdog ends a stream if the cluster no longer lists its broker, as it ends a long poll."""
-        async with self._cluster.watchdog.watching(link.address, inf, partial(connection_lost, link.address)):
+        lost = partial(connection_lost, link.address)
+        async with self._cluster.watchdog.watching(link.address, inf, lost, hold_s=inf):
             response = await run(link)
         for token in self.held_tokens():
             self._keepers.setdefault(token, link)

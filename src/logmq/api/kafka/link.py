@@ -20,11 +20,12 @@ from weakref import WeakKeyDictionary
 
 from logmq.api.kafka.fields import response_reader
 from logmq.api.kafka.requests import SASL_AUTHENTICATE, RequestType, check
-from logmq.api.kafka.watchdog import Wait, Watchdog
+from logmq.api.kafka.watchdog import BrokerWatchdog
 from logmq.client.address import Address, Login
 from logmq.client.errors import CannotConnect, ClientError, ConnectionLost, ProtocolViolation
 from logmq.client.link import IDLE_MAX_S, close_without_loop, reached
 from logmq.runtime.clock import monotonic
+from logmq.runtime.liveness import TIMER_MIN_S, Wait
 from logmq.wire.job_messages import DELIVERY
 from logmq.wire.kafka_reader import MalformedMessage
 
@@ -77,19 +78,22 @@ class Receiver(Protocol):
 class KafkaLink(asyncio.Protocol):
     """A connection to one broker, on the event loop."""
 
-    def __init__(self, address: Address, client_id: str, watchdog: Watchdog) -> None:
+    def __init__(self, address: Address, client_id: str, watchdog: BrokerWatchdog) -> None:
         self.address = address
         self._watchdog = watchdog
         self._client_id = client_id.encode()
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._received = bytearray()
-        self._waiting: deque[tuple[Receiver, Wait]] = deque()
+        self._waiting: deque[tuple[Receiver, Wait, int]] = deque()
+        """The unanswered requests, with their sizes."""
+        self._unanswered_size = 0
+        self._socket: Any = None
         self._sent_count = 0
         self.peer: tuple[Any, ...] = ()
         """The socket address that the broker's name was resolved to."""
         self.used_s = monotonic()
-        """When the last request was sent."""
+        """When the last request was sent; `-inf` if a sibling has been found dead since."""
         self.disconnect_after_s = 0.0
         """A request with a shorter timeout fails alone, and the connection waits this long for its answer."""
         self.is_open = True
@@ -99,11 +103,22 @@ class KafkaLink(asyncio.Protocol):
         """Those that the broker is known to have. Empty until somebody needs one, see `admin/features.py`."""
         self.deliveries: Receiver | None = None
         """Gets what a stream of jobs sends unasked, and hears of the end of the connection."""
+        watchdog.add_sibling(self)
 
     @property
     def is_stale(self) -> bool:
         """Whether it has been idle for too long to be relied on. For any thread."""
         return not self._waiting and monotonic() > self.used_s + IDLE_MAX_S
+
+    @property
+    def moved_s(self) -> float:
+        """When the oldest unanswered request, or its response, was last seen on its way over a slow link."""
+        return self._waiting[0][1].moved_s if self._waiting else -inf
+
+    def doubt(self, address: Address) -> None:
+        """Become stale if idle. It stays open, since the broker may keep locks for it."""
+        if address == self.address and not self._waiting:
+            self.used_s = -inf
 
     def keep_alive(self, timeout_s: float) -> None:
         """Send a request that has no effect, unless another is under way."""
@@ -129,31 +144,48 @@ class KafkaLink(asyncio.Protocol):
         """Close the connection; requests in flight get ConnectionLost."""
         self._lose("this program closed it")
 
-    def exchange(self, key: int, version: int, body: bytes, timeout_s: float) -> asyncio.Future[bytes]:
-        """Send an encoded request. Cancelling the future drops its response. Raises: as `ask`."""
+    def exchange(
+        self, key: int, version: int, body: bytes, timeout_s: float, hold_s: float = 0.0
+    ) -> asyncio.Future[bytes]:
+        """Send an encoded request. Cancelling the future drops its response. `hold_s` is that of `Wait`.
+
+        Raises: as `ask`.
+        """
         response: asyncio.Future[bytes] = self._loop.create_future()
-        self.post(key, version, body, max(timeout_s, self.disconnect_after_s), None, response)
+        wait = self.post(key, version, body, max(timeout_s, self.disconnect_after_s), None, response)
+        wait.hold_s = hold_s
         if timeout_s < self.disconnect_after_s:
-            timer = self._loop.call_later(timeout_s, self._time_out, response, timeout_s)
-            response.add_done_callback(lambda _: timer.cancel())
+            self._time_out(response, wait, timeout_s)
         return response
 
-    def _time_out(self, response: asyncio.Future[bytes], timeout_s: float) -> None:
-        if not response.done():
+    def _time_out(self, response: asyncio.Future[bytes], wait: Wait, timeout_s: float) -> None:
+        """Fail one request once it has made no progress for this long."""
+        if response.done():
+            return
+        if (left_s := wait.since_s + timeout_s - monotonic()) > TIMER_MIN_S:
+            timer = self._loop.call_later(left_s, self._time_out, response, wait, timeout_s)
+            response.add_done_callback(lambda _: timer.cancel())
+        else:
             response.set_exception(connection_lost(self.address, f"no answer within {timeout_s:.3g} s"))
 
     def post(
         self, key: int, version: int, body: bytes, timeout_s: float, partition: tuple[str, int] | None, to: Receiver
-    ) -> None:
+    ) -> Wait:
         """Send an encoded request, perhaps for a `partition` that the broker leads. Raises: ConnectionLost."""
         if not self.is_open or self._transport is None or self._transport.is_closing():
             raise ConnectionLost(f"the connection to {self.address} is lost")
         self._transport.write(framed(key, version, self._sent_count & 0x7FFFFFFF, self._client_id, body))
         self._sent_count += 1
-        self.used_s = monotonic()
-        wait = Wait(self.address, self.used_s, timeout_s, self._lose, partition)
-        self._waiting.append((to, wait))
+        self._unanswered_size += len(body)
+
+        wait = Wait(self.address, monotonic(), timeout_s, self._lose, self._socket, self._unanswered_size)
+        wait.subject = partition
+        if self.used_s == -inf:
+            wait.doubted_s = wait.since_s
+        self.used_s = wait.since_s
+        self._waiting.append((to, wait, len(body)))
         self._watchdog.watch(wait)
+        return wait
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called by the loop, once."""
@@ -161,8 +193,9 @@ class KafkaLink(asyncio.Protocol):
         # Older versions of uvloop hold smaller writes until the end of the turn, in which a job may freeze the process.
         self._transport.set_write_buffer_limits(high=0)
         self.peer = transport.get_extra_info("peername") or ()
+        self._socket = transport.get_extra_info("socket")
         with suppress(OSError):  # the connection is gone already
-            release_after_fork(self, transport.get_extra_info("socket").fileno())
+            release_after_fork(self, self._socket.fileno())
 
     def data_received(self, data: bytes) -> None:
         """Called by the loop for each chunk."""
@@ -181,7 +214,8 @@ class KafkaLink(asyncio.Protocol):
             self.has_answered = True
             receiver = self.deliveries
             if not is_delivery:
-                receiver, wait = self._waiting.popleft()
+                receiver, wait, request_size = self._waiting.popleft()
+                self._unanswered_size -= request_size
                 self._watchdog.forget(wait)
             if receiver is not None and not receiver.done():
                 receiver.set_result(bytes(memoryview(received)[RESPONSE_HEAD.size : SIZE_SIZE + size]))
@@ -190,7 +224,7 @@ class KafkaLink(asyncio.Protocol):
     def _restart_waits(self) -> None:
         """A part of a response has arrived. On a slow network, the whole may take longer than any timeout."""
         now_s = monotonic()
-        for _, wait in self._waiting:
+        for _, wait, _ in self._waiting:
             wait.since_s = now_s
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -215,7 +249,7 @@ class KafkaLink(asyncio.Protocol):
         self.is_open = False
         _SOCKETS.pop(self, None)
         while self._waiting:
-            receiver, wait = self._waiting.popleft()
+            receiver, wait, _ = self._waiting.popleft()
             self._watchdog.forget(wait)
             if not receiver.done():
                 receiver.set_exception(error)
@@ -234,7 +268,7 @@ def release_after_fork(link: object, descriptor: int) -> None:
     _SOCKETS[link] = descriptor, os.fstat(descriptor)
 
 
-def discard_links(watchdog: Watchdog) -> None:
+def discard_links(watchdog: BrokerWatchdog) -> None:
     """Close all connections of the session with this watchdog, after its event loop has been closed."""
     for reference in _SOCKETS.keyrefs():  # a copy, since other threads may be connecting
         link = reference()
@@ -258,7 +292,7 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_release_sockets)
 
 
-async def open_link(address: Address, client_id: str, timeout_s: float, watchdog: Watchdog) -> KafkaLink:
+async def open_link(address: Address, client_id: str, timeout_s: float, watchdog: BrokerWatchdog) -> KafkaLink:
     """Connect, and log in if `address` has a login. Raises: CannotConnect, and as `KafkaLink.log_in`."""
     loop = asyncio.get_running_loop()
     new_link = partial(KafkaLink, address, client_id, watchdog)
@@ -280,7 +314,7 @@ async def open_link(address: Address, client_id: str, timeout_s: float, watchdog
 class Links:
     """One connection to each broker, opened when it is needed. `disconnect_after_s` is that of `KafkaLink`."""
 
-    def __init__(self, watchdog: Watchdog, client_id: str = CLIENT_ID, disconnect_after_s: float = 0.0) -> None:
+    def __init__(self, watchdog: BrokerWatchdog, client_id: str = CLIENT_ID, disconnect_after_s: float = 0.0) -> None:
         self._disconnect_after_s = disconnect_after_s
         self._watchdog = watchdog
         self._client_id = client_id

@@ -22,7 +22,7 @@ _log = logger("logmq.client")
 _FIRST_PAUSE_S, _PAUSE_MAX_S = 0.02, 0.25
 """The longest pause is what a client adds to a failover or a restart."""
 _ATTEMPT_S = 10.0
-"""How long a broker may be silent before another attempt is made; a third of the timeout if that is longer."""
+"""How long a broker may be silent before another one gets its turn; a third of the timeout if that is longer."""
 ATTEMPT_MIN_S = 0.5
 """How long a request may wait for its answer even if the deadline passes meanwhile."""
 _QUIET_S = 2.0
@@ -78,6 +78,8 @@ class Retry:
         """Reset the deadline and the back-off, after an attempt has succeeded."""
         self.began_s = self._loop.time()
         self.error: LogMQError | None = None
+        self.moved_s = -inf
+        """When the current attempt was last seen to make progress, for a caller that enforces deadlines meanwhile."""
         self._backoff = Backoff(_FIRST_PAUSE_S, _PAUSE_MAX_S)
         self._has_warned = False
 
@@ -105,6 +107,9 @@ class Retry:
 
     def failed(self, error: LogMQError) -> float:
         """Note a transient failure; returns how long to pause."""
+        if self.error is None:  # only once, or uploads that are always refused would be repeated for ever
+            self.began_s = max(self.began_s, self.moved_s)
+        self.moved_s = -inf
         self.error = error
         if not self._has_warned and self._loop.time() - self.began_s >= _QUIET_S and self.left_s > 0:
             self._has_warned = True

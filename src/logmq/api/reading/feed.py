@@ -461,8 +461,9 @@ class RecordFeed:
         )
         leader = layout.leader(self.plan.topic, cursors[0].partition)
         link = links.open(leader) or await links.to(leader, timeout_s + wait_s)
+        response = await link.exchange(FETCH_KEY, FETCH_VERSION, request, timeout_s + wait_s, wait_s)
         try:
-            code, results = fetch_results(await link.exchange(FETCH_KEY, FETCH_VERSION, request, timeout_s + wait_s))
+            code, results = fetch_results(response)
         except MalformedMessage:
             raise link.wrong_protocol() from None
         if code:

@@ -30,6 +30,7 @@ from logmq.errors import LogMQError
 from logmq.limits import WATCH_CHANGES_MAX
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import monotonic
+from logmq.runtime.liveness import POLL_S
 from logmq.wire.key_messages import WATCH_KEYS, NewJobWatch, NewWatch, WatchRequest, WatchResponse
 
 if TYPE_CHECKING:
@@ -38,8 +39,8 @@ if TYPE_CHECKING:
 
 _ENCODER = msgspec.msgpack.Encoder()
 _DECODER = msgspec.msgpack.Decoder(WatchResponse)
-_WAIT_S = 5.0
-"""How long the broker holds a request, and how long the connection stays open after the last wait."""
+_LINGER_S = 5.0
+"""How long the connection stays open after the last wait."""
 _PAUSE_MIN_S = 0.02
 _PAUSE_MAX_S = 0.5
 """The time between two lookups of a key doubles for as long as the broker does not watch it."""
@@ -283,7 +284,7 @@ class KeyWatches:
         """Send requests until no watch has been open for a while."""
         in_flight: deque[tuple[WatchRequest, asyncio.Future[bytes]]] = deque()
         try:
-            while self._watches or monotonic() < self._needed_s + _WAIT_S:
+            while self._watches or monotonic() < self._needed_s + _LINGER_S:
                 is_urgent = bool(self._unsent) or len(self._closed) >= WATCH_CHANGES_MAX
                 if in_flight and in_flight[0][1].done():
                     request, response = in_flight.popleft()
@@ -293,12 +294,12 @@ class KeyWatches:
                     self._drop([id for id in self._unsent if not self._join_tail(id)])
                     self._unsent.clear()
                     self._closed.clear()
-                    await self._work.wait(_WAIT_S)
+                    await self._work.wait(_LINGER_S)
                 elif (is_urgent and len(in_flight) < _IN_FLIGHT_MAX) or (self._watches_in_broker() and not in_flight):
-                    wait_s = _WAIT_S if retry.error is None else 0  # only an answer shows that an outage is over
+                    wait_s = POLL_S if retry.error is None else 0  # only an answer shows that an outage is over
                     in_flight.append(self._send(link, wait_s))
                 else:
-                    await self._work.wait(_WAIT_S)
+                    await self._work.wait(_LINGER_S)
         except (LogMQError, asyncio.CancelledError):  # not GeneratorExit, for which the loop is closed
             self._disconnect(link)
             raise
@@ -329,8 +330,8 @@ class KeyWatches:
         del self._closed[-WATCH_CHANGES_MAX:]
 
         request = WatchRequest(opened, closed, round(wait_s * 1000), jobs)
-        timeout_s = _WAIT_S + full_attempt_s(self._cluster.timeout_s)
-        response = link.exchange(WATCH_KEYS, 0, _ENCODER.encode(request), timeout_s)
+        timeout_s = POLL_S + full_attempt_s(self._cluster.timeout_s)
+        response = link.exchange(WATCH_KEYS, 0, _ENCODER.encode(request), timeout_s, wait_s)
         response.add_done_callback(self._note_answer)
         return request, response
 

@@ -6,7 +6,7 @@ sequence number, by which the broker recognises it (KIP-98).
 
 Calls with different deadlines share these queues. So attempts go on for as long as a queue has messages, and a timer
 removes each message when its own time is up: when the timeout has passed both since its call began and since its queue
-last moved. The messages of an interrupted call are removed in the same way.
+or the bytes ahead of it last moved. The messages of an interrupted call are removed in the same way.
 
 A blocking caller may send a partition's one batch in flight itself (direct.py). Other messages wait behind it as usual.
 If that attempt fails, is interrupted or keeps them waiting, the sender takes it over as if it had been its own.
@@ -43,6 +43,7 @@ from logmq.records.batches import Compression
 from logmq.records.records import varint_at
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import monotonic
+from logmq.runtime.liveness import PROXY_BYTES_PER_S, Wait
 from logmq.wire.fencing import TokenRevoked
 from logmq.wire.kafka_reader import MalformedMessage
 
@@ -114,6 +115,8 @@ class _Lane:
         """The messages in flight, or waiting to be sent again."""
         self.sent_s: float | None = None
         """When the batch was sent, while it waits for the answer."""
+        self.wait: Wait | None = None
+        """The wait for that answer."""
         self.retry: Retry | None = None
         self.count_max = _BATCH_COUNT_MAX
         """Halved while a batch is refused, to find the message at fault or the size that the topic accepts."""
@@ -201,6 +204,8 @@ class _Request:
     def set_exception(self, error: Exception) -> None:
         for lane in self.sent.values():
             _retry_of(lane).in_doubt = True
+            if lane.wait is not None:
+                self._sender._note_progress(_retry_of(lane), lane.wait.moved_s)
         self._sender._attempted(self.lanes, dict.fromkeys(self.lanes, error))
 
 
@@ -417,7 +422,12 @@ class Sender:
             self._timer = None
         waiting = [(self._unrouted[topic], retry) for topic, retry in self._routing.items()]
         busy = [(lane, lane.retry) for lane in self._lanes.values() if lane.retry is not None]
+        if (link := self._cluster.current_link()) is not None:
+            for _, retry in waiting:  # their lookups may wait behind an upload
+                self._note_progress(retry, link.moved_s)
         for lane, retry in busy:
+            if lane.wait is not None:
+                self._note_progress(retry, lane.wait.moved_s)
             self._expire_batch(lane, retry)
 
         # Queues come second, since the messages of an expired batch may have gone back to them.
@@ -430,6 +440,10 @@ class Sender:
         if busy or self._unrouted:
             left_s = min(deadlines, default=inf) - self._loop.time()
             self._set_timer(min(left_s, self._cluster.timeout_s))
+
+    def _note_progress(self, retry: Retry, moved_s: float) -> None:
+        age_s = monotonic() - moved_s  # the loop may have another clock
+        retry.moved_s = max(retry.moved_s, self._loop.time() - age_s)
 
     def _expire_queue(self, queue: list[Outgoing], retry: Retry) -> None:
         if late := self._late_owners(queue, retry):
@@ -588,9 +602,16 @@ class Sender:
             body = produce_request(
                 batches, self._attempt_s, self._transactional_id, with_chosen_times, self.fencing_tokens
             )
-            link.post(PRODUCE_KEY, PRODUCE_VERSION, body, self._attempt_s, next(iter(request.sent), None), request)
+            partition = next(iter(request.sent), None)
+            wait = link.post(PRODUCE_KEY, PRODUCE_VERSION, body, self._attempt_s, partition, request)
         except Exception as error:
             self._attempted(lanes, dict.fromkeys(lanes, error))
+            return
+
+        for lane in lanes:
+            lane.wait = wait
+            if lane.retry is not None and lane.retry.in_doubt:  # a proxy may have been passing the last attempt on
+                wait.timeout_s = self._attempt_s + wait.size // PROXY_BYTES_PER_S
 
     def _compress(self, producer: ClientProducer, lanes: list[_Lane], size_max: int) -> bool:
         """Seal and compress the lanes' batches. If that takes a while, return False, and schedule them afterwards."""
@@ -626,7 +647,7 @@ class Sender:
     def _attempted(self, lanes: list[_Lane], errors: dict[_Lane, Exception]) -> None:
         """End an attempt, and schedule what is left."""
         for lane in lanes:
-            lane.sent_s = None
+            lane.sent_s = lane.wait = None
         if not errors:
             self._schedule(*lanes)
             return
@@ -736,7 +757,7 @@ def _retry_of(lane: _Lane) -> Retry:
 
 def _deadlines(messages: list[Outgoing], retry: Retry) -> dict[SendListener, float]:
     """When the time is up for each owner of these messages."""
-    began_s = retry.began_s
+    began_s = max(retry.began_s, retry.moved_s)
     timeout_s = retry.timeout_s
     return {
         owner: -inf if owner.is_withdrawn else max(began_s, owner.waiting_since_s) + timeout_s

@@ -108,8 +108,9 @@ class Source:
         request = fetch_request(layout.id, layout.epoch, offsets, int(wait_s * 1000), _FETCH_SIZE)
         first_partition, _ = offsets[0]
         link = await links.to(layout.leader(self._topic, first_partition), timeout_s)
+        response = await link.exchange(FETCH_KEY, FETCH_VERSION, request, timeout_s + wait_s, wait_s)
         try:
-            code, results = fetch_results(await link.exchange(FETCH_KEY, FETCH_VERSION, request, timeout_s + wait_s))
+            code, results = fetch_results(response)
         except MalformedMessage:
             raise link.wrong_protocol() from None
         check(code, f"topic {self._topic!r}")

@@ -8,7 +8,7 @@ from functools import partial
 
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import JobHandle, WorkerHandle
-from logmq.api.jobs.worker import POLL_MIN_S, POLL_S, retry_pause_s
+from logmq.api.jobs.worker import POLL_MIN_S, retry_pause_s
 from logmq.api.kafka.job_links import UnknownRequest
 from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.retry import Retry
@@ -16,6 +16,7 @@ from logmq.api.waiting import resolve
 from logmq.api.worker.sources.contract import SourceListener
 from logmq.api.worker.sources.stream import JobStream
 from logmq.errors import InvalidJobRequest, LogMQError
+from logmq.runtime.liveness import POLL_S
 from logmq.wire.job_messages import JobsResponse
 
 _OUTAGE_CHECK_S = 0.5

@@ -26,10 +26,13 @@ from logmq.api.worker.sources.contract import SourceListener
 from logmq.client.errors import ClientError, refusal_of
 from logmq.errors import LogMQError
 from logmq.limits import JOBS_TAKEN_MAX
+from logmq.runtime.liveness import POLL_S
 from logmq.wire.job_messages import END_OF_STREAM, STREAM_JOBS, JobsResponse
 
-HEARTBEAT_S = 5.0
+HEARTBEAT_S = POLL_S
 """How often a request is sent in any case. Either side gives the stream up if the other one falls silent."""
+_LATE_HEARTBEAT_S = 8.0
+"""For how much longer the broker waits for one."""
 _FOLLOW_UP_S = 0.05
 """How long after a delivery a request is sent in any case. The broker allows twice that before it holds jobs back."""
 _SHARING_S = 0.01
@@ -111,7 +114,7 @@ class JobStream:
     async def run(self, stop: asyncio.Future[None]) -> JobsResponse:
         """Receive jobs until `stop` is done or the broker ends the stream; returns its reason. Raises: LogMQError."""
         self._limit = self._source.credit
-        take = self._state.new_take(self._state.plan.topics, self._limit, 2 * HEARTBEAT_S)
+        take = self._state.new_take(self._state.plan.topics, self._limit, HEARTBEAT_S + _LATE_HEARTBEAT_S)
         self._link.deliveries = _Receiver(self._on_delivery, self._on_loss)
         stop.add_done_callback(self._stop)
         try:

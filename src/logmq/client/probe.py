@@ -1,0 +1,25 @@
+"""Finds out whether a broker answers on a new connection, for the rule in `runtime/liveness.py`."""
+
+from __future__ import annotations
+
+import asyncio
+
+from logmq.client.address import Address
+
+NO_ROOM = b"ERR TOO_MANY_CONNECTIONS "
+"""A broker refuses a connection before it knows its protocol, and so with a line of the text protocol."""
+_REQUEST = b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+"""It needs no login and passes any proxy. A port without HTTP refuses it, which is an answer too."""
+
+
+async def probe(address: Address) -> None:
+    """Return once the broker has answered. Raises: OSError."""
+    context = None if address.tls is None else address.tls.context()
+    reader, writer = await asyncio.open_connection(address.host, address.port, ssl=context)
+    try:
+        writer.write(_REQUEST)
+        answer = await reader.readline()
+    finally:
+        writer.transport.abort()
+    if not answer or answer.startswith(NO_ROOM):
+        raise ConnectionRefusedError(f"{address} takes no new connection")

@@ -7,14 +7,18 @@ import struct
 from collections import deque
 from collections.abc import Callable, Iterable
 from random import Random
+from socket import SO_KEEPALIVE, SOL_SOCKET
 from typing import Any
 
 from tests.simulation.parties import Party, current_party
+
+from logmq.runtime.tcp import TCP_INFO
 
 _LATENCY_S = 0.0005
 _TCP_INFO = struct.Struct("=BxBB52xI")
 """Of Linux's `tcp_info`: the state, unanswered retransmissions and probes, and the milliseconds since the last ACK."""
 _ESTABLISHED = 1
+_PACKET_SIZE = 4096
 _ADDRESS = ("127.0.0.1", 1)
 
 
@@ -23,16 +27,22 @@ class Socket:
 
     def __init__(self, silence_s: Callable[[], float] = float) -> None:
         self._silence_s = silence_s
+        self._sends_keepalives = False
+        self.written_size = self.acknowledged_size = self.received_size = 0
 
     def fileno(self) -> int:
         return -1
 
-    def setsockopt(self, *_: int) -> None:
-        pass
+    def setsockopt(self, level: int, option: int, _value: int) -> None:
+        self._sends_keepalives |= (level, option) == (SOL_SOCKET, SO_KEEPALIVE)
 
-    def getsockopt(self, _level: int, _option: int, _size: int) -> bytes:
+    def getsockopt(self, _level: int, _option: int, size: int) -> bytes:
         silence_ms = min(round(1000 * self._silence_s()), 2**32 - 1)
-        return _TCP_INFO.pack(_ESTABLISHED, 0, silence_ms > 0, silence_ms)
+        if size == _TCP_INFO.size:
+            return _TCP_INFO.pack(_ESTABLISHED, 0, silence_ms > 0, silence_ms)
+        queued_size = self.written_size - self.acknowledged_size
+        retry_count = min(silence_ms // 1000, 255) if queued_size or self._sends_keepalives else 0
+        return TCP_INFO.pack(retry_count, 0, 0, silence_ms, self.acknowledged_size, self.received_size, queued_size)
 
     def getpeername(self) -> tuple[str, int]:
         return _ADDRESS
@@ -129,6 +139,11 @@ class Network:
         self._silences: dict[str, tuple[float, float]] = {}
         """For each host, the start and the end of the last period in which it was unreachable."""
         self._losing_until_s: dict[str, float] = {}
+        self._bytes_per_s: dict[str, float] = {}
+        self._busy_until_s: dict[tuple[str, bool], float] = {}
+        """For each slow host and direction, when its link has carried the packets so far."""
+        self.latency_s = 0.0
+        """What each packet takes besides its random delay."""
 
     def listen(self, party: Party, new_protocol: Callable[[str], asyncio.Protocol]) -> None:
         self._listeners[party.name] = party, new_protocol
@@ -154,15 +169,20 @@ class Network:
         since_s, until_s = self._silences.get(party.name, (0, 0))
         self._silences[party.name] = since_s if until_s > now_s else now_s, max(until_s, now_s + seconds)
 
-    def drop_connections(self, party: Party, noticed_s: float = 900) -> None:
+    def drop_connections(self, party: Party, noticed_s: float = 900, *, by_proxy: bool = False) -> None:
         """Let no packet of a host's open connections arrive any more, as when a NAT forgets them. New ones work.
 
-        After `noticed_s`, the kernels on both sides give those connections up.
+        After `noticed_s`, the kernels on both sides give those connections up. A proxy goes on acknowledging.
         """
         for end in self._ends:
             if party in {end.party, end.peer.party} and end.dropped_s is None:
                 end.dropped_s = self._loop.time()
+                end.is_behind_proxy = by_proxy
                 self._loop.call_later(noticed_s, end.close, context=end.context)
+
+    def limit_rate(self, party: Party, bytes_per_s: float) -> None:
+        """From now on, all connections of a host share this rate in each direction. With 0, there is no limit."""
+        self._bytes_per_s[party.name] = bytes_per_s
 
     def lose_answers(self, party: Party, seconds: float) -> None:
         """For a time, about every second chunk that would reach a party breaks its connection instead."""
@@ -179,7 +199,19 @@ class Network:
     def delay_s(self, *hosts: str) -> float:
         """The time that a packet between these hosts takes now."""
         until_s = max(self._silences.get(host, (0, 0))[1] for host in hosts)
-        return max(0, until_s - self._loop.time()) + self._random.uniform(0.0001, self._latency_max_s)
+        return max(0, until_s - self._loop.time()) + self.latency_s + self._random.uniform(0.0001, self._latency_max_s)
+
+    def slow_host(self, *hosts: str) -> str | None:
+        return next(filter(self._bytes_per_s.get, hosts), None)
+
+    def transfer_s(self, size: int, target: str, source: str) -> float:
+        """Queue a packet at the slow link between two hosts, if any. Returns the time until it is through."""
+        if (host := self.slow_host(target, source)) is None:
+            return 0
+        now_s = self._loop.time()
+        link = host, host == target
+        self._busy_until_s[link] = max(now_s, self._busy_until_s.get(link, 0)) + size / self._bytes_per_s[host]
+        return self._busy_until_s[link] - now_s
 
     def loses_answer_to(self, party: Party) -> bool:
         return self._loop.time() < self._losing_until_s.get(party.name, 0) and self._random.random() < 0.5
@@ -189,7 +221,7 @@ class Network:
 
     async def _connect(self, new_protocol: Callable[[], Any], host: str, _port: int, **_: Any) -> tuple[End, Any]:
         client = current_party()
-        await asyncio.sleep(self.delay_s(client.name, host))
+        await asyncio.sleep(self.delay_s(client.name, host) + self.latency_s)
         if host not in self._listeners:
             raise ConnectionRefusedError(f"nothing listens on {host}")
 
@@ -212,16 +244,20 @@ class _PartyEnd(End):
     """An end whose protocol runs in its party, and whose packets meet the faults of the network."""
 
     def __init__(self, network: Network, party: Party, other: Party, protocol: Any) -> None:
-        super().__init__(protocol, Socket(self._silence_s))
+        self.socket = Socket(self._silence_s)
+        super().__init__(protocol, self.socket)
+        self.is_behind_proxy = False
         self.party = party
         self.dropped_s: float | None = None
         self.context = party.context.copy()
         self._network = network
         self._hosts = party.name, other.name
         self._under_way: deque[bytes] = deque()
+        self._queued: deque[bytes] = deque()
+        """The packets before a slow link."""
 
     def _silence_s(self) -> float:
-        if self.dropped_s is not None:
+        if self.dropped_s is not None and not self.is_behind_proxy:
             return self._loop.time() - self.dropped_s
         return self._network.silence_s(self.party, self.peer.party)
 
@@ -230,12 +266,35 @@ class _PartyEnd(End):
             super().write(data)
 
     def arrive(self, data: bytes) -> None:
+        self.peer.socket.written_size += len(data)
+        if not (self._queued or self._network.slow_host(*self._hosts)):
+            self._travel(data)
+            return
+        was_idle = not self._queued
+        self._queued += [data[start : start + _PACKET_SIZE] for start in range(0, len(data) or 1, _PACKET_SIZE)]
+        if was_idle:
+            self._enter_slow_link()
+
+    def _enter_slow_link(self) -> None:
+        transfer_s = self._network.transfer_s(len(self._queued[0]), *self._hosts)
+        self._loop.call_later(transfer_s, self._leave_slow_link, context=self.context)
+
+    def _leave_slow_link(self) -> None:
+        self._travel(self._queued.popleft())
+        if self._queued and self.dropped_s is None:
+            self._enter_slow_link()
+
+    def _travel(self, data: bytes) -> None:
         self._under_way.append(data)
         self._loop.call_later(self._network.delay_s(*self._hosts), self._land, context=self.context)
 
     def _land(self) -> None:
+        data = self._under_way.popleft()
+        if self.dropped_s is None or self.is_behind_proxy:
+            self.peer.socket.acknowledged_size += len(data)
         if self.dropped_s is None:
-            self._arriving.append(self._under_way.popleft())
+            self.socket.received_size += len(data)
+            self._arriving.append(data)
             self._read()
 
     def receive(self, data: bytes) -> None:

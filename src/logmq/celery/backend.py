@@ -24,13 +24,21 @@ import logmq.celery.worker
 from logmq.api.reading.key_watches import KeyState
 from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.celery.chords import Chord, Completion
-from logmq.celery.errors import RETRY_PAUSE_S, ConnectionFailed, failing_at_once, kombu_error, translating_errors
+from logmq.celery.errors import (
+    RETRY_PAUSE_S,
+    ConnectionFailed,
+    failing_at_once,
+    is_hurried,
+    kombu_error,
+    setting,
+    translating_errors,
+)
 from logmq.celery.oversized import needs_shortening, store_to_fit
 from logmq.celery.publishing import deduplicating
 from logmq.celery.revocations import end_revocation
 from logmq.diagnostics.log_relay import logger
 from logmq.results.namespace import Namespace, Url
-from logmq.results.store import ResultStore
+from logmq.results.store import ResultStore, wait_deadline
 
 T = TypeVar("T")
 
@@ -213,7 +221,7 @@ class Backend(KeyValueStoreBackend):
 
                 began_s = time.monotonic()
                 if on_interval is not None:
-                    on_interval()
+                    _by_deadline(deadline_s, on_interval)
                 if began_s >= deadline_s:
                     raise TimeoutError("The operation timed out.")
                 # Celery's callback looks up all parents, of which a chord may have thousands.
@@ -289,10 +297,10 @@ class Backend(KeyValueStoreBackend):
 
 
 def _by_deadline(deadline_s: float, call: Callable[[], T]) -> T:
-    """Make a call, but wait for a broker that is down only until the deadline. Raises: TimeoutError."""
+    """Make a call, but wait for a broker that is down or silent only until the deadline. Raises: TimeoutError."""
     while deadline_s < math.inf:
         try:
-            with failing_at_once():
+            with failing_at_once(), setting(wait_deadline, deadline_s if is_hurried() else math.inf):
                 return call()
         except ConnectionFailed as error:
             if not isinstance(error.__cause__, logmq.TimedOut):

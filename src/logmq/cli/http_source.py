@@ -26,9 +26,11 @@ from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.errors import ServerError, too_old
 from logmq.client.features import keeps_results
 from logmq.client.http_link import HttpLink
+from logmq.client.probe import probe
 from logmq.errors import InvalidJobRequest, JobFinished, LogMQError, TopicExists, UnknownTopic, WrongJobState
 from logmq.limits import JOB_RESULT_SIZE_MAX
 from logmq.runtime.background import Tasks
+from logmq.runtime.liveness import Watchdog
 from logmq.wire.http import workers as calls
 from logmq.wire.http.call import Call
 from logmq.wire.http.topics import CREATE_TOPIC, NewTopic
@@ -70,10 +72,16 @@ class HttpSource(JobHandle):
         self._locks: dict[Attempt, _Lock] = {}
         self._sending = Tasks()
         self._changes = Changes()
+        self._watchdog = Watchdog(probe)
+
+    def _new_link(self) -> HttpLink:
+        link = HttpLink(self._server, CONNECT_TIMEOUT_S, self._watchdog)
+        link.answer_timeout_s = self._poll_s + max(self._timeout_s, CONNECT_TIMEOUT_S)
+        return link
 
     async def require_results(self) -> None:
         """Check that the broker can store results. Raises: ClientError."""
-        async with HttpLink(self._server, CONNECT_TIMEOUT_S) as link:
+        async with self._new_link() as link:
             if not await retried("reach the broker", self._timeout_s, lambda: keeps_results(link, **self._queue)):
                 raise too_old("store a result")
 
@@ -92,7 +100,7 @@ class HttpSource(JobHandle):
     async def supply(self, *, outlasts_outages: bool) -> None:
         """Make long polls, until `end_supply` or `stop`. Raises: LogMQError."""
         self._is_supplying = True
-        async with HttpLink(self._server, CONNECT_TIMEOUT_S) as link:
+        async with self._new_link() as link:
             while self._is_supplying and not self._is_stopped:
                 if self._credit:
                     await self._deliver(link, self._poll_s)
@@ -106,7 +114,7 @@ class HttpSource(JobHandle):
 
     async def take_once(self) -> bool:
         """Deliver jobs that are ready now. Returns whether there were any."""
-        async with HttpLink(self._server, CONNECT_TIMEOUT_S) as link:
+        async with self._new_link() as link:
             return await self._deliver(link, 0)
 
     async def _deliver(self, link: HttpLink, wait_s: float) -> bool:
@@ -127,13 +135,13 @@ class HttpSource(JobHandle):
         wait_ms = round(wait_s * 1000)
         query = calls.TakeQuery(count=self._credit, timeout_ms=wait_ms, lock_ms=plan.lock_ms, worker=plan.name)
         try:
-            return (await link.call(calls.TAKE_JOBS(query, **self._queue))).jobs
+            return (await link.call(calls.TAKE_JOBS(query, **self._queue), hold_s=wait_s)).jobs
         except UnknownTopic:
             if self._has_taken_before:
                 raise
         with suppress(TopicExists):  # a worker may start before the first job is sent
             await link.call(CREATE_TOPIC(NewTopic(self._queue["topic"])))
-        return (await link.call(calls.TAKE_JOBS(query, **self._queue))).jobs
+        return (await link.call(calls.TAKE_JOBS(query, **self._queue), hold_s=wait_s)).jobs
 
     # -- held jobs ---------------------------------------------------------------------------------------------------
 
@@ -167,7 +175,7 @@ class HttpSource(JobHandle):
         """The broker needs none, since it renews no locks for a worker that uses HTTP."""
 
     async def _watch_for_cancellations(self) -> None:
-        async with HttpLink(self._server, CONNECT_TIMEOUT_S) as link:
+        async with self._new_link() as link:
             while True:
                 await asyncio.sleep(INTERVAL_S)
                 for attempt, lock in list(self._locks.items()):
@@ -177,11 +185,10 @@ class HttpSource(JobHandle):
 
     async def _was_cancelled(self, link: HttpLink, lock: _Lock) -> bool:
         try:
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                await link.call(calls.REPORT_PROGRESS(calls.Progress(lock.receipt), **self._queue))
+            await link.call(calls.REPORT_PROGRESS(calls.Progress(lock.receipt), **self._queue), hold_s=0)
         except WrongJobState:
             return True
-        except (LogMQError, TimeoutError):
+        except LogMQError:
             pass  # the broker is too old to cancel it, or the renewal of its lock reports the problem
         return False
 
@@ -242,8 +249,8 @@ class HttpSource(JobHandle):
                 raise InvalidJobRequest(str(error)) from None
 
     async def _call(self, action: str, timeout_s: float, call: Call[None], body: Any) -> None:
-        async with HttpLink(self._server, CONNECT_TIMEOUT_S) as link:
-            await retried(action, timeout_s, lambda: link.call(call(body, **self._queue)))
+        async with self._new_link() as link:
+            await retried(action, timeout_s, lambda: link.call(call(body, **self._queue), hold_s=0))
 
     # -- the end -----------------------------------------------------------------------------------------------------
 
@@ -261,3 +268,4 @@ class HttpSource(JobHandle):
         self._watching.cancel()
         await self._changes.until(lambda: not self.expects_jobs)
         await self.flush()
+        await self._watchdog.close()

@@ -20,6 +20,7 @@ from msgspec import Raw
 from logmq.cli.exits import ExitCode
 from logmq.cli.input_file import NOT_UTF8, USE_ARRAY, USE_WHOLE
 from logmq.cli.options import MessageFormat
+from logmq.cli.piped_client import ensure_connected
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.errors import ServerError
@@ -262,6 +263,11 @@ class RecordSender:
     ) -> None:
         self._runner.run(self._link.close())
         self._runner.close()
+
+    def ensure_connected(self) -> None:
+        """Return once a connection has just worked, unless the first one has yet to be opened. Raises: ClientError."""
+        if self._has_stored:
+            self._runner.run(ensure_connected(self._link))
 
     def send(self, numbers: Sequence[int], lines: Sequence[bytes]) -> list[Placed]:
         """Store the lines with these numbers durably, in order; returns their places.

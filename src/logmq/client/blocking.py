@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S, SERVER, Connection, GroupDescription, TopicDescription, connect
@@ -40,7 +40,7 @@ class Client:
             self._runner.close()
             raise
 
-    def __enter__(self) -> Client:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

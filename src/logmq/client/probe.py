@@ -8,7 +8,7 @@ from logmq.client.address import Address
 
 NO_ROOM = b"ERR TOO_MANY_CONNECTIONS "
 """A broker refuses a connection before it knows its protocol, and so with a line of the text protocol."""
-_REQUEST = b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+_REQUEST = b"GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n"
 """It needs no login and passes any proxy. A port without HTTP refuses it, which is an answer too."""
 
 

@@ -11,9 +11,11 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from functools import partial
 
 import logmq
+from logmq.api.kafka.retry import in_time
 from logmq.api.reading.key_watches import KeyState, KeyWait
 from logmq.config.quantities import parse_duration
 from logmq.results.namespace import Namespace
@@ -22,6 +24,8 @@ RESULTS = "results"
 DEFERRED = "deferred"
 """The kind of topic whose records have very different lifetimes."""
 _EXPIRES = "expires"
+wait_deadline = ContextVar("logmq.results.wait_deadline", default=math.inf)
+"""When the wait ends on whose behalf keys are looked up, by `time.monotonic`."""
 
 
 def expiry_headers(time_s: float) -> list[tuple[str, bytes | None]]:
@@ -44,8 +48,14 @@ class ResultStore:
 
     def get(self, key: bytes, kind: str = RESULTS) -> logmq.Record[bytes] | None:
         """The newest record of a key, unless it has expired."""
+        topic = self._namespace.topic(kind)
+        left_s = wait_deadline.get() - time.monotonic()
         try:
-            return _unless_expired(self._namespace.topic(kind).get(key))
+            if left_s == math.inf:
+                return _unless_expired(topic.get(key))
+            runner = topic._runner()
+            lookup = runner.session.admin.get(topic.name, key)
+            return _unless_expired(runner.call(in_time("look up a result", left_s, lookup)))
         except logmq.UnknownTopic:
             return None
 

@@ -54,7 +54,7 @@ ROUND_TRIP_BUDGET = {
     "broker: callbacks": 17.2,
     "broker: encodings": 11.2,
     "broker: calls": 684,
-    "worker: writes": 1,
+    "worker: writes": 1.01,  # with one heartbeat
     "worker: callbacks": 5.5,
     "worker: encodings": 6.1,
     "worker: calls": 177,

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from logmq.api.admin.topics import Admin, record_of
 from logmq.api.arguments.values import duration_ms, group_name
 from logmq.api.job_reports import JobInfo, JobRecord, QueueInfo, QueueSettings, WorkerInfo
+from logmq.api.kafka.retry import OVERTIME_S, in_time
 from logmq.api.reading.direct import record_from
 from logmq.api.reading.key_watches import JobWatch
 from logmq.api.record import Receipt, Record, time_of
@@ -83,8 +84,6 @@ SETTINGS: Mapping[str, tuple[str, type]] = {
 }
 """For each attribute of `QueueSettings`, the broker's name for it and its type."""
 
-_OVERTIME_S = 2.0
-"""How long after its deadline a wait may still take for its last request."""
 _UNATTENDED_S = 5.0
 """How long a wait lasts before it asks whether the queue has a worker."""
 _WORKER_CHECK_S = 60.0
@@ -229,7 +228,9 @@ class QueueAdmin:
         `spent_s` is the part of `wait_s` that has already passed.
         """
         text = self._id_of(job)
-        id = JobId.parse(text if job_records.as_uuid(text) is None else (await self.job(text)).id)
+        if job_records.as_uuid(text) is not None:
+            text = (await in_time(f"find job {text}", wait_s or inf, self.job(text))).id
+        id = JobId.parse(text)
         watch = JobWatch(self._group, self._topic, id, partial(self._if_ended, id))
         state = ""
         if wait_s == 0:
@@ -278,7 +279,7 @@ class QueueAdmin:
     async def _lacks_workers(self) -> bool:
         """Whether jobs are ready, and no worker holds or waits for one. False if that cannot be found out."""
         with suppress(LogMQError, TimeoutError):
-            async with asyncio.timeout(_OVERTIME_S), self._admin.last_looks:
+            async with asyncio.timeout(OVERTIME_S), self._admin.last_looks:
                 queue = await self._admin.caller(f"describe {self._name}").try_once(DESCRIBE_QUEUE(**self._queue))
                 return bool(queue.ready and not queue.workers)
         return False
@@ -286,14 +287,14 @@ class QueueAdmin:
     async def _brief_last_look(self, watch: JobWatch) -> str:
         """As `_last_look`, after the caller's deadline. A silent broker must not hold the caller up for long."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(_OVERTIME_S):
+            async with asyncio.timeout(OVERTIME_S):
                 return await self._last_look(watch)
         return "its state is unknown"
 
     async def _last_look(self, watch: JobWatch) -> str:
         """End a watch if its job has ended, and otherwise say what keeps it."""
         try:
-            async with asyncio.timeout(_OVERTIME_S):
+            async with asyncio.timeout(OVERTIME_S):
                 await self._admin.last_looks.acquire()
         except TimeoutError:
             return "its state is unknown"

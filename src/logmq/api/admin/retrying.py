@@ -35,15 +35,16 @@ class RetryingCaller:
         """Whether an attempt without a response may have made a change."""
         return self._retry.in_doubt
 
-    async def call(self, request: HttpRequest[A]) -> A:
+    async def call(self, request: HttpRequest[A], hold_s: float = 0.0) -> A:
         """Send a request that is safe to repeat, and return its response.
 
         All attempts have the same `Idempotency-Key`, by which a queue recognizes a repeated request.
+        `hold_s` is how long the broker may need for it.
         """
         key = "" if request.method == "GET" else token_hex(16)
         self._retry.restart()
         self._retry.began_s -= self._spent_s
-        return await self._retry.run(lambda timeout_s: self._attempt(request, timeout_s, key))
+        return await self._retry.run(lambda timeout_s: self._attempt(request, timeout_s, key, hold_s))
 
     async def try_once(self, request: HttpRequest[A]) -> A:
         """Make one attempt at a request that changes nothing. Raises: TimedOut for a transient failure."""

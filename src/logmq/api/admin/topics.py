@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import Any, TypeVar
 
 from logmq.api.admin.features import BrokerFeatures
@@ -144,7 +145,7 @@ class Admin:
 
     async def convert_topic(self, name: str) -> None:
         """Give a plain topic the batch format."""
-        await self.call(f"convert topic {name}", CONVERT_TOPIC(topic=topic_name(name)))
+        await self.caller(f"convert topic {name}").call(CONVERT_TOPIC(topic=topic_name(name)), hold_s=inf)
         self._expire(name)
 
     async def delete_topic(self, name: str) -> None:

@@ -25,6 +25,8 @@ _ATTEMPT_S = 10.0
 """How long a broker may be silent before another one gets its turn; a third of the timeout if that is longer."""
 ATTEMPT_MIN_S = 0.5
 """How long a request may wait for its answer even if the deadline passes meanwhile."""
+OVERTIME_S = 2.0
+"""How long after its deadline a wait may still take for its last request."""
 _QUIET_S = 2.0
 """Failures that end sooner, as with most restarts and leader changes, are not logged."""
 _JITTER_STEPS = 1_000_000
@@ -51,6 +53,18 @@ def is_in_doubt(error: BaseException) -> bool:
 def full_attempt_s(timeout_s: float) -> float:
     """How long the first attempt of a call with this timeout may wait for an answer."""
     return max(ATTEMPT_MIN_S, min(timeout_s, max(_ATTEMPT_S, timeout_s / 3)))
+
+
+async def in_time(action: str, left_s: float, lookup: Awaitable[T]) -> T:
+    """Make a lookup for a wait that has `left_s` to go, rather than the client's timeout. Raises: TimedOut."""
+    limit_s = max(left_s, OVERTIME_S)
+    try:
+        async with asyncio.timeout(None if limit_s == inf else limit_s) as limit:
+            return await lookup
+    except TimeoutError:
+        if not limit.expired():
+            raise
+    raise TimedOut(f"cannot {action} within {limit_s:.3g} s: the broker does not answer")
 
 
 def _with_hint(error: LogMQError) -> str:

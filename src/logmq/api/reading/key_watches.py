@@ -296,7 +296,8 @@ class KeyWatches:
                     self._closed.clear()
                     await self._work.wait(_LINGER_S)
                 elif (is_urgent and len(in_flight) < _IN_FLIGHT_MAX) or (self._watches_in_broker() and not in_flight):
-                    wait_s = POLL_S if retry.error is None else 0  # only an answer shows that an outage is over
+                    is_doubted = retry.error is not None or link.is_stale  # only an answer shows that it works
+                    wait_s = 0 if is_doubted else POLL_S
                     in_flight.append(self._send(link, wait_s))
                 else:
                     await self._work.wait(_LINGER_S)

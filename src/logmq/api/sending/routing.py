@@ -81,9 +81,9 @@ class Route:
         named = [one.partition for one in messages if one.partition is not None]
         return monotonic() < self._lookup.fresh_until_s and (not named or max(named) < self.partition_count)
 
-    async def refresh_leaders(self, timeout_s: float) -> None:
-        """Look up the topic, which the broker creates if it is missing and that is allowed. One attempt."""
-        layout = await self._cluster.layout(self.topic, timeout_s, create=True)
+    async def refresh_leaders(self, timeout_s: float, *, create: bool = True) -> None:
+        """Look up the topic, which the broker may `create` if it is missing. One attempt."""
+        layout = await self._cluster.layout(self.topic, timeout_s, create=create)
         if layout.id != self.layout.id:  # the topic was created again
             self.expire()
             self.may_be_plain = True
@@ -92,9 +92,9 @@ class Route:
             self.expire()
             self.partition_count = len(self.layout.leaders)
 
-    async def refresh(self, timeout_s: float) -> None:
+    async def refresh(self, timeout_s: float, *, create: bool = True) -> None:
         """Look up the topic, and if the messages need it, its format and how its keys are placed. One attempt."""
-        await self.refresh_leaders(timeout_s)
+        await self.refresh_leaders(timeout_s, create=create)
         if self._has_keys and self.partition_count > 1:
             self._key_hash = await self._key_hash_in_use(timeout_s)
         if self._has_optional_headers and self.may_be_plain:

@@ -273,6 +273,12 @@ class Sender:
             self._new_topics.append(topic)
             self._flush_soon()
 
+    async def warm_up(self, topic: str) -> None:
+        """Ask at once for all that a topic's first message needs, without creating it. A send reports any failure."""
+        route = self._routes.setdefault(topic, Route(self._cluster, topic))
+        requests = route.refresh(self._attempt_s, create=False), self._new_producer(self._attempt_s)
+        await asyncio.gather(*requests, return_exceptions=True)
+
     def withdraw(self, owner: SendListener, after: int) -> list[Outgoing]:
         """Remove and return an owner's messages that were never sent, of those with a number above `after`."""
         withdrawn: list[Outgoing] = []

@@ -185,7 +185,7 @@ class _Bulk:
     async def prepare(self, session: ClientSession) -> None:
         """Set up the queues, and check that the broker supports the jobs' conditions."""
         for topic in self.topics:
-            await self._registry.prepare_async(session, topic.name)
+            await self._registry.prepare_async(session, topic.name, to_send=True)
         await require_features_async(session, self._messages)
 
     async def send(self, session: ClientSession, topic: TopicHandle[bytes], trace_headers: object) -> int:

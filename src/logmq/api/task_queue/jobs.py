@@ -17,6 +17,7 @@ from logmq.api.admin.queues import QueueAdmin
 from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.job_reports import JobInfo, JobRecord
 from logmq.api.jobs.blocking_waits import blocking_wait
+from logmq.api.kafka.retry import OVERTIME_S, in_time
 from logmq.api.task_queue.applications import group_of, queue_of
 from logmq.api.task_queue.current import must_be_awaited, task_context
 from logmq.api.task_queue.merging import Original, merged_into
@@ -345,7 +346,8 @@ class _JobOfTask(Generic[R_co]):
         if self._place is not None:
             job = await self._queue(admin).wait(self._place[1], wait_s, spent_s)
         else:
-            found = await self._find_in_queue(admin, inf if wait_s is None else wait_s)
+            finding = self._find_in_queue(admin, inf if wait_s is None else wait_s)
+            found = await in_time(f"find job {self.id}", (wait_s or inf) + OVERTIME_S, finding)
             job = await self._queue(admin).wait(found.id, rest_s())
         self._check(job)
         original = await self._merged_into(admin, job)

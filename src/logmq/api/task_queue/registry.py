@@ -17,6 +17,8 @@ from logmq.api.task_queue.schedules import DeclaredTask, QueueSchedules
 from logmq.api.worker.databases import django
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, NotAuthorized
+from logmq.runtime.background import Tasks
+from logmq.wire.http.queues import DESCRIBE_QUEUE
 
 if TYPE_CHECKING:
     from logmq.api.outbox import Relay, Unrelayed
@@ -119,13 +121,13 @@ class Registry(Generic[T]):
                 with relay.running(is_brief=True):
                     asyncio.run(relay.flush())
 
-    def prepare(self, log: SessionClient, topic: str) -> None:
+    def prepare(self, log: SessionClient, topic: str, *, to_send: bool = False) -> None:
         """As `prepare_async`, for a blocking client."""
         runner = log._runner()
         if topic not in self._prepared.get(runner.session, ()):
-            runner.call(self.prepare_async(runner.session, topic))
+            runner.call(self.prepare_async(runner.session, topic, to_send=to_send))
 
-    async def prepare_async(self, session: ClientSession, topic: str) -> None:
+    async def prepare_async(self, session: ClientSession, topic: str, *, to_send: bool = False) -> None:
         """Create a topic and its queue once, so that retention keeps the jobs until a worker has started."""
         prepared = self._prepared.setdefault(session, set())
         while (other := self._preparing.get((session, topic))) is not None:
@@ -137,7 +139,7 @@ class Registry(Generic[T]):
         ended = self._preparing[session, topic] = asyncio.get_running_loop().create_future()
         failure = None
         try:
-            await _set_up(session, topic)
+            await _set_up(session, topic, to_send)
             if topic not in self.served_topics and topic not in self.declared_topics():
                 await _warn_if_unserved(session, topic)
             prepared.add(topic)
@@ -162,14 +164,35 @@ async def _warn_if_unserved(session: ClientSession, topic: str) -> None:
             _log.warning("jobs are enqueued in the queue %r, which no worker serves; %s", queue, remedy)
 
 
-async def _set_up(session: ClientSession, topic: str) -> None:
+async def _set_up(session: ClientSession, topic: str, to_send: bool) -> None:
+    """Usually everything exists. So all requests that only look are sent together, in one round trip."""
     admin = session.admin
     wanted = KeptTopic(None, QUEUE_TOPIC_SETTINGS, group_of(topic))
-    with suppress(NotAuthorized):  # without the rights, the set-up is up to the operator
-        found = await describe_or_create(admin, topic, wanted)
-        if admin.restorer.is_behind(found.loss_epoch):
-            await admin.restorer.catch_up(found.loss_epoch)
-        found = await MissingSettings().add(admin, found, wanted)
-        admin.restorer.note_topic(topic, as_it_is(found, wanted))
-    with suppress(NotAuthorized):
-        await QueueAdmin(admin, group_of(topic), topic).create()
+    looking = Tasks()
+    has_queue = looking.start(_has_queue(session, topic))
+    looking.start(admin.restorer.look_ahead())
+    if to_send:
+        looking.start(session._sender.warm_up(topic))
+
+    try:
+        with suppress(NotAuthorized):  # without the rights, the set-up is up to the operator
+            found = await describe_or_create(admin, topic, wanted)
+            await looking.wait()
+            if admin.restorer.is_behind(found.loss_epoch):
+                await admin.restorer.catch_up(found.loss_epoch)
+            found = await MissingSettings().add(admin, found, wanted)
+            admin.restorer.note_topic(topic, as_it_is(found, wanted))
+        if not await has_queue:
+            with suppress(NotAuthorized):
+                await QueueAdmin(admin, group_of(topic), topic).create()
+    finally:
+        looking.cancel_nowait()
+
+
+async def _has_queue(session: ClientSession, topic: str) -> bool:
+    """False if one attempt does not tell."""
+    try:
+        await session.admin.caller("describe a queue").try_once(DESCRIBE_QUEUE(group=group_of(topic), topic=topic))
+    except LogMQError:
+        return False
+    return True

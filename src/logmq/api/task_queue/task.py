@@ -66,7 +66,7 @@ class _TaskOfAnyClient(TaskDefinition[P, R_co]):
             if log._tasks.outbox is not None:
                 log._tasks.outbox.add([message])
                 return TaskJob(self, message.uuid)
-            log._tasks.prepare(log, message.topic)
+            log._tasks.prepare(log, message.topic, to_send=True)
             if message.headers:
                 require_features(log._runner(), [message])
             topic: Topic[bytes] = Topic(message.topic, bytes, log._time_source(), log._runner)
@@ -79,7 +79,7 @@ class _TaskOfAnyClient(TaskDefinition[P, R_co]):
             if log._tasks.outbox is not None:
                 await log._tasks.outbox.add_async([message])
                 return AsyncTaskJob(self, message.uuid)
-            await log._tasks.prepare_async(log._session(), message.topic)
+            await log._tasks.prepare_async(log._session(), message.topic, to_send=True)
             if message.headers:
                 await require_features_async(log._session(), [message])
             topic: AsyncTopic[bytes] = AsyncTopic(message.topic, bytes, log._time_source(), log._session)

@@ -6,7 +6,7 @@ import asyncio
 import os
 import shlex
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -29,6 +29,7 @@ from logmq.cli.options import (
     argument,
     parse_seconds,
 )
+from logmq.cli.piped_client import PipedClient
 from logmq.cli.terminal import ProgressListener, progress, visible_text
 from logmq.client.address import Address
 from logmq.client.blocking import Client
@@ -36,8 +37,11 @@ from logmq.client.errors import ProduceError, ServerError
 from logmq.errors import RequestError
 from logmq.limits import JOB_PRIORITY_MAX
 from logmq.model import TopicPartition
+from logmq.runtime.clock import monotonic
 from logmq.wire.http.producing import Placed
 
+_PAUSE_S = 0.01
+"""Input that takes longer to arrive is worth a round trip to check the connection."""
 _FORMATS = {
     **dict.fromkeys((".csv", ".tsv"), MessageFormat.CSV),
     **dict.fromkeys((".jsonl", ".ndjson", ".json"), MessageFormat.JSONL),
@@ -379,8 +383,8 @@ class ProduceJob:
     def _store_values(self, runs: Iterable[LineChunk], shown: ProgressListener) -> str:
         """Store messages that are only a value, in a known partition; returns a summary."""
         count, first, last = 0, None, None
-        with Client(self.server) as client:
-            for size, _, lines in runs:
+        with PipedClient(self.server) as client:
+            for size, _, lines in _with_checks(runs, client.ensure_connected):
                 stored = self._send_first(client, lines[0]) if lines and not count else []
                 try:
                     stored += client.produce_many(self.target.topic, lines[len(stored) :], partition=self.target.index)
@@ -413,7 +417,7 @@ class ProduceJob:
         """Store messages that need more than the text protocol, such as keys or headers; returns a summary."""
         count = 0
         with RecordSender(self.server, self.target.topic, self.recipe, quiet=self.quiet) as sender:
-            for size, numbers, lines in runs:
+            for size, numbers, lines in _with_checks(runs, sender.ensure_connected):
                 places = sender.send(numbers, lines)
                 self._print_places(places)
                 count += len(places)
@@ -433,6 +437,17 @@ class ProduceJob:
     def _say(self, note: str) -> None:
         if not self.quiet:
             click.echo(visible_text(note), err=True)
+
+
+def _with_checks(runs: Iterable[LineChunk], ensure_connected: Callable[[], None]) -> Iterator[LineChunk]:
+    """The runs, with a call before each one that has kept the connection idle."""
+    used_s = monotonic()
+    for run in runs:
+        if run.lines and monotonic() > used_s + _PAUSE_S:
+            ensure_connected()
+        yield run
+        if run.lines:
+            used_s = monotonic()
 
 
 def _messages(count: int) -> str:

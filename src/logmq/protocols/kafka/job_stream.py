@@ -106,8 +106,7 @@ class JobStream(Demand):
     def end(self) -> None:
         """Deliver no more jobs. Acknowledgements are still accepted."""
         self._has_ended = True
-        self.set_credit(0)
-        self.unregister()
+        super().end()
         for pending in (self._task, self._timer):
             if pending is not None:
                 pending.cancel()

@@ -94,7 +94,7 @@ class Facts:
 
     def _may_cost_lock(self, fault: Period, run: Run) -> bool:
         if fault.subject in {run.worker, "everyone"}:
-            return fault.kind != "dropped connections"
+            return fault.kind not in {"dropped connections", "slow link"}
         if fault.kind in {"kill", "power cut"} and self.settings.broker_count == 1:
             return fault.began_s <= self._lock_stored_s(run)
         return fault.kind == "cut off"

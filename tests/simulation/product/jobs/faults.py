@@ -105,6 +105,23 @@ class Faults:
             self._network.lose_answers(party, min(seconds, 3))
             await asyncio.sleep(min(seconds, 3))
 
+    async def _drop_connections(self, seconds: float, *, by_proxy: bool = False) -> None:
+        """No kernel gives them up, so the client has to recover by itself within this time."""
+        party = self._random.choice(self._application.parties())
+        with self.during("dropped connections", party.name):
+            self._network.drop_connections(party, by_proxy=by_proxy)
+            await asyncio.sleep(seconds)
+
+    async def _forget_connections(self, seconds: float) -> None:
+        await self._drop_connections(seconds, by_proxy=True)
+
+    async def _slow_link(self, seconds: float) -> None:
+        party = self._random.choice(self._application.parties())
+        with self.during("slow link", party.name):
+            self._network.limit_rate(party, 8_000)
+            await asyncio.sleep(seconds)
+            self._network.limit_rate(party, 0)
+
     async def _stop_worker(self, worker: Worker, seconds: float) -> None:
         """It happens among the faults, but excuses nothing."""
         await self._application.wait_for_long_job(worker, seconds / 3)

@@ -23,6 +23,7 @@ _OPERATIONS = ("retry", "retry", "retry", "retry task", "hurry", "cancel", "canc
 _BROKER_FAULTS = ("restart", "kill broker", "cut power", "lose answers", "freeze broker", "stall storage")
 _CLUSTER_FAULTS = ("refuse writes", "refuse writes", "slow store", "cut off broker")
 _WORKER_FAULTS = ("stop worker", "kill worker", "freeze worker", "cut off worker", "drop connections of worker")
+_LINK_FAULTS = ("drop connections", "forget connections", "slow link")
 _FAULTS = (*_BROKER_FAULTS, *_WORKER_FAULTS, "busy broker", "weeks")
 _SURROUNDINGS = (
     "limits",
@@ -71,6 +72,8 @@ only a deployment without faults has no excuse for a lost attempt."""
 _CLUSTER_EVERY = 10
 """A cluster takes several times the processor time of a single broker."""
 _DEPLOYMENT_EVERY = 4
+_LINK_FAULT_SEEDS = range(5, 2**63, 12)
+"""None of these has a theme."""
 
 
 @dataclass(frozen=True)
@@ -178,7 +181,16 @@ def generate(seed: int) -> Program:
     faults = _BROKER_FAULTS + _WORKER_FAULTS + 2 * _CLUSTER_FAULTS
     generator = _Generator(random, features, broker_count)
     phases = [generator.phase(faults) for _ in range(random.choice([1, 2, 2]))]
+    if seed in _LINK_FAULT_SEEDS:
+        features.append("link faults")
+        _add_link_faults(phases, Random(f"links {seed}"))
     return Program(features, generator.settings, phases)
+
+
+def _add_link_faults(phases: list[Phase], random: Random) -> None:
+    for phase in phases:
+        for action in random.sample(_LINK_FAULTS, 2):
+            phase.faults.insert(random.randint(0, len(phase.faults)), Step(random.uniform(0, 3), action, seconds=5))
 
 
 class _Generator:

@@ -23,7 +23,7 @@ from logmq.api.kafka.link import KafkaLink
 from logmq.api.worker.machine import QUICK_JOB_S
 from logmq.api.worker.sources.absence import Absence
 from logmq.api.worker.sources.contract import SourceListener
-from logmq.client.errors import ClientError, refusal_of
+from logmq.client.errors import ClientError, ConnectionLost, refusal_of
 from logmq.errors import LogMQError
 from logmq.limits import JOBS_TAKEN_MAX
 from logmq.runtime.liveness import POLL_S
@@ -297,7 +297,8 @@ class JobStream:
     def _on_loss(self, error: LogMQError) -> None:
         if self._ended.done():
             return
-        if self.has_started and self.expects_jobs:
+        may_have_started = self.has_started or isinstance(error, ConnectionLost)
+        if may_have_started and self.expects_jobs:
             self._state.lose_takes(range(self._next_id, self._next_id + JOBS_TAKEN_MAX))
         while self._unanswered:
             self._state.failed(self._unanswered.popleft(), error)

@@ -589,6 +589,7 @@ class QueueCoordinator:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + request.wait_ms / 1000
         if request.names_unanswered:
+            self._end_lost_streams(group, request)
             self.return_unanswered(group, request.topics, request.unanswered_ids())
         while True:
             queues: list[ServedQueue] = []
@@ -645,6 +646,16 @@ class QueueCoordinator:
         finally:
             for served in queues:
                 served.queue.take_count -= 1
+
+    def _end_lost_streams(self, group: str, request: TakeRequest) -> None:
+        """After a silent drop, the worker's old stream still looks alive here, and would be sent the next jobs."""
+        lost = request.unanswered_ids()
+        for served in self.of_group(group):
+            if served.queue.state.topic not in request.topics:
+                continue
+            for demand in list(served.queue.registered):
+                if demand.request.worker == request.worker and any(demand.request_id in ids for ids in lost):
+                    demand.end()
 
     def return_unanswered(self, group: str, topics: Collection[str], request_ids: Sequence[range]) -> None:
         """Give back the jobs of these requests, whose answers never reached their worker."""

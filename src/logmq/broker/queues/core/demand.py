@@ -59,6 +59,11 @@ class Demand(ABC):
         while self._registrations:
             del self._registrations.popitem()[1][self]
 
+    def end(self) -> None:
+        """Get no more jobs."""
+        self.set_credit(0)
+        self.unregister()
+
     def take_last_turn(self) -> None:
         """Let all others be served before it, since it has got jobs, or has only now become free."""
         self.turn = next(_turns)

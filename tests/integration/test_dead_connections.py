@@ -1,0 +1,167 @@
+"""Real clients and commands whose packets a router drops or delays.
+
+`tests/simulation/product/test_dead_connections.py` proves the time limits. Here, the timeouts are so long that only the
+rule for dead connections ends a wait before the test's own limit.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from random import Random
+
+import celery
+import pytest
+from tests.integration.broker import BrokerProcess, environment
+from tests.integration.cluster.networks import Networks
+from tests.integration.output import Output
+from tests.support.certificates import Authority
+from tests.support.ports import free_port
+
+import logmq
+from logmq.client import Client, ConnectionLost
+
+BROKER = "broker"
+NEVER_S = 3600
+LIMIT_S = 60
+
+
+@pytest.fixture
+def networks() -> Iterator[Networks]:
+    with Networks([BROKER]) as networks:
+        yield networks
+
+
+@contextmanager
+def broker_behind(networks: Networks, directory: Path, *flags: str, has_tls: bool = False) -> Iterator[str]:
+    """Yields its URL."""
+    host = networks.address(BROKER)
+    if has_tls:
+        pair = Authority(directory).sign("broker")
+        flags += f"--tls-cert={pair.certificate}", f"--tls-key={pair.key}"
+    with BrokerProcess(directory / "data", f"--host={host}", *flags, under=networks.under(BROKER)) as broker:
+        yield f"logmqs://{host}:{broker.port}?verify=false" if has_tls else f"logmq://{host}:{broker.port}"
+
+
+class Command:
+    """`logmq` between two pipes."""
+
+    def __init__(self, stack: ExitStack, url: str, *words: str) -> None:
+        self._process = subprocess.Popen(
+            [sys.executable, "-m", "logmq", *words],
+            env=environment({"LOGMQ_SERVER": url}),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        )
+        stack.enter_context(self._process)
+        stack.callback(self._process.kill)
+        self.output = Output(self._process.stdout)
+
+    def write(self, line: str) -> None:
+        os.write(self._process.stdin.fileno(), f"{line}\n".encode())
+
+
+@contextmanager
+def celery_app(url: str) -> Iterator[celery.Celery]:
+    with celery.Celery(broker=url, backend=url, set_as_current=False) as app:
+        app.conf.broker_transport_options = app.conf.result_backend_transport_options = {"timeout": NEVER_S}
+        try:
+            yield app
+        finally:
+            for client in app.backend._namespace._clients.values():
+                client.close()
+
+
+@pytest.mark.needs("nftables")
+@pytest.mark.parametrize("has_tls", [False, True], ids=["tcp", "tls"])
+def test_clients_continue_after_silent_drops(networks: Networks, tmp_path: Path, has_tls: bool) -> None:
+    with (
+        ThreadPoolExecutor(8) as pool,
+        broker_behind(networks, tmp_path, has_tls=has_tls) as url,
+        logmq.Client(url, timeout=NEVER_S) as mq,
+        celery_app(url) as app,
+        Client(url) as low_level,
+    ):
+        topic = mq.topic("t")
+        app.backend.mark_as_done("first", 1)
+        calls = [lambda: app.send_task("add"), mq.topics, lambda: topic.send(b"")]
+        for call in 2 * calls:  # the second send is made on the caller's own connection
+            call()
+        result = pool.submit(app.AsyncResult("second").get)
+
+        assert networks.drop_connections(BROKER)
+        pinging = pool.submit(low_level.ping)
+        storing = pool.submit(app.backend.mark_as_done, "second", 2)
+        for outcome in [storing, *map(pool.submit, calls)]:
+            outcome.result(LIMIT_S)
+        assert result.result(LIMIT_S) == 2
+        assert isinstance(pinging.exception(LIMIT_S), ConnectionLost)
+        assert len(list(topic.read())) == 3
+
+
+@pytest.mark.needs("nftables")
+@pytest.mark.parametrize("flags", [(), ("--protocols=http",)], ids=["all protocols", "http"])
+def test_commands_continue_after_silent_drops(networks: Networks, tmp_path: Path, flags: tuple[str, ...]) -> None:
+    with broker_behind(networks, tmp_path, *flags) as url, ExitStack() as stack:
+        producer = Command(stack, url, "produce", "t", "--offsets", *(["--key=k"] if flags else []))
+        producer.write("before")
+        producer.output.wait_for(r"0\n")
+        readers = [Command(stack, url, "consume", "t", "-f"), Command(stack, url, "work", "t", "-g", "g", "--", "cat")]
+        for reader in readers:
+            reader.output.wait_for("before")
+
+        assert networks.drop_connections(BROKER)
+        producer.write("afterwards")
+        for reader in readers:
+            reader.output.wait_for("afterwards")
+
+
+@pytest.mark.needs("nftables")
+@pytest.mark.parametrize("has_tls", [False, True], ids=["tcp", "tls"])
+def test_an_upload_may_take_longer_than_the_timeout(networks: Networks, tmp_path: Path, has_tls: bool) -> None:
+    """It takes eight seconds. One runs on the event loop, and the other one on the caller's thread."""
+    value = Random(1).randbytes(500_000)
+    with broker_behind(networks, tmp_path, has_tls=has_tls) as url, logmq.Client(url, timeout=5) as mq:
+        with logmq.Client(url) as patient:
+            patient.topic("t").send(b"")
+        networks.limit_rate_to(BROKER, 512)
+        topic = mq.topic("t")
+        topic.send(b"")
+        topic.send_many([value]) if has_tls else topic.send(value)
+        assert [message.value for message in topic.read()] == [b"", b"", value]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", [(), ("--key=k",)], ids=["text", "http"])
+def test_a_piped_produce_outlasts_a_restart(tmp_path: Path, flags: tuple[str, ...]) -> None:
+    with ExitStack() as stack:
+        with BrokerProcess(tmp_path, f"--port={free_port()}") as broker:
+            producer = Command(stack, f"127.0.0.1:{broker.port}", "produce", "t", "--offsets", *flags)
+            producer.write("before")
+            producer.output.wait_for(r"0\n")
+        time.sleep(0.2)  # the input has to pause
+        producer.write("afterwards")
+        producer.output.wait_for("retrying")
+        with BrokerProcess(tmp_path, f"--port={broker.port}"):
+            producer.output.wait_for(r"\n(0/)?1\n")
+
+
+@pytest.mark.slow
+def test_a_frozen_broker_does_not_hold_up_celerys_get(tmp_path: Path) -> None:
+    with ThreadPoolExecutor(1) as pool, BrokerProcess(tmp_path) as broker:
+        with celery_app(f"logmq://127.0.0.1:{broker.port}") as app:
+            app.backend.mark_as_done("first", 1)
+            os.kill(broker.pid, signal.SIGSTOP)
+            try:
+                error = pool.submit(app.AsyncResult("second").get, timeout=1).exception(LIMIT_S)
+            finally:
+                os.kill(broker.pid, signal.SIGCONT)
+    assert isinstance(error, celery.exceptions.TimeoutError)

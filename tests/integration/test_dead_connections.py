@@ -23,7 +23,7 @@ from tests.integration.broker import BrokerProcess, environment
 from tests.integration.cluster.networks import Networks
 from tests.integration.output import Output
 from tests.support.certificates import Authority
-from tests.support.ports import free_port
+from tests.support.ports import free_ports
 
 import logmq
 from logmq.client import Client, ConnectionLost
@@ -40,14 +40,18 @@ def networks() -> Iterator[Networks]:
 
 
 @contextmanager
-def broker_behind(networks: Networks, directory: Path, *flags: str, has_tls: bool = False) -> Iterator[str]:
+def broker_behind(
+    networks: Networks, directory: Path, *, has_tls: bool = False, is_http_only: bool = False
+) -> Iterator[str]:
     """Yields its URL."""
     host = networks.address(BROKER)
+    flags = [f"--host={host}", f"--listen=http://{host}:0"]
     if has_tls:
         pair = Authority(directory).sign("broker")
         flags += f"--tls-cert={pair.certificate}", f"--tls-key={pair.key}"
-    with BrokerProcess(directory / "data", f"--host={host}", *flags, under=networks.under(BROKER)) as broker:
-        yield f"logmqs://{host}:{broker.port}?verify=false" if has_tls else f"logmq://{host}:{broker.port}"
+    with BrokerProcess(directory / "data", *flags, under=networks.under(BROKER)) as broker:
+        port = broker.output.wait_for(r":(\d+), for HTTP")[1] if is_http_only else broker.port
+        yield f"logmqs://{host}:{port}?verify=no" if has_tls else f"logmq://{host}:{port}"
 
 
 class Command:
@@ -108,10 +112,10 @@ def test_clients_continue_after_silent_drops(networks: Networks, tmp_path: Path,
 
 
 @pytest.mark.needs("nftables")
-@pytest.mark.parametrize("flags", [(), ("--protocols=http",)], ids=["all protocols", "http"])
-def test_commands_continue_after_silent_drops(networks: Networks, tmp_path: Path, flags: tuple[str, ...]) -> None:
-    with broker_behind(networks, tmp_path, *flags) as url, ExitStack() as stack:
-        producer = Command(stack, url, "produce", "t", "--offsets", *(["--key=k"] if flags else []))
+@pytest.mark.parametrize("is_http_only", [False, True], ids=["all protocols", "http"])
+def test_commands_continue_after_silent_drops(networks: Networks, tmp_path: Path, is_http_only: bool) -> None:
+    with broker_behind(networks, tmp_path, is_http_only=is_http_only) as url, ExitStack() as stack:
+        producer = Command(stack, url, "produce", "t", "--offsets", *(["--key=k"] if is_http_only else []))
         producer.write("before")
         producer.output.wait_for(r"0\n")
         readers = [Command(stack, url, "consume", "t", "-f"), Command(stack, url, "work", "t", "-g", "g", "--", "cat")]
@@ -143,7 +147,7 @@ def test_an_upload_may_take_longer_than_the_timeout(networks: Networks, tmp_path
 @pytest.mark.parametrize("flags", [(), ("--key=k",)], ids=["text", "http"])
 def test_a_piped_produce_outlasts_a_restart(tmp_path: Path, flags: tuple[str, ...]) -> None:
     with ExitStack() as stack:
-        with BrokerProcess(tmp_path, f"--port={free_port()}") as broker:
+        with BrokerProcess(tmp_path, f"--port={free_ports(1)[0]}") as broker:
             producer = Command(stack, f"127.0.0.1:{broker.port}", "produce", "t", "--offsets", *flags)
             producer.write("before")
             producer.output.wait_for(r"0\n")
@@ -156,12 +160,15 @@ def test_a_piped_produce_outlasts_a_restart(tmp_path: Path, flags: tuple[str, ..
 
 @pytest.mark.slow
 def test_a_frozen_broker_does_not_hold_up_celerys_get(tmp_path: Path) -> None:
-    with ThreadPoolExecutor(1) as pool, BrokerProcess(tmp_path) as broker:
-        with celery_app(f"logmq://127.0.0.1:{broker.port}") as app:
-            app.backend.mark_as_done("first", 1)
-            os.kill(broker.pid, signal.SIGSTOP)
-            try:
-                error = pool.submit(app.AsyncResult("second").get, timeout=1).exception(LIMIT_S)
-            finally:
-                os.kill(broker.pid, signal.SIGCONT)
+    with (
+        ThreadPoolExecutor(1) as pool,
+        BrokerProcess(tmp_path) as broker,
+        celery_app(f"logmq://127.0.0.1:{broker.port}") as app,
+    ):
+        app.backend.mark_as_done("first", 1)
+        os.kill(broker.pid, signal.SIGSTOP)
+        try:
+            error = pool.submit(app.AsyncResult("second").get, timeout=1).exception(LIMIT_S)
+        finally:
+            os.kill(broker.pid, signal.SIGCONT)
     assert isinstance(error, celery.exceptions.TimeoutError)

@@ -215,7 +215,7 @@ async def test_long_polls_are_not_probed(simulation: Simulation, monkeypatch) ->
 
 @on_one_broker
 async def test_a_frozen_broker_does_not_hold_up_a_wait_with_a_timeout(simulation: Simulation) -> None:
-    echo = echo_of(mq := simulation.client())
+    echo = echo_of(simulation.client())
     job = await echo.enqueue(1)
     simulation.hosts[0].party.freeze()
     for wait in [job.result(1), echo.job(job.uuid).result(1)]:

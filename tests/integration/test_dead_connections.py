@@ -10,6 +10,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -45,7 +46,7 @@ def broker_behind(
 ) -> Iterator[str]:
     """Yields its URL."""
     host = networks.address(BROKER)
-    flags = [f"--host={host}", f"--listen=http://{host}:0"]
+    flags = [f"--host={host}", f"--listen=http://{host}:0", "--insecure"]
     if has_tls:
         pair = Authority(directory).sign("broker")
         flags += f"--tls-cert={pair.certificate}", f"--tls-key={pair.key}"
@@ -99,7 +100,9 @@ def test_clients_continue_after_silent_drops(networks: Networks, tmp_path: Path,
         calls = [lambda: app.send_task("add"), mq.topics, lambda: topic.send(b"")]
         for call in 2 * calls:  # the second send is made on the caller's own connection
             call()
-        result = pool.submit(app.AsyncResult("second").get)
+        is_waiting = threading.Event()
+        result = pool.submit(app.AsyncResult("second").get, on_interval=is_waiting.set)
+        assert is_waiting.wait(LIMIT_S)
 
         assert networks.drop_connections(BROKER)
         pinging = pool.submit(low_level.ping)
@@ -131,7 +134,7 @@ def test_commands_continue_after_silent_drops(networks: Networks, tmp_path: Path
 @pytest.mark.needs("nftables")
 @pytest.mark.parametrize("has_tls", [False, True], ids=["tcp", "tls"])
 def test_an_upload_may_take_longer_than_the_timeout(networks: Networks, tmp_path: Path, has_tls: bool) -> None:
-    """It takes eight seconds. One runs on the event loop, and the other one on the caller's thread."""
+    """It takes eight seconds. With TLS it runs on the event loop, and without on the caller's thread."""
     value = Random(1).randbytes(500_000)
     with broker_behind(networks, tmp_path, has_tls=has_tls) as url, logmq.Client(url, timeout=5) as mq:
         with logmq.Client(url) as patient:
@@ -139,7 +142,10 @@ def test_an_upload_may_take_longer_than_the_timeout(networks: Networks, tmp_path
         networks.limit_rate_to(BROKER, 512)
         topic = mq.topic("t")
         topic.send(b"")
-        topic.send_many([value]) if has_tls else topic.send(value)
+        if has_tls:
+            topic.send_many([value])
+        else:
+            topic.send(value)
         assert [message.value for message in topic.read()] == [b"", b"", value]
 
 

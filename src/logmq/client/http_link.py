@@ -77,13 +77,11 @@ class HttpLink:
 
     async def call(self, request: HttpRequest[A], *, idempotency_key: str = "", hold_s: float | None = None) -> A:
         """Send a request that was built from a call of `wire/http/`, and decode the response. Raises: as `ask`."""
-        body = await self.ask(
-            request.method, request.target, request.body, idempotency_key=idempotency_key, hold_s=hold_s
-        )
+        body = await self.ask(request.method, request.target, request.body, hold_s, idempotency_key=idempotency_key)
         return cast("A", None) if request.answer is None else decode_answer(body, request.answer)
 
     async def ask(
-        self, method: str, target: str, body: bytes = b"", *, idempotency_key: str = "", hold_s: float | None = None
+        self, method: str, target: str, body: bytes = b"", hold_s: float | None = None, *, idempotency_key: str = ""
     ) -> bytes:
         """Send a request, and return the body of the response.
 

@@ -47,6 +47,7 @@ def echo_of(mq: logmq.AsyncClient):
     return echo
 
 
+@pytest.mark.slow
 @with_each_drop
 @on_both_engines
 async def test_each_call_continues_and_acts_once(simulation: Simulation, by_proxy: bool) -> None:
@@ -91,6 +92,7 @@ async def test_one_dead_connection_condemns_its_siblings(simulation: Simulation,
         await asyncio.gather(mq.topics(), mq.topics(), mq.topic("t").send(b""))
 
 
+@pytest.mark.slow
 @with_each_drop
 @on_both_engines(consumer_session_timeout_ms=6000, consumer_heartbeat_interval_ms=2000)
 async def test_all_readers_continue(simulation: Simulation, by_proxy: bool, caplog) -> None:
@@ -122,6 +124,7 @@ async def test_jobs_continue_and_lose_no_attempt(simulation: Simulation, by_prox
     worker = simulation.party("worker")
     working = worker.start(simulation.work(mq, concurrency=4))
     echo = echo_of(simulation.client())
+    await asyncio.sleep(10)  # a new cluster still moves its partitions
     await (await echo.enqueue(0)).result()
     await asyncio.sleep(1)
 

@@ -77,11 +77,10 @@ class ClusterClient:
         """When a connection to each address last failed, since the last answer of any broker."""
         self.watchdog.add_sibling(self)
 
-    def doubt(self, address: Address) -> None:
-        """Close the idle HTTP connections to a broker."""
-        for own_address, link in self._idle_http:
-            if own_address == address:
-                link.disconnect()
+    def doubt(self) -> None:
+        """Close the idle HTTP connections."""
+        for _, link in self._idle_http:
+            link.disconnect()
 
     def retry(self, action: str) -> Retry:
         """Attempts with the client's timeout."""

@@ -239,9 +239,9 @@ class DirectLinks:
         """End the turn that `acquire` has begun."""
         watchdog.add_sibling(self)
 
-    def doubt(self, address: Address) -> None:
-        """Treat the link to a broker as one that has been idle for too long."""
-        if (link := self._links.get(address)) is not None:
+    def doubt(self) -> None:
+        """Treat the links as if they had been idle for too long."""
+        for link in list(self._links.values()):
             link.used_s = -inf
 
     def acquire(self, twin: KafkaLink | None, *, keeps_locks: bool = False) -> DirectLink | None:

@@ -77,7 +77,7 @@ class JobLinks:
         self.direct = DirectLinks(cluster.watchdog)
         cluster.watchdog.add_sibling(self)
 
-    def doubt(self, address: Address) -> None:
+    def doubt(self) -> None:
         """Tell the worker. Its idle connections become stale by themselves."""
         if self.on_dead_link is not None:
             self.on_dead_link()

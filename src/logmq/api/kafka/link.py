@@ -115,9 +115,9 @@ class KafkaLink(asyncio.Protocol):
         """When the oldest unanswered request, or its response, was last seen on its way over a slow link."""
         return self._waiting[0][1].moved_s if self._waiting else -inf
 
-    def doubt(self, address: Address) -> None:
+    def doubt(self) -> None:
         """Become stale if idle. It stays open, since the broker may keep locks for it."""
-        if address == self.address and not self._waiting:
+        if not self._waiting:
             self.used_s = -inf
 
     def keep_alive(self, timeout_s: float) -> None:

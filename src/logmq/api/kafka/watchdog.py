@@ -25,8 +25,8 @@ SUSPICION_S = 1.0
 class Sibling(Protocol):
     """A connection, or the owner of some."""
 
-    def doubt(self, address: Address) -> None:
-        """Stop relying on idle connections to a broker, since another one has been found dead."""
+    def doubt(self) -> None:
+        """Stop relying on idle connections, since another one has been found dead."""
 
 
 class BrokerWatchdog(Watchdog):
@@ -51,9 +51,10 @@ class BrokerWatchdog(Watchdog):
         await super().close()
         await self._investigation.cancel()
 
-    def _warn_siblings(self, address: Address) -> None:
+    def _warn_siblings(self, _: Address) -> None:
+        """Also those to other brokers, or a call that needs several would wait for each in turn."""
         for sibling in list(self._siblings):
-            sibling.doubt(address)
+            sibling.doubt()
 
     def _check(self) -> None:
         super()._check()

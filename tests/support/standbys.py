@@ -38,7 +38,12 @@ class Servers:
         subprocess.run([programs() / program, *arguments], check=True, **self._options)
 
     def _start(self, server: str) -> None:
-        settings = ["-c", "listen_addresses=", "-c", "fsync=off", "-c", "synchronous_commit=off"]
+        settings = [
+            "--listen_addresses=",
+            "--fsync=off",
+            "--synchronous_commit=off",
+            "--wal_retrieve_retry_interval=200",
+        ]
         command = [programs() / "postgres", "-D", server, "-k", server, *settings]
         process = self._processes[server] = subprocess.Popen(command, **self._options)
         is_ready = [programs() / "pg_isready", "--quiet", "--host", server, "--username", "postgres"]

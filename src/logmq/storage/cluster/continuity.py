@@ -93,6 +93,8 @@ class Continuity:
         self._witness = witness
         self._record = Record(_new_identity(), keys.run.name, keys.run.timeline)
         self._revision = 0
+        self._waited_s = 0.0
+        """For other brokers. Time in which the database did not answer is not held against them."""
 
     @classmethod
     async def open(cls, keys: DatabaseKeys, witness: Witness | None = None) -> Continuity:
@@ -142,7 +144,6 @@ class Continuity:
     async def settle(self, incarnation: str, objects: Objects, config: Config, clock: Clock) -> None:
         """Return when this broker may announce itself. Raises: StartupError, ForeignObjects."""
         keys, witness = self._keys, self._witness
-        began_s = clock.monotonic()
         while True:
             record = await self._read()
             if record.loss is not None:
@@ -150,8 +151,7 @@ class Continuity:
             elif missing := witness.missing_in(record, keys):
                 await self._report(missing)
             elif record.awaited is not None:
-                waited_leases = (clock.monotonic() - began_s) * 1000 / config.cluster_lease_ms
-                await self._review(record.awaited, waited_leases)
+                await self._review(record.awaited, config.cluster_lease_ms / 1000)
             elif self._revision == 0:
                 await self._write(record)
             else:
@@ -168,15 +168,16 @@ class Continuity:
         repaired_ms = max(self._record.repaired_ms, self._witness.repaired_ms)
         await self._write(replace(self._record, loss=loss, repaired_ms=repaired_ms))
 
-    async def _review(self, awaited: list[str], waited_leases: float) -> None:
+    async def _review(self, awaited: list[str], lease_s: float) -> None:
         """Take the next step towards a verdict on a new run, in which this broker misses nothing."""
         record, keys = self._record, self._keys
         is_new_timeline = record.timeline != keys.run.timeline
         others = [one for one in awaited if one not in self._witness.incarnations]
         if others != awaited:
             await self._write(replace(record, awaited=others))
-        elif others and waited_leases < (_WITNESS_LEASES if is_new_timeline else 1):
+        elif others and self._waited_s < lease_s * (_WITNESS_LEASES if is_new_timeline else 1):
             await asyncio.sleep(RETRY_S)
+            self._waited_s += RETRY_S
         elif others and is_new_timeline and await keys.under(LANES):
             doubt = f"the database has failed over or was restored, and broker {others[0]} is not there to vouch for it"
             await self._report(doubt)

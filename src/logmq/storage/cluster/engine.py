@@ -40,6 +40,7 @@ from logmq.storage.cluster.services.services import (
     Presence,
     ServiceTimeout,
     answered_within,
+    store_name,
     until_answered,
 )
 from logmq.storage.cluster.store import ClusterStore
@@ -111,7 +112,7 @@ class ClusterEngine:
                 continuity = await answered_within(_ELECTION_TIMEOUT_S, partial(Continuity.open, keys, witness))
             continuity.check_address()  # before the bucket is contacted
         counted = CountedObjects(await connect_objects(keys, config.objects))
-        objects = WatchedObjects(counted)
+        objects = WatchedObjects(counted, store_name(keys, config.objects))
         if config.advertise is None and address[0] in _EVERY_INTERFACE:
             address = await own_address(config.cluster), address[1]
         with _failing_the_start("this broker cannot be announced"):

@@ -48,6 +48,7 @@ from logmq.storage.cluster.services.services import (
     StoredValue,
     answered_within,
     follow,
+    store_name,
     until_answered,
 )
 from logmq.storage.cluster.store import ClusterStore
@@ -96,7 +97,7 @@ class ClusterMember:
             self.store.pipeline.joint = JointCommits(keys, self._catalog.wait_until_saved)
             self.store.maintenance.segment_size = CLUSTER_DATABASE_SEGMENT_SIZE
         self.suspicions = Suspicions(leadership, lambda: self.store.failure is None)
-        self._store_watch = StoreWatch(leadership, hedged, self.store.lose_presence)
+        self._store_watch = StoreWatch(leadership, hedged, self.store.lose_presence, store_name(keys, config.objects))
         self.membership = ClusterMembership(node, self.store, self.suspicions, self._store_watch)
         self.salvages = True
         """Whether readers get what is left of lanes with missing objects."""
@@ -196,10 +197,10 @@ class ClusterMember:
             kind = ProblemKind.DATABASE if isinstance(keys, DatabaseKeys) else ProblemKind.ETCD
             problems.report(kind, f"{keys.name} does not answer", lasts=lambda: self.membership.is_etcd_silent)
         if self._store_watch.is_stalled:
-            message = f"cannot use the object store: {self._store_watch.reason}"
+            message = f"cannot use {self._store_watch.store_name}: {self._store_watch.reason}"
             problems.report(ProblemKind.OBJECT_STORE, message, lasts=lambda: self._store_watch.is_stalled)
         elif stuck_puts := self.store.pipeline.stuck_puts:
-            message = f"cannot write to the object store: {next(iter(stuck_puts.values()))}"
+            message = f"cannot write to {self._store_watch.store_name}: {next(iter(stuck_puts.values()))}"
             problems.report(ProblemKind.OBJECT_STORE, message, lasts=lambda: bool(stuck_puts))
 
     async def leave(self, time_max_s: float) -> None:

@@ -125,7 +125,9 @@ class ClusterMembership:
         if self._store.cluster_metrics.etcd_is_full:
             return f"{self._keys.name} is full"
         do_appends_wait = any(name.startswith(WAL) for name in self._store.pipeline.stuck_puts)
-        return "the object store cannot be used" if self._store_watch.is_stalled or do_appends_wait else None
+        if self._store_watch.is_stalled or do_appends_wait:
+            return f"{self._store_watch.store_name} cannot be used"
+        return None
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """See `Membership.on_change`."""

@@ -42,7 +42,9 @@ _PROBE_SIZE = 8 * KIB
 class StoreWatch:
     """Watches whether this broker reaches the object store, and tests it for others that do not."""
 
-    def __init__(self, leadership: Leadership, objects: HedgedObjects, on_resigned: Callable[[], None]) -> None:
+    def __init__(
+        self, leadership: Leadership, objects: HedgedObjects, on_resigned: Callable[[], None], store_name: str
+    ) -> None:
         self.is_stalled = False
         """Whether this broker cannot use the store at the moment."""
         self.reason = _NO_ANSWER
@@ -50,6 +52,7 @@ class StoreWatch:
         self._leadership = leadership
         self._keys = leadership.keys
         self._objects = objects
+        self.store_name = store_name
         self._on_resigned = on_resigned
         self._numbers = count()
         self._key = STALLED + leadership.incarnation
@@ -66,13 +69,13 @@ class StoreWatch:
             if not await self._works():
                 self.is_stalled = True
                 _log.error(
-                    "this broker cannot use the object store; it leaves the cluster if another one can",
+                    f"this broker cannot use {self.store_name}; it leaves the cluster if another one can",
                     extra={"reason": self.reason},
                 )
                 if not await self._wait_for_store():
                     return self._on_resigned()
                 self.is_stalled = False
-                _log.info("this broker can use the object store again")
+                _log.info(f"this broker can use {self.store_name} again")
                 await until_answered(partial(self._keys.commit, {}, {}, [self._key]))
             self._objects.in_doubt.clear()
             await asyncio.sleep(TEST_S)  # a store that is merely slow gets few extra requests
@@ -86,7 +89,7 @@ class StoreWatch:
                 return True
             if mark is not None and mark.value:
                 _log.error(
-                    "another broker can use the object store, so this one leaves the cluster",
+                    f"another broker can use {self.store_name}, so this one leaves the cluster",
                     extra={"broker": mark.value.decode()},
                 )
                 return False

@@ -11,7 +11,7 @@ from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import StartupError
 from logmq.model import Octets
-from logmq.storage.cluster.services.services import Objects, ServiceRefused
+from logmq.storage.cluster.services.services import OBJECT_STORE, Objects, ServiceRefused
 from logmq.storage.objects.contract import StoreFull
 
 _log = logger(__name__)
@@ -29,7 +29,8 @@ class _Refusal(NamedTuple):
 class WatchedObjects:
     """`Objects` that report a problem for each kind of request and of object that the store refuses."""
 
-    def __init__(self, objects: Objects) -> None:
+    def __init__(self, objects: Objects, store_name: str = OBJECT_STORE) -> None:
+        self._store_name = store_name
         self.problems = Problems()
         """To be replaced by those of the broker, once it has them."""
         self._objects = objects
@@ -88,11 +89,11 @@ class WatchedObjects:
             self._clear(kind, subject)
 
     def _report(self, kind: ProblemKind, subject: str, name: str, error: ServiceRefused) -> None:
-        what = "the object store refuses a request"
+        what = f"{self._store_name} refuses a request"
         if kind is ProblemKind.DELETES_DENIED:
-            what = "the object store denies deletes, so it keeps growing"
+            what = f"{self._store_name} denies deletes, so it keeps growing"
         elif isinstance(error, StoreFull):
-            what = "the object store is full (logmq cluster gc --delete-topic frees space)"
+            what = f"{self._store_name} is full (logmq cluster gc --delete-topic frees space)"
         if subject in self._refusals:
             self._refusals[subject].expiry.cancel()
         else:

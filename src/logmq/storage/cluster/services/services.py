@@ -18,6 +18,8 @@ __all__ = ["ObjectMissing", "Objects", "ScannableObjects", "ServiceRefused", "Se
 
 T = TypeVar("T")
 
+OBJECT_STORE = "the object store"
+
 RETRY_S = 0.1
 """Pause before a request without an answer is repeated."""
 RETRY_MAX_S = 2.0
@@ -147,6 +149,11 @@ class KeysWithObjects(Protocol):
     ) -> int | None:
         """As `Keys.commit`, and writes an object in the same transaction, which saves a round trip and a sync."""
         ...
+
+
+def store_name(keys: Keys, objects_url: str | None) -> str:
+    """What messages call the place of a cluster's objects."""
+    return keys.name if objects_url is None and isinstance(keys, DatabaseKeys) else OBJECT_STORE
 
 
 async def until_answered(

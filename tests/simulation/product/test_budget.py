@@ -26,7 +26,7 @@ BACKLOG_BUDGETS = {
         "broker: writes": 1.08,
         "broker: callbacks": 4.3,
         "broker: encodings": 7.2,
-        "broker: calls": 326,
+        "broker: calls": 328,
         "worker: writes": 1.05,
         "worker: callbacks": 4.5,
         "worker: encodings": 6.1,

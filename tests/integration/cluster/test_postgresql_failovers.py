@@ -18,6 +18,7 @@ from tests.integration.cluster.on_postgresql import brokers_on, command, rejoini
 from tests.integration.python import bank
 from tests.needs import ROOT
 from tests.support.pgbouncer import pgbouncer_before
+from tests.support.postgresql import programs
 from tests.support.postgresql_fixtures import run_sql
 from tests.support.standbys import postgresql_servers
 from tests.support.waiting import until
@@ -170,7 +171,7 @@ def test_the_promotion_of_a_lagging_standby_is_a_loss(servers, tmp_path):
 
 @pytest.mark.long
 def test_a_bucket_makes_up_for_a_lagging_standby(servers, seaweed, tmp_path, monkeypatch):
-    """G13: nothing is lost, and no epoch begins."""
+    """G13: nothing is lost, and no epoch begins. The bucket is even enough for an empty database."""
     for name, value in seaweed.variables.items():
         monkeypatch.setenv(name, value)
     with (
@@ -183,6 +184,29 @@ def test_a_bucket_makes_up_for_a_lagging_standby(servers, seaweed, tmp_path, mon
             servers.fail_over(standby)
         assert [message.value for message in mq.topic("t").read()] == [b"only in the bucket"]
         assert not mq.describe_topic("t").loss_epoch
+
+    empty = url_of(servers.address)
+    assert "new epoch" not in command(empty, "cluster", "recover", f"--objects={brokers.objects}")
+    with brokers_on(empty, tmp_path, count=1, objects=brokers.objects) as moved, logmq.Client(moved.servers) as mq:
+        assert [message.value for message in mq.topic("t").read()] == [b"only in the bucket"]
+
+
+@pytest.mark.long
+def test_a_dump_is_restored_under_running_brokers(servers, tmp_path):
+    """While their schema is missing, they wait, and do not create an empty one."""
+    url = url_of(servers.address, "logmq")
+    login = ["--host", servers.address, "--username", "app", "--dbname", "app"]
+    with brokers_on(url, tmp_path, "--cluster-lease-ms=6s") as brokers, logmq.Client(brokers.servers) as mq:
+        mq.topic("t").send(b"kept")
+        dump = subprocess.check_output([programs() / "pg_dump", *login, "--format=custom"])
+        mq.topic("t").send(b"lost")
+        with rejoining(brokers):
+            run_sql(servers.address, "alter schema logmq rename to former")
+            for broker in brokers.running.values():
+                broker.output.wait_for("cannot rejoin the cluster yet")
+            subprocess.run([programs() / "pg_restore", *login, "--single-transaction"], input=dump, check=True)
+        assert [message.value for message in mq.topic("t").read()] == [b"kept"]
+        assert "gone back in time" in command(url, "cluster", "status", code=1)
 
 
 @pytest.mark.parametrize("has_bucket", [False, pytest.param(True, marks=pytest.mark.long)])

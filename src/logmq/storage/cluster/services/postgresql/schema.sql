@@ -87,7 +87,7 @@ begin
     if current_setting('synchronous_commit') not in ('on', 'remote_apply') then
         ignored := set_config('synchronous_commit', 'on', true);
     end if;
-    ignored := set_config('client_min_messages', 'warning', true);  -- see `Connection._on_notice`
+    ignored := set_config('client_min_messages', 'warning', true);  -- a cancelled wait for a standby only warns
     ignored := set_config('lock_timeout', '2s', true);
 
     -- Tables with few rows may have many old versions, which the planner does not count.
@@ -168,7 +168,9 @@ create procedure {schema}.read_key(
 ) language plpgsql as $$
 begin
     call {schema}.enter(token, seen);
-    call {schema}.expire_leases(token);
+    if exists (select from {schema}.leases where key = wanted) then
+        call {schema}.expire_leases(token);
+    end if;
     select value, revision into content, its_revision from {schema}.keys where id = {schema}.id_of(wanted)
     order by revision desc limit 1;
     commit;
@@ -182,7 +184,9 @@ create procedure {schema}.read_keys(
 ) language plpgsql as $$
 begin
     call {schema}.enter(token, seen);
-    call {schema}.expire_leases(token);
+    if unless_revision is null then  -- the frequent poll leaves this to the other reads
+        call {schema}.expire_leases(token);
+    end if;
     latest := {schema}.last_revision();
     if latest is distinct from unless_revision then
         -- Each step looks up the preceding key, and so skips the old versions of this one.

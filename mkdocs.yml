@@ -77,6 +77,7 @@ nav:
       - docs/reference/schema-compatibility.md
       - docs/reference/formats.md
       - docs/reference/clusters.md
+      - docs/reference/postgresql.md
   - Changelog: CHANGELOG.md
   - Development:
       - Architecture: ARCHITECTURE.md

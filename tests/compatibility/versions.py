@@ -36,7 +36,7 @@ UNLOCKED_TOOLS = (
 
 SCHEMA_EXTRAS = ("payloads", "registry")
 SCHEMA_TESTS = ("tests/unit/payloads", "tests/unit/schemas")
-ALL_EXTRAS = (*SCHEMA_EXTRAS, "backup", "celery", "cluster", "opentelemetry", "sqlalchemy")
+ALL_EXTRAS = (*SCHEMA_EXTRAS, "backup", "celery", "cluster", "opentelemetry", "postgresql", "sqlalchemy")
 OTHER_TESTS = (
     "tests/contract/test_connections_contract.py",
     "tests/integration/backup",
@@ -49,6 +49,7 @@ OTHER_TESTS = (
     "tests/integration/test_tls.py",
     "tests/unit/api",
     "tests/unit/cli",
+    "tests/unit/config/test_postgresql_address.py",
     "tests/unit/protocols/http",
     "tests/unit/protocols/kafka/test_sasl.py",
     "tests/unit/records",

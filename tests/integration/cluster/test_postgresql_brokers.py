@@ -11,6 +11,7 @@ from uuid import uuid4
 import httpx
 import pytest
 from tests.faults.small_disk import fill, small_disk
+from tests.integration.archives import unpack
 from tests.integration.broker import BrokerProcess, logmq
 from tests.integration.cluster.tcp_proxy import TcpProxy
 from tests.support.pgbouncer import pgbouncer_before
@@ -20,6 +21,7 @@ from tests.support.postgresql_fixtures import create_database, new_url, run_sql
 from tests.support.waiting import until
 
 from logmq import Client
+from logmq.storage.cluster.services.connecting import connect_keys
 
 pytestmark = pytest.mark.needs("postgresql")
 
@@ -39,8 +41,8 @@ def send_to_all(mq, value):
         mq.topic("t").send(value, partition=partition)
 
 
-def values_in(mq, topic="t"):
-    return sorted(message.value for message in mq.topic(topic).read())
+def values_in(mq):
+    return sorted(message.value for message in mq.topic("t").read())
 
 
 @pytest.mark.needs("pgbouncer")
@@ -121,3 +123,42 @@ def test_a_bucket_alone_is_enough(tmp_path, postgresql_directory, postgresql_url
     assert logmq("cluster", "recover", f"--cluster={postgresql_url}", bucket)[0] == 0
     with start(tmp_path, postgresql_url, bucket) as broker, client_of(broker) as mq:
         assert values_in(mq) == [b"a"]
+
+
+def new_database(directory):
+    name = f"d{uuid4().hex}"
+    run_sql(directory, f"create database {name}")
+    return name, f"postgresql://postgres@/{name}?host={directory}"
+
+
+@pytest.fixture
+def restored(tmp_path, postgresql_directory):
+    name, url = new_database(postgresql_directory)
+    unpack("postgresql-killed.tar.xz", tmp_path)
+    run_sql(postgresql_directory, (tmp_path / "dump.sql").read_text(), name)
+    return name, url
+
+
+def test_the_dump_of_the_first_version_opens_whole(tmp_path, restored):
+    """Its last message and its offset are in no checkpoint."""
+    _, url = restored
+    assert logmq("cluster", "recover", f"--cluster={url}", "--replacement")[0] == 0
+    with start(tmp_path, url) as broker, client_of(broker) as mq:
+        mq.topic("t").send(b"d")
+        assert values_in(mq) == [b"a", b"b" * 300_000, b"c", b"d"]
+        assert broker.ask(b"COMMITTED billing t") == [b"OFFSET 2"]
+
+
+async def test_a_stored_schema_equals_a_new_one(postgresql_directory, restored):
+    """So a change of schema.sql needs a new version, and an upgrade."""
+    query = """
+        select pg_get_functiondef(oid) from pg_proc where pronamespace = 'logmq'::regnamespace
+        union select indexdef from pg_indexes where schemaname = 'logmq'
+        union select concat(table_name, column_name, data_type) from information_schema.columns
+        where table_schema = 'logmq' order by 1
+    """
+    definitions = []
+    for name, url in (restored, new_database(postgresql_directory)):
+        await (await connect_keys(url)).close()
+        definitions.append(run_sql(postgresql_directory, query, name))
+    assert definitions[0] == definitions[1]

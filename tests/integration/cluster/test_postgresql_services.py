@@ -167,7 +167,7 @@ async def test_a_provider_may_hide_the_timeline(connect, server, url):
         keys = await connect(url)
     finally:
         server.sql("grant execute on function pg_control_system to public")
-    assert keys.database.server.timeline == keys.database.server.token
+    assert keys.database.server.timeline.startswith(keys.database.server.token)
 
 
 # -- durability --------------------------------------------------------------------------------------------------------

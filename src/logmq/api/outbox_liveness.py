@@ -28,7 +28,7 @@ _DESCRIPTORS: tuple[Callable[[Any], int], ...] = (
     lambda connection: connection.fileno(),  # psycopg, psycopg2, mysqlclient
     lambda connection: connection._sock.fileno(),  # PyMySQL
     lambda connection: connection._usock.fileno(),  # pg8000
-    lambda connection: connection._transport.get_extra_info("socket").fileno(),  # asyncpg
+    lambda connection: connection._transport.get_extra_info("socket").fileno(),  # asyncpg, asyncmy
     lambda connection: connection._writer.get_extra_info("socket").fileno(),  # aiomysql
 )
 

@@ -91,8 +91,8 @@ class RelayConnection:
         connection = connections[self._database]
         is_broken = getattr(connection.connection, "broken", False)
         connection.close()
-        if is_broken and hasattr(pool := getattr(connection, "pool", None), "drain"):  # since psycopg-pool 3.3
-            pool.drain()
+        if is_broken and hasattr(getattr(connection, "pool", None), "drain"):  # since psycopg-pool 3.3
+            connection.pool.drain()
 
     def _prepare(self, connection: Any) -> None:
         if monotonic() >= self._close_at_s and not connection.in_atomic_block:

@@ -236,3 +236,21 @@ async def test_the_first_enqueue_takes_three_round_trips(simulation: Simulation)
     began_s = simulation.now_s
     await echo_of(simulation.client()).enqueue(1)
     assert round((simulation.now_s - began_s) / 0.5) == 3
+
+
+@on_one_broker
+async def test_a_wrong_guess_does_not_cost_a_frozen_worker_its_lock(simulation: Simulation) -> None:
+    """One job's outcome waits for the disk, so the stream is replaced. The other job then holds the GIL."""
+
+    async def handle(job: logmq.AsyncJob[bytes]) -> None:
+        await asyncio.sleep(int(job.value))
+
+    mq, worker = simulation.client(), simulation.party("worker")
+    await mq.topic("t").send_many([b"1", b"1000"])
+    working = worker.start(simulation.client().topic("t").work(handle, "g", concurrency=2))
+    await asyncio.sleep(0.5)
+    await simulation.stall_storage(4)
+    worker.freeze()
+    await asyncio.sleep(100)
+    assert (await mq.queue("g", "t").info()).running == 1
+    assert not working.done()

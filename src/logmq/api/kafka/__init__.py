@@ -5,6 +5,7 @@ cluster.py    which broker to ask
 retry.py      back-off and deadlines
 api_versions.py asks a broker for its features
 link.py       connections
+watchdog.py   ends the waits on those that are silent
 batches.py    record batches, encoded and decoded in bulk
 key_hashes.py the partitions of many keys at once
 requests.py   the requests, their responses and error codes

@@ -80,9 +80,11 @@ def a_stall_counts_against_workers(patch: Patch) -> None:
     patch.setattr(ServingClock, "start", lambda _: None)
 
 
-@planted("a_healthy_worker_keeps_its_job", "drop connections of worker", seed=32)
+@planted("a_healthy_worker_keeps_its_job", "drop connections of worker", seed=52)
 def a_renewal_waits_for_a_dropped_connection(patch: Patch) -> None:
     patch.setattr(locks, "_HEDGE_MIN_S", 3600)
+    patch.setattr(locks, "SILENCE_S", 3600)
+    patch.setattr("logmq.runtime.liveness.SILENCE_S", 3600)
 
 
 def a_parent_that_ends_during_its_lookup_is_missed(patch: Patch) -> None:
@@ -97,7 +99,7 @@ def a_parent_that_ends_during_its_lookup_is_missed(patch: Patch) -> None:
     patch.setattr(parent_watch, "find_parents", find_and_pause)
 
 
-@planted("waiting_calls_are_merged", "unique", _RESTART, seed=0)
+@planted("waiting_calls_are_merged", "unique", _RESTART, seed=40)
 def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
     load = Conditions._load
 
@@ -108,7 +110,7 @@ def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
     patch.setattr(Conditions, "_load", load_without_calls)
 
 
-@planted("a_result_is_that_of_the_call", "unique", _RESTART, seed=50)
+@planted("a_result_is_that_of_the_call", "unique", _RESTART, seed=410)
 def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     """So later calls are merged into it, although it will not see what has caused them."""
     load, can_start = Conditions._load, Source.can_start
@@ -132,7 +134,7 @@ def a_duplicate_expires_on_its_own(patch: Patch) -> None:
     patch.setattr(Original, "outlives", lambda _self, _time_ms: False)
 
 
-@planted("answers_agree", "alerts", "raise|reject", seed=14)
+@planted("answers_agree", "alerts", "raise|reject", seed=134)
 def the_newer_record_is_dropped_by_a_move(patch: Patch) -> None:
     """A move forgets the records that it has chosen by their keys, even if one was replaced meanwhile."""
     oldest, forget = Results._oldest, Results._forget

@@ -29,3 +29,10 @@ def patient_etcd_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     """Give this process's calls to etcd a minute. A broker repeats a call after two seconds, but a test does not."""
     for module in ("etcd", "etcd_nodes", "etcd_presence"):
         monkeypatch.setattr(f"logmq.storage.cluster.services.{module}.TIMEOUT_S", 60.0)
+
+
+@pytest.fixture
+def patient_postgresql_calls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The same for PostgreSQL."""
+    monkeypatch.setattr("logmq.runtime.liveness.SILENCE_S", 60.0)
+    monkeypatch.setattr("logmq.storage.cluster.services.postgresql.connection._DEFAULTS", {})

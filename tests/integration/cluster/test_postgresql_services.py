@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import signal
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 
 import psycopg
@@ -24,7 +26,7 @@ from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
 from logmq.storage.cluster.services.postgresql.objects import PostgresObjects
 from logmq.storage.cluster.services.services import ObjectMissing, ServiceRefused, ServiceTimeout, until_answered
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.usefixtures("patient_postgresql_calls")]
 
 
 class Server:
@@ -98,7 +100,7 @@ async def test_several_create_the_schema_and_commit_at_once(connect, url, isolat
     """Whatever the default isolation is. Their revisions have no gaps."""
     url = with_setting(url, "default_transaction_isolation", isolation)
     brokers = await asyncio.gather(*(connect(url) for _ in range(5)))
-    revisions = await asyncio.gather(*(keys.commit({}, {"a": b""}) for keys in brokers * 4))
+    revisions = await asyncio.gather(*(until_answered(partial(keys.commit, {}, {"a": b""})) for keys in brokers * 4))
     assert sorted(revisions) == list(range(1, 21))
 
 
@@ -226,20 +228,21 @@ async def test_an_object_is_stored_with_its_commit_or_not_at_all(connect, url):
 # -- faults ------------------------------------------------------------------------------------------------------------
 
 
-async def test_a_frozen_broker_holds_no_lock(connect, server, url, schema):
+async def test_a_frozen_broker_holds_no_lock(connect, server, url):
     """Whether it stops in the middle of a request or of an answer. This test blocks its loop."""
     keys = await connect(url)
     objects, data = PostgresObjects(keys.database), bytes(4 * MIB)
     await objects.put("large", data)
+    ((pid,),) = await keys.database.query("select pg_backend_pid()")
     stuck = f"""
-        select backend_xid, (
-            select count(*) from pg_locks where pid = activity.pid and locktype <> 'virtualxid'
-        ) from pg_stat_activity activity where query like 'call "{schema}"%'
-            and state = 'active' and wait_event = '{{}}'
+        select backend_xid, (select count(*) from pg_locks where pid = {pid} and locktype <> 'virtualxid')
+        from pg_stat_activity where pid = {pid} and state = 'active' and wait_event = '{{}}'
     """
     for request, event in [(objects.get("large", 0, len(data)), "ClientWrite"), (objects.put("b", data), "ClientRead")]:
+        os.kill(pid, signal.SIGSTOP)  # or it might keep up with the whole request
         asking = asyncio.create_task(request)
-        await turns(1)
+        await turns()
+        os.kill(pid, signal.SIGCONT)
         ((transaction, lock_count),) = until(lambda: server.sql(stuck.format(event)))  # noqa: B023
         assert (transaction, lock_count) == (None, 0)
         await asking
@@ -286,14 +289,15 @@ async def test_a_lease_starts_again_on_another_clock(connect, server, url, schem
     assert 300 < await keys.lease_left_s("a") <= 600
 
 
-async def test_a_silently_dropped_connection_is_replaced(connect, server, schema):
+async def test_a_silently_dropped_connection_is_replaced(connect, server, schema, monkeypatch):
     """Long before the statement's timeout."""
     with TcpProxy(f"127.0.0.1:{server.port}") as proxy:
         keys = await connect(f"postgresql://app@{proxy.address}/app?schema={schema}")
         proxy.forget()
+        monkeypatch.setattr("logmq.runtime.liveness.SILENCE_S", 2.0)
         with pytest.raises(ServiceTimeout, match="new connections work"):
             await keys.get("a")
-        assert await keys.get("a") is None
+        assert await until_answered(partial(keys.get, "a")) is None
 
 
 # -- a good guest ------------------------------------------------------------------------------------------------------

@@ -35,7 +35,7 @@ from logmq.storage.engine import LogStore
 from logmq.storage.objects.connecting import connect
 from logmq.wire.acl import parse_rule
 
-pytestmark = pytest.mark.usefixtures("patient_etcd_calls")
+pytestmark = pytest.mark.usefixtures("patient_etcd_calls", "patient_postgresql_calls")
 
 
 _POSTGRESQL = [
@@ -136,7 +136,8 @@ async def test_one_of_two_competing_transactions_wins(service: Service, keys: Ke
     async with service.connected() as other:
         for number in range(20):
             a, b = f"a{number}", f"b{number}"
-            revisions = await asyncio.gather(keys.commit({a: 0}, {b: b""}), other.commit({b: 0}, {a: b""}))
+            commits = partial(keys.commit, {a: 0}, {b: b""}), partial(other.commit, {b: 0}, {a: b""})
+            revisions = await asyncio.gather(*map(until_answered, commits))
             assert revisions.count(None) == 1
 
 

@@ -291,6 +291,7 @@ async def test_concurrent_reads_get_their_own_answers(objects: Objects) -> None:
 async def test_objects_are_listed_and_deleted(objects: Objects, monkeypatch: pytest.MonkeyPatch) -> None:
     """By what their names begin with; those that are gone already are fine."""
     monkeypatch.setattr("logmq.storage.cluster.services.postgresql.objects._PAGE", 7)
+    monkeypatch.setattr("logmq.storage.cluster.services.postgresql.objects._DELETED_SIZE_MAX", 3)
     for number in range(30):
         await objects.put(f"wal/a/{number:03d}", b"x")
     await objects.put("segments/b/1", b"y")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from logmq.limits import GIB, KIB
+from logmq.limits import GIB, KIB, MIB
 from logmq.model import Octets
 from logmq.storage.cluster.services.postgresql.database import Database, Purpose
 from logmq.storage.cluster.services.postgresql.gathering import Gathering
@@ -12,6 +12,8 @@ from logmq.storage.objects.contract import ObjectMissing, TakeNames
 
 _PAGE = 1_000
 """Names that one statement lists or deletes."""
+_DELETED_SIZE_MAX = 32 * MIB
+"""By one statement. All of a large topic would outlast any timeout."""
 _SMALL_SIZE = 64 * KIB
 """Reads up to this size are combined. A takeover makes one for each commit since the checkpoint."""
 _VALUE_SIZE_MAX = GIB - 1
@@ -65,6 +67,7 @@ class PostgresObjects:
 
     async def delete(self, names: Iterable[str]) -> None:
         """See `Objects.delete`."""
-        listed = sorted(names)
-        for start in range(0, len(listed), _PAGE):
-            await self._database.call(Purpose.OBJECTS, "delete_objects", listed[start : start + _PAGE])
+        left = sorted(names)  # so that two callers cannot deadlock
+        while left:
+            (count,) = await self._database.call(Purpose.OBJECTS, "delete_objects", left[:_PAGE], _DELETED_SIZE_MAX)
+            del left[:count]

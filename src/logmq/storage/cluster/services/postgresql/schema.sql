@@ -290,10 +290,21 @@ begin
     commit;
 end $$;
 
-create procedure {schema}.delete_objects(token text, seen bigint, names text[]) language plpgsql as $$
+-- Deletes the first `done_count` of the objects. It stops after `size_max` bytes, since the time grows with the size.
+create procedure {schema}.delete_objects(
+    token text, seen bigint, names text[], size_max bigint, inout done_count integer = null
+) language plpgsql as $$
+declare
+    size integer;
+    total bigint := 0;
 begin
     call {schema}.enter(token, seen);
     perform {schema}.limit_writers();
-    delete from {schema}.objects where name = any(names);
+    done_count := 0;
+    while done_count < cardinality(names) and total < size_max loop
+        done_count := done_count + 1;
+        delete from {schema}.objects where name = names[done_count] returning length(data) into size;
+        total := total + coalesce(size, 0);
+    end loop;
     commit;
 end $$;

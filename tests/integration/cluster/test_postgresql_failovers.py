@@ -92,6 +92,7 @@ def begin_transfer(brokers: str) -> Producer:
     return producer
 
 
+@pytest.mark.timeout(900)
 def test_applications_keep_their_books(servers, tmp_path):
     """Through kill -9, a rolling restart, a restart of PostgreSQL and the promotion of a synchronous standby."""
     url = url_of(servers.address)

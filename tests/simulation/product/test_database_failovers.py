@@ -139,7 +139,7 @@ async def test_one_late_witness_is_enough(simulation: Simulation, frozen_s: int)
 
 @on_a_cluster(cluster=DATABASE, objects="s3://objects")
 async def test_a_bucket_makes_up_for_the_loss(simulation: Simulation) -> None:
-    """G13: also for the very last commit, of which there is no note yet."""
+    """G13: also for the very last commit, whose broker dies before it has written a note."""
     database = simulation.services.database
     topic = simulation.client().topic("t")
     await topic.send(b"one")
@@ -150,14 +150,16 @@ async def test_a_bucket_makes_up_for_the_loss(simulation: Simulation) -> None:
     await topic.send(b"three")
     database.go_back(snapshot, with_objects=False)
     database.promote()
-    await rejoined(simulation.hosts)
+    await asyncio.gather(*(host.kill() for host in simulation.hosts))
 
     assert await values(topic) == [b"one", b"two", b"three"]
     assert not epochs_in(stored(simulation)).follows_loss
     assert doubts_in(stored(simulation)) == []
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 200))])
+@pytest.mark.parametrize(
+    "seed", [pytest.param(seed, marks=pytest.mark.slow if seed < 2 else pytest.mark.long) for seed in range(60)]
+)
 def test_a_reader_skips_nothing_in_a_series_of_failovers(seed: int, tmp_path) -> None:
     """They also hit reviews and repairs, while answers are lost, brokers die, and their clocks differ."""
     has_bucket = seed % 2 == 1

@@ -14,6 +14,7 @@ from unittest.mock import patch
 
 import pytest
 from tests.integration.broker import run
+from tests.integration.python.programs import add_root
 from tests.integration.restored import restorable
 from tests.support.waiting import until
 
@@ -23,10 +24,12 @@ from logmq.api.admin import restoring
 from logmq.api.task_queue import declared
 from logmq.celery.bindings import Binding, Bindings
 from logmq.celery.durable import DurableQueues
+from logmq.client import Client as TextClient
 from logmq.limits import GROUP_QUEUE_LIMITS_MAX
 from logmq.results.namespace import Namespace, Url
 from logmq.results.store import ResultStore
 from logmq.testing import Broker
+from logmq.wire.acl import parse_rule
 
 DAY_S = 86_400
 
@@ -293,3 +296,26 @@ def test_existing_results_get_a_retention_only_from_their_writer(local: Broker, 
     assert results.describe().settings["retention.ms"] == "none"
     results.set(b"other", b"x", 3 * DAY_S)
     assert results.describe().settings["retention.ms"] == "3d"
+
+
+@pytest.mark.slow
+def test_the_first_enqueue_ends_the_limit_of_a_queue_that_a_reader_has_created(tmp_path: Path) -> None:
+    """Otherwise retention could delete a job before it is due."""
+    topic = "tasks.queue.default"
+    add_root(tmp_path)
+    with logmq.Broker(tmp_path, authentication="required") as broker:
+        as_root = f"logmq://root:correct%20horse@{broker.address}"
+        with TextClient(as_root) as admin:
+            admin.add_user("ada", "correct horse")
+            for resource in ("topic:*", "group:*"):
+                admin.add_acl(parse_rule(f"allow User:ada read {resource}"))
+
+        with logmq.Client(as_root) as mq, logmq.Client(as_root.replace("root", "ada")) as reader:
+            mq.create_topic(topic, settings={"retention.ms": "1d"})
+            reader.queue("tasks", topic).create()
+            mq.topic(topic).send(b"", delay=30 * DAY_S)
+            queue = mq.queue("tasks", topic)
+            until(lambda: queue.info().problems)
+
+            mq.task(name="nothing")(lambda: None).enqueue()
+            assert not queue.info().problems

@@ -169,7 +169,7 @@ async def _set_up(session: ClientSession, topic: str, to_send: bool) -> None:
     admin = session.admin
     wanted = KeptTopic(None, QUEUE_TOPIC_SETTINGS, group_of(topic))
     looking = Tasks()
-    has_queue = looking.start(_has_queue(session, topic))
+    is_open = looking.start(_is_queue_open(session, topic))
     looking.start(admin.restorer.look_ahead())
     if to_send:
         looking.start(session._sender.warm_up(topic))
@@ -182,15 +182,20 @@ async def _set_up(session: ClientSession, topic: str, to_send: bool) -> None:
                 await admin.restorer.catch_up(found.loss_epoch)
             found = await MissingSettings().add(admin, found, wanted)
             admin.restorer.note_topic(topic, as_it_is(found, wanted))
-        if not await has_queue:
+        if not await is_open:
             with suppress(NotAuthorized):
                 await QueueAdmin(admin, group_of(topic), topic).create()
     finally:
         looking.cancel_nowait()
 
 
-async def _has_queue(session: ClientSession, topic: str) -> bool:
-    """False if one attempt does not tell."""
+async def _is_queue_open(session: ClientSession, topic: str) -> bool:
+    """Whether creating the queue would change nothing. False if one attempt does not tell."""
+    seed = session.seeds[0]
+    has_certificate = seed.tls is not None and seed.tls.certificate is not None
+    if seed.login is not None or has_certificate:
+        return False  # if a reader has created the queue, creating it again ends the limit on its hold
+
     try:
         await session.admin.caller("describe a queue").try_once(DESCRIBE_QUEUE(group=group_of(topic), topic=topic))
     except LogMQError:

@@ -365,7 +365,7 @@ class ClusterStore:
         try:
             return await overview(self.leadership.keys)
         except ServiceTimeout as error:
-            raise Unavailable(f"cannot read the cluster's state from {self.leadership.keys.name}: {error}") from error
+            raise Unavailable(f"cannot read the cluster's state: {error}") from error
 
     def before_next_commit(self, callback: Callable[[], None]) -> None:
         """See `LogStore.before_next_commit`."""

@@ -181,7 +181,7 @@ class ClusterDatabase(Struct, frozen=True):
     has_objects: bool
 
 
-class ClusterAnswer(Struct, frozen=True):
+class ClusterAnswer(Struct, frozen=True, omit_defaults=True):
     """`brokers` and `lanes` describe the whole cluster, all other fields the broker that answers.
 
     `events` are the last deaths, takeovers and the like that it saw, the oldest first.

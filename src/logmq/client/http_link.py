@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Coroutine
 from contextlib import aclosing, suppress
 from functools import partial
 from http import HTTPStatus
@@ -28,6 +28,7 @@ from logmq.wire.http.registry import ErrorAnswer
 A = TypeVar("A")
 
 _READ_SIZE = 256 * 1024
+_JSON = "application/json"
 
 
 class RequestRefused(ServerError):
@@ -39,12 +40,32 @@ class RequestRefused(ServerError):
         self.field = field
 
 
-class _FoundDead(ConnectionAbortedError):
-    """The broker answers, but not on this connection, which has made no progress for `silence_s`."""
+class _Overtaken(Exception):
+    """The repetition of a read has ended first."""
 
-    def __init__(self, silence_s: float) -> None:
-        super().__init__(DEAD)
-        self.silence_s = silence_s
+    def __init__(self, repetition: asyncio.Task[bytes]) -> None:
+        self.repetition = repetition
+
+
+class _Repetition:
+    """A second request for a read whose connection seems dead. When it ends, the first one's `reader` raises."""
+
+    def __init__(self, reader: asyncio.StreamReader) -> None:
+        self._reader = reader
+        self._task: asyncio.Task[bytes] | None = None
+
+    def start(self, read: Coroutine[Any, Any, bytes]) -> None:
+        self._task = asyncio.create_task(read)
+        self._task.add_done_callback(self._overtake)
+
+    def cancel(self) -> bool:
+        """Returns whether it was under way."""
+        return self._task is not None and self._task.cancel()
+
+    def _overtake(self, task: asyncio.Task[bytes]) -> None:
+        if not task.cancelled():
+            task.exception()  # marks it as retrieved, since the first request may have ended in the same turn
+            self._reader.set_exception(_Overtaken(task))
 
 
 class Caller(Protocol):
@@ -86,24 +107,25 @@ class HttpLink:
         """Send a request, and return the body of the response.
 
         `hold_s` is how long the broker may hold the answer on purpose. It also says that the caller can repeat the
-        request, which may therefore be given up on a guess. A GET whose connection is dead is repeated here.
+        request, which may therefore be given up on a guess. A GET is repeated here, and the first answer counts.
 
         Raises: CannotConnect; RequestRefused; ConnectionLost: whether the request was carried out is unknown.
         """
         if hold_s is None:
             hold_s = 0 if method == "GET" else inf
-        spent_s = 0.0
-        while True:
-            answers = self._answers(method, target, body, "application/json", idempotency_key, hold_s, spent_s)
-            try:
-                async with aclosing(answers):
-                    async for answer in answers:
-                        found = answer
-                return bytes(found.body)
-            except ConnectionLost as error:
-                if method != "GET" or not isinstance(error.__cause__, _FoundDead):
-                    raise
-                spent_s += error.__cause__.silence_s
+        try:
+            async with aclosing(self._answers(method, target, body, _JSON, idempotency_key, hold_s)) as answers:
+                async for answer in answers:
+                    found = answer
+            return bytes(found.body)
+        except _Overtaken as overtaken:
+            repetition = overtaken.repetition
+        return repetition.result()
+
+    async def _read_again(self, target: str, hold_s: float, timeout_s: float) -> bytes:
+        async with HttpLink(self._address, self._timeout_s, self._watchdog) as link:
+            link.answer_timeout_s = timeout_s
+            return await link.ask("GET", target, hold_s=hold_s)
 
     async def events(self, request: HttpRequest[Any]) -> AsyncGenerator[tuple[str, bytes], None]:
         """Yield the name and the data of each Server-Sent Event of the response. Raises: as `ask`."""
@@ -126,22 +148,19 @@ class HttpLink:
                     yield part
 
     async def _answers(
-        self,
-        method: str,
-        target: str,
-        body: bytes,
-        accept: str,
-        key: str = "",
-        hold_s: float = inf,
-        spent_s: float = 0.0,
+        self, method: str, target: str, body: bytes, accept: str, key: str = "", hold_s: float = inf
     ) -> AsyncGenerator[_Answer, None]:
         """Send a request, and yield the response whenever more of it has arrived, until it is complete."""
         began_s = monotonic()
-        timeout_s = self.answer_timeout_s - spent_s
+        timeout_s = self.answer_timeout_s
         reader, writer = await self._connected(timeout_s)
+        repetition = _Repetition(reader)
 
         def give_up(reason: str) -> None:
-            reader.set_exception(_FoundDead(monotonic() - wait.since_s) if reason == DEAD else TimeoutError(reason))
+            if reason == DEAD and method == "GET" and accept == _JSON:
+                repetition.start(self._read_again(target, hold_s, wait.since_s + timeout_s - monotonic()))
+            else:
+                reader.set_exception(TimeoutError(reason))
 
         wait = Wait(self._address, began_s, timeout_s, give_up, writer.get_extra_info("socket"), len(body), hold_s)
         wait.is_last_chance = hold_s == inf
@@ -158,6 +177,8 @@ class HttpLink:
                     raise ConnectionRefusedError(data[len(NO_ROOM) : 300].decode(errors="replace").strip())
                 is_first = False
                 wait.since_s = monotonic()
+                if repetition.cancel():  # the guess was wrong
+                    self._watchdog.watch(wait)
                 answer.parser.feed_data(data)
                 if answer.complete:
                     break
@@ -173,7 +194,13 @@ class HttpLink:
             raise
         finally:
             self._watchdog.forget(wait)
+            repetition.cancel()
             del answer.parser  # it refers to the answer, and the cycle would keep the body until a garbage collection
+        self._conclude(answer)
+        yield answer
+
+    def _conclude(self, answer: _Answer) -> None:
+        """Prepare for the next request. Raises: the refusal, if this complete answer is one."""
         if not answer.keeps_alive:
             self.disconnect()
         self._used_s = asyncio.get_running_loop().time()
@@ -181,7 +208,6 @@ class HttpLink:
             if answer.body.lstrip().startswith(b"<"):
                 raise self._wrong_protocol()
             raise refusal_in(bytes(answer.body))
-        yield answer
 
     def _wrong_protocol(self) -> ProtocolViolation:
         return ProtocolViolation(f"the server at {self._address} is not a LogMQ broker")

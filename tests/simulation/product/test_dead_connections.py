@@ -13,6 +13,7 @@ from tests.simulation.product.brokers import PORT
 from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
 
 import logmq
+from logmq.broker.queues.operations.queues import Queues
 from logmq.client import connect
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost
@@ -254,3 +255,19 @@ async def test_a_wrong_guess_does_not_cost_a_frozen_worker_its_lock(simulation: 
     await asyncio.sleep(100)
     assert (await mq.queue("g", "t").info()).running == 1
     assert not working.done()
+
+
+@on_one_broker
+async def test_a_wrong_guess_does_not_delay_a_slow_read(simulation: Simulation, monkeypatch) -> None:
+    async def report_slowly(*arguments, **options):
+        await asyncio.sleep(4)
+        return await report(*arguments, **options)
+
+    mq = simulation.client(timeout=5)
+    await mq.queue("g", "t").create()
+    report = Queues.reports
+    monkeypatch.setattr(Queues, "reports", report_slowly)
+
+    began_s = simulation.now_s
+    await mq.queue("g", "t").info()
+    assert round(simulation.now_s - began_s) == 4

@@ -30,6 +30,7 @@ CALLERS = {
         "tests/integration/databases/test_forks.py::test_sqlite_in_memory_keeps_its_contents"
     ),
     "runtime/clock.py": "tests/unit/test_clock.py",
+    "runtime/tcp.py": "tests/unit/test_tcp.py",
     "storage/system.py": "tests/unit/storage/local",
 }
 """The sources that ask for something that is missing there, and their tests."""

@@ -13,7 +13,7 @@ import pytest
 import logmq
 from logmq.errors import OffsetOutOfRange
 
-INTERNAL = {"Fenced", "InvalidPattern", "LargeBatch", "MissingPackages", "RecordRefused", "UnknownType"}
+INTERNAL = {"_Overtaken", "Fenced", "InvalidPattern", "LargeBatch", "MissingPackages", "RecordRefused", "UnknownType"}
 """These are always caught within LogMQ."""
 
 

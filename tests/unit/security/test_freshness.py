@@ -25,7 +25,7 @@ def test_a_wait_ends_with_a_recent_confirmation_or_with_the_lease() -> None:
         assert loop.time() == pytest.approx(4, abs=0.01)
 
         await asyncio.sleep(3)
-        with pytest.raises(RetriableError, match="etcd"):
+        with pytest.raises(RetriableError, match="metadata cannot be read"):
             await freshness.wait()
         assert loop.time() == pytest.approx(10, abs=0.01)
 

@@ -368,7 +368,7 @@ def backup(cluster: str, objects: str | None, target: str, full: bool) -> None:
 def recover(
     cluster: str, objects: str | None, accept_loss: bool, backup_url: str | None, replacement: bool, copy: bool
 ) -> None:
-    """Recover a cluster from its object store, a backup or a restored database.
+    """Recover a cluster from its objects, a backup or its database.
 
     It refuses while brokers use the objects. A backup in --objects becomes the cluster's object store. On PostgreSQL
     alone, a recovery always begins a new epoch.

@@ -15,9 +15,9 @@ import httptools
 import msgspec
 
 from logmq.client.address import Address
-from logmq.client.errors import CannotConnect, ConnectionLost, ProtocolViolation, ServerError
+from logmq.client.errors import CannotConnect, ProtocolViolation, ServerError
 from logmq.client.link import IDLE_MAX_S, close_without_loop, reached
-from logmq.client.probe import NO_ROOM, probe
+from logmq.client.probe import NO_ROOM, connection_lost, probe
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import DEAD, Wait, Watchdog
 from logmq.wire.http.call import HttpRequest
@@ -188,7 +188,7 @@ class HttpLink:
             raise self._wrong_protocol() from None
         except OSError as error:
             self.disconnect()
-            raise ConnectionLost(f"the connection to {self._address} is lost: {error}") from error
+            raise connection_lost(self._address, str(error)) from error
         except BaseException:  # the rest of the answer would be taken for the next one
             self.disconnect()
             raise

@@ -5,11 +5,23 @@ from __future__ import annotations
 import asyncio
 
 from logmq.client.address import Address
+from logmq.client.errors import ConnectionLost
+from logmq.runtime.liveness import DEAD
 
 NO_ROOM = b"ERR TOO_MANY_CONNECTIONS "
 """A broker refuses a connection before it knows its protocol, and so with a line of the text protocol."""
 _REQUEST = b"GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n"
 """It needs no login and passes any proxy. A port without HTTP refuses it, which is an answer too."""
+
+
+class SilentConnection(ConnectionLost):
+    """The connection was given up because the broker has answered a probe. The broker may only have been slow."""
+
+
+def connection_lost(address: Address, reason: str) -> ConnectionLost:
+    """The error for a connection that has ended or was given up."""
+    kind = SilentConnection if reason == DEAD else ConnectionLost
+    return kind(f"the connection to {address} is lost: {reason}")
 
 
 async def probe(address: Address) -> None:

@@ -13,6 +13,7 @@ from tests.simulation.product.brokers import PORT
 from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
 
 import logmq
+from logmq.broker.producer_ids import ProducerIds
 from logmq.broker.queues.operations.queues import Queues
 from logmq.client import connect
 from logmq.client.address import Address
@@ -271,3 +272,29 @@ async def test_a_wrong_guess_does_not_delay_a_slow_read(simulation: Simulation, 
     began_s = simulation.now_s
     await mq.queue("g", "t").info()
     assert round(simulation.now_s - began_s) == 4
+
+
+@pytest.mark.parametrize("condition", [{}, {"if_last": None}], ids=["send", "conditional"])
+@on_one_broker
+async def test_a_wrong_guess_costs_no_timeout(simulation: Simulation, condition, monkeypatch, caplog) -> None:
+    """The repeated request takes as long as the first one would have."""
+
+    async def issue_slowly(ids):
+        await asyncio.sleep(4.5)
+        return await issue(ids)
+
+    issue = ProducerIds.next
+    monkeypatch.setattr(ProducerIds, "next", issue_slowly)
+    assert (await simulation.client(timeout=5).topic("t").send(b"", key="k", **condition)).offset == 0
+    assert "retrying" not in caplog.text
+
+
+@pytest.mark.parametrize("condition", [{}, {"if_end": 1}], ids=["send", "conditional"])
+@on_one_broker
+async def test_a_send_to_a_stalled_disk_still_times_out(simulation: Simulation, condition) -> None:
+    topic = simulation.client(timeout=5).topic("t")
+    await topic.send(b"", key="k", if_last=None)
+    stall = asyncio.ensure_future(simulation.stall_storage(20))
+    with pytest.raises(logmq.TimedOut):
+        await asyncio.wait_for(topic.send(b"", key="k", **condition), 8)
+    await stall

@@ -31,7 +31,6 @@ from logmq.api.kafka.link import (
     SASL_HANDSHAKE,
     SIZE_SIZE,
     KafkaLink,
-    connection_lost,
     framed,
     login_request,
     release_after_fork,
@@ -40,6 +39,7 @@ from logmq.api.kafka.requests import SASL_AUTHENTICATE, RequestType
 from logmq.api.kafka.watchdog import SUSPICION_S, BrokerWatchdog
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost
+from logmq.client.probe import connection_lost
 from logmq.limits import KIB
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import Wait

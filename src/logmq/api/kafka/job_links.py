@@ -22,10 +22,11 @@ import msgspec
 
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.direct_link import DirectLink, DirectLinks
-from logmq.api.kafka.link import CLIENT_ID, KafkaLink, connection_lost, open_link
+from logmq.api.kafka.link import CLIENT_ID, KafkaLink, open_link
 from logmq.api.kafka.retry import full_attempt_s, is_transient
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError, refusal_of
+from logmq.client.probe import connection_lost
 from logmq.errors import LogMQError, Unavailable, UnknownTopic
 from logmq.model import QUEUES_TOPIC
 from logmq.runtime.background import Tasks

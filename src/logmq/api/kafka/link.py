@@ -24,6 +24,7 @@ from logmq.api.kafka.watchdog import BrokerWatchdog
 from logmq.client.address import Address, Login
 from logmq.client.errors import CannotConnect, ClientError, ConnectionLost, ProtocolViolation
 from logmq.client.link import IDLE_MAX_S, close_without_loop, reached
+from logmq.client.probe import connection_lost
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import TIMER_MIN_S, Wait
 from logmq.wire.job_messages import DELIVERY
@@ -44,11 +45,6 @@ _FINAL_REFUSALS = (b"ERR WRON", b"ERR TLS_")
 def process_name() -> str:
     """How the members of groups and the workers of queues are shown to operators."""
     return f"{socket.gethostname()}:{os.getpid()}"
-
-
-def connection_lost(address: Address, reason: str) -> ConnectionLost:
-    """The error for a connection that has ended or was given up."""
-    return ConnectionLost(f"the connection to {address} is lost: {reason}")
 
 
 def framed(key: int, version: int, correlation: int, client_id: bytes, body: bytes) -> bytes:

@@ -9,9 +9,11 @@ from math import inf
 from typing import TypeVar
 
 from logmq.client.errors import CannotConnect, ConnectionLost, OutcomeUnknown, TimedOut, Unreachable, start_hint
+from logmq.client.probe import SilentConnection
 from logmq.client.tls import TlsFileUnusable
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, RetriableError, Unavailable
+from logmq.runtime.liveness import DEAD
 from logmq.runtime.pacing import Backoff
 from logmq.runtime.sources import random_below
 
@@ -67,6 +69,10 @@ async def in_time(action: str, left_s: float, lookup: Awaitable[T]) -> T:
     raise TimedOut(f"cannot {action} within {limit_s:.3g} s: the broker does not answer")
 
 
+def _may_be_wrong_guess(error: LogMQError) -> bool:
+    return isinstance(error, SilentConnection) or (isinstance(error, CannotConnect) and error.reason == DEAD)
+
+
 def _with_hint(error: LogMQError) -> str:
     if isinstance(error, CannotConnect):
         return f"{error}{start_hint(error)}"
@@ -96,6 +102,8 @@ class Retry:
         """When the current attempt was last seen to make progress, for a caller that enforces deadlines meanwhile."""
         self._backoff = Backoff(_FIRST_PAUSE_S, _PAUSE_MAX_S)
         self._has_warned = False
+        self._failed_s = -inf
+        self._is_extended = False
 
     @property
     def timeout_s(self) -> float:
@@ -125,9 +133,16 @@ class Retry:
             self.began_s = max(self.began_s, self.moved_s)
         self.moved_s = -inf
         self.error = error
-        if not self._has_warned and self._loop.time() - self.began_s >= _QUIET_S and self.left_s > 0:
+
+        now_s = self._loop.time()
+        if _may_be_wrong_guess(error) and not self._is_extended:
+            # The attempt might have succeeded, so its time does not count. Only once, to keep the call bounded.
+            self._is_extended = True
+            self.began_s += now_s - max(self.began_s, self._failed_s)
+        elif not self._has_warned and now_s - self.began_s >= _QUIET_S and self.left_s > 0:
             self._has_warned = True
             _log.warning("cannot %s yet, retrying: %s", self._action, _with_hint(error))
+        self._failed_s = now_s
         return jittered(self._backoff.next_pause_s(), 0.5)
 
     async def pause(self, error: LogMQError) -> None:

@@ -35,6 +35,7 @@ _log = logger(__name__)
 
 _LAST_ANSWERS_S = 0.2
 """Time to write the error responses to requests that timed out while draining."""
+_DISMISSAL_STEP_S = 2.0
 _FULL = b"ERR TOO_MANY_CONNECTIONS connection limit reached (connections_max=%d); retry later or raise the limit\n"
 _ADDRESS_FULL = (
     b"ERR TOO_MANY_CONNECTIONS connection limit for your address reached (connections_per_address_max=%d);"
@@ -241,6 +242,26 @@ class Connections:
     def _all(self) -> list[ClientConnection | HttpService | PeerService]:
         services = [service for service in (self._http, self._peers) if service is not None]
         return [*self._text, *self._kafka, *services]
+
+    async def dismiss_while(self, is_replaced: Callable[[], bool]) -> None:
+        """Make clients connect again and again, since their address may lead to the replacement at any time.
+
+        A connection is served for one step, and has another to finish its requests. Runs until it is cancelled.
+        """
+        served: set[ClientConnection] = set()
+        closing: set[ClientConnection] = set()
+        while True:
+            await asyncio.sleep(_DISMISSAL_STEP_S)
+            for connection in closing:
+                connection.abort()
+            current = self._clients() if is_replaced() else set()
+            closing = (served & current) - closing
+            for connection in closing:
+                connection.shutdown()
+            served = current
+
+    def _clients(self) -> set[ClientConnection]:
+        return {*self._text, *self._kafka, *(() if self._http is None else self._http.connections())}
 
     async def drain(self, timeout_s: float, give_up: Callable[[], None]) -> None:
         """Let every connection finish its current requests.

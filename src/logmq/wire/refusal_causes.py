@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from enum import IntEnum
 
+from logmq.errors import RetriableError
+
 CAUSE_TAG = 10_000
 """A tagged field of a partition in a Produce response, far above those of Kafka. Its one byte is a `RefusalCause`."""
 
@@ -16,3 +18,9 @@ class RefusalCause(IntEnum):
     """Unlike after other storage errors, nothing was stored."""
     PLAIN_TOPIC = 2
     """The topic's format is at fault, rather than a message."""
+    REPLACED = 3
+    """See `BrokerReplaced`. Nothing was stored."""
+
+
+class BrokerReplaced(RetriableError):
+    """The broker refuses writes, because another has taken its backup over."""

@@ -179,6 +179,8 @@ def refusal(code: int, subject: str, reason: str = "", cause: int | None = Refus
         cause = _cause_in(reason)
     if cause == RefusalCause.DISK_FULL:
         name = "DISK_FULL"
+    elif cause == RefusalCause.REPLACED:
+        name = "TRY_AGAIN"
     kind = PlainTopicRefusal if cause == RefusalCause.PLAIN_TOPIC else ServerError
     return kind(name, reason or f"{subject}: {meaning}")
 

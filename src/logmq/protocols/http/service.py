@@ -51,6 +51,10 @@ class HttpService:
         """A protocol for a new HTTP connection; `on_lost` is called once when it is gone."""
         return HttpConnection(self._uvicorn, self._state, self._context.config, self._loop, self._clock.now_ms, on_lost)
 
+    def connections(self) -> list[HttpConnection]:
+        """Those that are open."""
+        return [cast(HttpConnection, connection) for connection in self._state.connections]
+
     async def drain(self) -> None:
         """Finish current requests, end streams, and close; returns when all connections are gone."""
         self._context.stopping.set()

@@ -60,6 +60,7 @@ from logmq.storage.moved_keys import FindMovedKeys
 from logmq.storage.read_checks import wrong_read
 from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
 from logmq.storage.waiters import Waiters, Watcher, set_outcome
+from logmq.wire.refusal_causes import BrokerReplaced
 from logmq.wire.status import BackupStatistics
 
 if TYPE_CHECKING:
@@ -174,7 +175,7 @@ class LocalStore:
         if self._failure is not None or self._closed:
             call.complete([self._failure or Unavailable("the broker is stopping")] * len(appends))
         elif self.refusal is not None:
-            call.complete([RetriableError(self.refusal)] * len(appends))
+            call.complete([BrokerReplaced(self.refusal)] * len(appends))
         elif self._waiting_bytes >= 2 * self._config.append_queue_size_bytes:
             call.complete([Throttled(_QUEUE_IS_FULL)] * len(appends))
         else:
@@ -563,7 +564,7 @@ class LocalStore:
         """See `Records.trim`."""
         await self._gate.wait_until_open(partition.topic)
         if self.refusal is not None:
-            raise RetriableError(self.refusal)
+            raise BrokerReplaced(self.refusal)
         log = self._find(partition)
         await self._maintenance.trim(log, min(offset, log.committed.offset))
         return log.log_start_offset

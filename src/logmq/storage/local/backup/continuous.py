@@ -36,6 +36,8 @@ _log = logger("logmq.backup")
 
 _FIRST_POINT_S = 3.0
 """How long a start waits for the first point, so that a second broker on the same path is refused at its start."""
+_TAKEOVER_S = 30.0
+"""The same after a restore with `backup_fence`, even if requests fail."""
 _CONNECT_S = 10.0
 """How long a directory that has been backed up before waits for the store at a start."""
 _REJOIN_S = 60.0
@@ -78,6 +80,8 @@ class ContinuousBackup:
         self._point_ms: int | None = None
         self._stopping = asyncio.Event()
         self._has_tried = asyncio.Event()
+        self._knows_owner = asyncio.Event()
+        """Set by the first point or refusal."""
         self._task: asyncio.Task[None] | None = None
         self.refuse_writes: Callable[[str | None], None] = lambda _: None
         """Called with a reason when the backup is refused, and with None only once it has worked again."""
@@ -109,7 +113,7 @@ class ContinuousBackup:
         return backup
 
     async def start(self, source: Source) -> None:
-        """Begin to ship in the background. Raises: BackupError."""
+        """Begin to ship in the background. Raises: BackupError, also rather than start fenced."""
         found, self._found = self._found, None
         if found is not None:
             await admit(found.point, source, self._note)
@@ -118,6 +122,12 @@ class ContinuousBackup:
         self._task = asyncio.create_task(self._run(source))
         with suppress(TimeoutError):
             await asyncio.wait_for(self._has_tried.wait(), _FIRST_POINT_S)
+        if self._config.backup_fence:
+            if self._restored:  # the old broker may have uploaded more meanwhile
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(self._knows_owner.wait(), _TAKEOVER_S)
+            if self._state == "refused":
+                raise Refused(f"{self._url}: {self._error}")
 
     async def close(self) -> None:
         """Ship what is left, for up to `drain_timeout_ms`."""
@@ -217,6 +227,7 @@ class ContinuousBackup:
             self._report("failing", error)
             return
         self.refuse_writes(None)
+        self._knows_owner.set()
         self._covered = writer.covered
         self._point_ms = None if writer.point is None else writer.point.time_ms
         self._has_tried.set()
@@ -243,6 +254,7 @@ class ContinuousBackup:
         self._state, self._error = state, str(error) or repr(error)
         if state == "refused":
             self.refuse_writes(_FENCED)
+            self._knows_owner.set()
             if is_news and self._config.backup_fence:
                 _log.error(_FENCED)
         if self._source is not None:

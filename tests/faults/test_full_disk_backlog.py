@@ -13,6 +13,7 @@ from tests.integration.celery.project import Project
 from tests.support.waiting import until
 
 import logmq
+from logmq.wire.follow_ups import is_in_job
 
 pytestmark = pytest.mark.slow
 
@@ -97,6 +98,34 @@ def test_a_backlog_of_celery_drains(disk):
         assert [result.get(timeout=90) for result in results] == list(range(1, 301))
 
 
+def test_jobs_can_enqueue_others(disk):
+    with broker_on(disk) as broker, client_of(broker) as mq:
+        child = mq.task(double)
+        children = []
+
+        @mq.task(name="parent")
+        def parent() -> None:
+            children.append(child.enqueue(21))
+            children.extend(mq.enqueue_many([child.bind(21)]))
+
+        mq.enqueue_many(parent.bind() for _ in range(50))
+        produce_until_full(broker)
+        mq.work(timeout=0, raise_errors=True)
+        mq.work(timeout=0, raise_errors=True)
+        assert [job.result(timeout=60) for job in children] == [42] * 100
+        assert not is_in_job.get()
+
+
+def test_the_chains_of_celery_drain(disk):
+    with broker_on(disk) as broker, Project(f"logmq://127.0.0.1:{broker.port}") as project:
+        add = project.task("add")
+        results = [(add.s(number, 1) | add.s(1)).delay() for number in range(100)]
+        produce_until_full(broker)
+
+        project.worker("one")
+        assert [result.get(timeout=90) for result in results] == list(range(2, 102))
+
+
 def test_a_group_commits_its_offsets(disk):
     """Meanwhile the command line and the metrics show the problem."""
     with broker_on(disk) as broker, client_of(broker) as mq:
@@ -121,3 +150,15 @@ def test_a_lower_retention_frees_a_full_disk(disk):
         mq.alter_topic("orders", settings={"retention.bytes": "1MiB"})
         until(lambda: not get(broker, "/broker").json()["problems"], pause_s=0.2)
         assert broker.ask(b"PRODUCE orders " + b"x" * (500 * KIB))[0].startswith(b"OK")
+
+
+def test_the_advice_for_a_segment_that_cannot_be_cut_works(disk):
+    """Without a reserve, as in earlier releases, one segment fills the whole disk."""
+    with broker_on(disk, "--disk-reserve=false") as broker:
+        produce_until_full(broker, b"orders")
+    flags = "--retention-check-interval-ms=100", "--checkpoint-interval-ms=1000"
+    with broker_on(disk, *flags) as broker, client_of(broker) as mq:
+        mq.alter_topic("orders", settings={"retention.bytes": "1MiB"})
+        until(lambda: "`logmq topic empty orders`" in get(broker, "/broker").text, pause_s=0.2)
+        assert command("topic", "empty", "orders", "--yes", f"--server={broker.port}")[0] == 0
+        until(lambda: broker.ask(b"PRODUCE orders " + b"x" * (500 * KIB))[0].startswith(b"OK"), pause_s=0.2)

@@ -22,6 +22,7 @@ T0 = TopicPartition("t", 0)
 OFFSETS = TopicPartition(OFFSETS_TOPIC, 0)
 MESSAGE = append(T0, bytes(20 * KIB))
 OUTCOME = replace(MESSAGE, is_outcome=True)
+FOLLOW_UP = replace(MESSAGE, is_follow_up=True)
 ROWS = append(OFFSETS, bytes(20 * KIB))
 
 
@@ -70,11 +71,11 @@ async def alter(store, bench, **settings):
     await store.maintain()
 
 
-async def test_messages_are_refused_first_then_outcomes_and_offsets_last():
+async def test_messages_are_refused_first_then_follow_ups_then_outcomes_and_offsets_last():
     rig = Rig()
     rig.work = PendingWork(2 * MIB)
     async with rig.open() as store:
-        assert [await fitting_mib(store, one) for one in (MESSAGE, OUTCOME, ROWS)] == [5, 2.5, 0.5]
+        assert [await fitting_mib(store, one) for one in (MESSAGE, FOLLOW_UP, OUTCOME, ROWS)] == [4, 1.5, 2, 0.5]
 
 
 async def test_a_transaction_can_end_on_a_full_disk():

@@ -49,7 +49,7 @@ def translating_errors(function: Callable[P, T]) -> Callable[P, T]:
             try:
                 return function(*args, **kwargs)
             except logmq.LogMQError as error:
-                if not (isinstance(error, logmq.TimedOut) and _should_wait() and time.monotonic() < deadline_s):
+                if not (isinstance(error, logmq.TimedOut) and acts_for_task() and time.monotonic() < deadline_s):
                     raise kombu_error(error) from error
             time.sleep(RETRY_PAUSE_S)
 
@@ -63,7 +63,7 @@ def waiting_out_outages() -> AbstractContextManager[None]:
 
 def failing_at_once() -> AbstractContextManager[None]:
     """Within this block, do not wait for a broker that cannot be reached, except on behalf of a task."""
-    return setting(hurry, not _should_wait())
+    return setting(hurry, not acts_for_task())
 
 
 def is_hurried() -> bool:
@@ -81,5 +81,6 @@ def setting(variable: ContextVar[T], value: T) -> Iterator[None]:
         variable.reset(token)
 
 
-def _should_wait() -> bool:
+def acts_for_task() -> bool:
+    """Whether the caller is a running task, or the worker while it finishes one."""
     return is_in_task() or (_waits_out_outages.get() and not is_terminating())

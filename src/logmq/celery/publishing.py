@@ -14,7 +14,7 @@ import logmq
 from logmq.api.repeating import RepeatableSend
 from logmq.celery.bindings import TEMPORARY, Binding, Bindings, queues_for
 from logmq.celery.durable import DurableQueues
-from logmq.celery.errors import setting
+from logmq.celery.errors import acts_for_task, setting
 from logmq.celery.expiry import QueueExpiry
 from logmq.celery.following import start_thread
 from logmq.celery.messages import Outgoing, priority_of
@@ -22,6 +22,7 @@ from logmq.celery.revocations import store_revocation
 from logmq.celery.temporary import TemporaryQueues, ensure_exchange_topic, is_temporary
 from logmq.diagnostics.log_relay import logger
 from logmq.results.namespace import Namespace
+from logmq.wire.follow_ups import is_in_job
 
 _log = logger(__name__)
 
@@ -106,10 +107,11 @@ class Publisher:
         if not routes and message.is_task:
             _log.warning("a task was discarded: no queue is bound to exchange %r with key %r", exchange, routing_key)
         delay, dedup_id, priority = message.delay, _dedup_id(message), priority_of(message.envelope["properties"])
-        for topic, key in routes:
-            _storing_once(topic, message).send(
-                message.body, key=key, headers=headers, delay=delay, dedup_id=dedup_id, priority=priority or None
-            )
+        with setting(is_in_job, is_in_job.get() or acts_for_task()):
+            for topic, key in routes:
+                _storing_once(topic, message).send(
+                    message.body, key=key, headers=headers, delay=delay, dedup_id=dedup_id, priority=priority or None
+                )
 
     def flush(self) -> None:
         """Wait a moment for the transient messages to be sent."""

@@ -129,6 +129,8 @@ class Append(Struct):
     append must never be forwarded. An atomic call with a guard has no other append."""
     is_outcome: bool = False
     """Set for the results, records and dead letters of jobs, which may use a full disk's reserve."""
+    is_follow_up: bool = False
+    """Set for the messages of running jobs, which may use the part of the reserve that outcomes do not need."""
 
 
 class Appended(NamedTuple):

@@ -20,6 +20,7 @@ from logmq.model import check_topic_name
 from logmq.records import job_headers
 from logmq.values.arguments import Duration as Duration  # noqa: PLC0414 - the API's modules take it from here
 from logmq.values.arguments import check_count, check_seconds, checked, payload_bytes
+from logmq.wire.follow_ups import is_in_job
 
 _NO_HEADERS = b"\x00"
 _EXCLUSIVE_NAME = job_headers.EXCLUSIVE.encode()
@@ -47,6 +48,8 @@ class Outgoing(msgspec.Struct, gc=False):
     """That of a job, from its headers. It chooses the partition if nothing else does."""
     has_chosen_time: bool = False
     """Whether the caller gave the timestamp."""
+    is_follow_up: bool = False
+    """Whether a running job sends it."""
 
     def drop_optional_headers(self) -> None:
         """Leave them out, if it has any."""
@@ -104,8 +107,9 @@ class ValueCodec:
         if partition is not None:
             partition = check_count(partition, "partition")
         time_ms = now_ms if timestamp is None else _ms(timestamp)
+        has_time = timestamp is not None
         return Outgoing(
-            owner, 0, key, body, time_ms, partition, optional_size, None, exclusive_key, timestamp is not None
+            owner, 0, key, body, time_ms, partition, optional_size, None, exclusive_key, has_time, is_in_job.get()
         )
 
     def encode(self, value: Any) -> bytes:

@@ -18,6 +18,7 @@ from msgspec import Struct
 from logmq.api.kafka.fields import INT32, STRING, array, response_reader, structure
 from logmq.records.batches import CHOSEN_TIMES_TAG, ORIGINAL_SIZE_TAG
 from logmq.wire.fencing import TOKENS_TAG
+from logmq.wire.follow_ups import FOLLOW_UP_TAG
 from logmq.wire.kafka_writer import uvarint
 from logmq.wire.refusal_causes import CAUSE_TAG
 
@@ -34,6 +35,7 @@ _ORIGINAL_SIZE = b"\x01" + uvarint(ORIGINAL_SIZE_TAG) + b"\x04"
 """One tagged field of four bytes."""
 _CHOSEN_TIMES = b"\x01" + uvarint(CHOSEN_TIMES_TAG) + b"\x00"
 """One empty tagged field."""
+_FOLLOW_UP = b"\x01" + uvarint(FOLLOW_UP_TAG) + b"\x00"
 _NO_ERRORS = b"\x01\x00\x00"
 """No record errors, no reason, and no tagged fields."""
 _RECORD_ERRORS = array(structure(index=INT32, reason=STRING))
@@ -61,10 +63,13 @@ def produce_request(
     transactional_id: str | None = None,
     with_chosen_times: Container[str] = (),
     fencing_tokens: Mapping[int, bytes] | None = None,
+    *,
+    is_follow_up: bool = False,
 ) -> bytes:
     """The request for some topics, each with index, batch and size before compression of some partitions.
 
     The topics in `with_chosen_times` get the `CHOSEN_TIMES_TAG`. `fencing_tokens` are those of one topic, by partition.
+    A request with tokens comes from the relay of an outbox, and so is never a follow-up.
     """
     limits = _LIMITS.pack(_ALL_REPLICAS, int(timeout_s * 1000))
     parts = [b"\x00", _string(transactional_id), limits, uvarint(len(batches) + 1)]
@@ -75,7 +80,7 @@ def produce_request(
         parts.append(_CHOSEN_TIMES if topic in with_chosen_times else b"\x00")
 
     if fencing_tokens is None:
-        parts.append(b"\x00")
+        parts.append(_FOLLOW_UP if is_follow_up else b"\x00")
     else:
         indexes = [index for partitions in batches.values() for index, _, _ in partitions]
         tokens = b"".join([fencing_tokens.get(index, b"") for index in indexes])  # a new partition has none
@@ -98,10 +103,11 @@ class PreparedProduce:
         self._stored = b"\x00\x02%b\x02%b\x00\x00" % (_string(topic), _INDEX.pack(partition))
         """How a response begins if it has one topic and one partition, whose code is 0."""
 
-    def request(self, batch: bytes, original_size: int) -> bytes:
+    def request(self, batch: bytes, original_size: int, *, is_follow_up: bool = False) -> bytes:
         """The request for a batch that had this size before compression."""
-        if original_size > len(batch):
-            return b"".join((self._head, uvarint(len(batch) + 1), batch, _tags(batch, original_size), b"\x00\x00"))
+        if is_follow_up or original_size > len(batch):
+            tags = _FOLLOW_UP if is_follow_up else b"\x00"
+            return b"".join((self._head, uvarint(len(batch) + 1), batch, _tags(batch, original_size), b"\x00", tags))
         return b"".join((self._head, uvarint(len(batch) + 1), batch, _AFTER_LAST_BATCH))
 
     def stored_offset(self, response: bytes) -> int | None:

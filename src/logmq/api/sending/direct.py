@@ -91,7 +91,7 @@ class DirectSender:
         original_size = len(batch)
         if self._sender.codec:
             batch = compress_batch(batch, self._sender.codec)
-        request = prepared.request(batch, original_size)
+        request = prepared.request(batch, original_size, is_follow_up=message.is_follow_up)
 
         try:
             link.connected(self._timeout_s)

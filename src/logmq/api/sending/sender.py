@@ -67,6 +67,7 @@ _OWNER = attrgetter("owner")
 _BODY = attrgetter("body")
 _TIME = attrgetter("timestamp_ms")
 _HAS_CHOSEN_TIME = attrgetter("has_chosen_time")
+_IS_FOLLOW_UP = attrgetter("is_follow_up")
 
 
 class RequestTooLarge(OutcomeUnknown):
@@ -134,6 +135,12 @@ class _Lane:
     def may_lose_times(self) -> bool:
         """Whether the batch has timestamps that the caller gave, for a topic that may be plain."""
         return self.route.may_be_plain and any(map(_HAS_CHOSEN_TIME, self.batch))
+
+    @property
+    def holds_up_job(self) -> bool:
+        """Whether a running job's message is in the batch, or waits behind one that has failed."""
+        has_failed = self.retry is not None and self.retry.error is not None
+        return any(map(_IS_FOLLOW_UP, self.batch)) or (has_failed and any(map(_IS_FOLLOW_UP, self.queue)))
 
     def exceeds(self, request_limit: int) -> bool:
         """Whether the batch is a single message that may not fit in a request of this size."""
@@ -594,6 +601,7 @@ class Sender:
         now_s = self._loop.time()
         batches: dict[str, list[tuple[int, bytes, int]]] = {}
         with_chosen_times: set[str] = set()
+        is_follow_up = False
         try:
             if self.codec and not self._compress(producer, lanes, size_max):
                 return
@@ -603,10 +611,16 @@ class Sender:
                     lane.sent_s = now_s
                     batches.setdefault(lane.route.topic, []).append((lane.partition, batch, lane.original_size))
                     request.sent[lane.route.topic, lane.partition] = lane
+                    is_follow_up |= lane.holds_up_job
                     if lane.may_lose_times:
                         with_chosen_times.add(lane.route.topic)
             body = produce_request(
-                batches, self._attempt_s, self._transactional_id, with_chosen_times, self.fencing_tokens
+                batches,
+                self._attempt_s,
+                self._transactional_id,
+                with_chosen_times,
+                self.fencing_tokens,
+                is_follow_up=is_follow_up,
             )
             partition = next(iter(request.sent), None)
             wait = link.post(PRODUCE_KEY, PRODUCE_VERSION, body, self._attempt_s, partition, request)

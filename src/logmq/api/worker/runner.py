@@ -26,6 +26,7 @@ from logmq.api.worker.signals import is_due_to_signal
 from logmq.api.worker.stacks import Stack, drop_worker_frames
 from logmq.diagnostics.log_relay import logger
 from logmq.values.pickles import pickled_in
+from logmq.wire.follow_ups import is_in_job
 from logmq.wire.jobs import Outcome
 
 J = TypeVar("J", bound=HeldJob[Any])
@@ -119,6 +120,7 @@ class Runner:
     ) -> BaseException | None:
         """Run a job with a blocking call, and give it an outcome. Returns the failure that was logged, if any."""
         with observing.job_scope(attempt):
+            is_in_job.set(True)
             try:
                 if (job := handle.job(kind, attempt, self._codecs[attempt.topic])) is not None:
                     call(job)
@@ -137,6 +139,7 @@ class Runner:
     ) -> None:
         """As `run`. Raises: CancelledError, if `asyncio.run` has cancelled the job together with its worker."""
         with observing.job_scope(attempt):
+            is_in_job.set(True)
             try:
                 if (job := handle.job(AsyncJob, attempt, self._codecs[attempt.topic])) is not None:
                     await await_handler(handler, job)

@@ -19,6 +19,7 @@ from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.messages import MalformedKafkaRequest
 from logmq.records.batches import CHOSEN_TIMES_TAG, ORIGINAL_SIZE_TAG
 from logmq.wire.fencing import TOKEN_SIZE, TOKENS_TAG
+from logmq.wire.follow_ups import FOLLOW_UP_TAG
 from logmq.wire.kafka_reader import ItemLimitExceeded, KafkaReader, MalformedMessage
 
 _FLEXIBLE = 9
@@ -60,6 +61,8 @@ class ProduceRequest(Struct, frozen=True):
     """Where in the frame's data the length of the last records stands."""
     fencing_tokens: frozenset[bytes] | None = None
     """Only the relay of an outbox has them."""
+    is_follow_up: bool = False
+    """See `FOLLOW_UP_TAG`."""
 
 
 class TooManyItems(MalformedKafkaRequest):
@@ -104,9 +107,12 @@ def _read_request(reader: KafkaReader, *, has_ids: bool) -> ProduceRequest:
         has_chosen_times = reader.tagged(CHOSEN_TIMES_TAG) is not None
         topics.append(TopicData(name, partitions, topic_id, has_chosen_times))
 
+    tags_position = reader.position
+    is_follow_up = reader.tagged(FOLLOW_UP_TAG) is not None
+    reader.position = tags_position
     field = reader.tagged(TOKENS_TAG)
     tokens = None if field is None else _tokens_in(field, topics)
-    return ProduceRequest(transactional_id, acks, timeout_ms, topics, records_position, tokens)
+    return ProduceRequest(transactional_id, acks, timeout_ms, topics, records_position, tokens, is_follow_up)
 
 
 def _tokens_in(field: bytes, topics: list[TopicData]) -> frozenset[bytes]:

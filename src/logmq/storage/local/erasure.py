@@ -27,6 +27,7 @@ from logmq.runtime.clock import Clock
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.journal import erase
 from logmq.storage.local.log import PartitionLog
+from logmq.storage.local.refusal import NO_SPACE
 
 T = TypeVar("T")
 
@@ -209,6 +210,9 @@ class LocalErasure:
             reason = {"partition": str(log.spec.partition), "reason": str(error)}
             _log.warning("cannot erase deleted records from a segment; will retry", extra=reason)
             message = f"cannot erase deleted records of {log.spec.partition}: {error}"
+            if isinstance(error, OSError) and error.errno in NO_SPACE:
+                command = f"logmq topic empty {log.spec.partition.topic}"
+                message += f"; add space, or delete all messages and jobs of the topic with `{command}`"
             self._maintenance.report_problem(ProblemKind.ERASURE, log, message)
             return False
         self._maintenance.problems.clear(ProblemKind.ERASURE, str(log.spec.partition))

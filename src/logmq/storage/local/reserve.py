@@ -7,6 +7,8 @@
     results, records and dead letters ---------------------------------->|                    |
     the state of queues, offsets, markers, checkpoints and deletions ------------------------>|
 
+Follow-ups, the messages of running jobs, must leave half of the base and what the outcomes of unfinished jobs need.
+
 The disk is measured once a second, and whenever appends have used a small part of the room.
 """
 
@@ -35,6 +37,9 @@ BASE_SIZE_MAX = 16 * MIB
 _BASE_SHARE = 1 / 8
 _RESERVE_SHARE_MAX = 7 / 8
 """Both are shares of the most space that there has been, so a disk that was always tight still takes messages."""
+_FOLLOW_UP_FACTOR = 3
+"""A small job that another enqueues takes, with its own outcome, about three times the space of an outcome."""
+_FOLLOW_UP_SHARE_MAX = 1 / 8
 _FILE_SIZE_MAX = 256 * MIB
 _AMPLE_ROOM = 4 * GIB
 """With more room there is no file: it can be written before another program has written this much."""
@@ -116,7 +121,9 @@ class Reserve:
         return min(BASE_SIZE_MAX, int(self._peak_space * _BASE_SHARE))
 
     def _size_with(self, work_size: int) -> int:
-        wanted = self._base_size + self._work.size + work_size
+        outcomes_size = self._work.size + work_size
+        follow_ups_size = min(_FOLLOW_UP_FACTOR * outcomes_size, int(self._peak_space * _FOLLOW_UP_SHARE_MAX))
+        wanted = self._base_size + outcomes_size + follow_ups_size
         return min(wanted, int(self._peak_space * _RESERVE_SHARE_MAX))
 
     # -- appends -------------------------------------------------------------------------------------------------------
@@ -156,6 +163,9 @@ class Reserve:
             return None
         if append.is_outcome or topic in self._work.outcome_topics:
             return None if self._space - size >= self._base_size // 2 else DiskFull(_REFUSAL)
+        if append.is_follow_up and self._space - size >= self._base_size // 2 + self._work.size + work_size:
+            self._is_work_outdated = True
+            return None
 
         needed_size = size + self._size_with(work_size) - self.size
         if needed_size <= self.room:

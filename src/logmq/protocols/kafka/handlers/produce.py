@@ -238,6 +238,8 @@ def _append(
 
 def _store(request: ProduceRequest, context: KafkaContext, appends: list[Append]) -> Appending:
     if request.fencing_tokens is None:
+        if request.is_follow_up:
+            appends = [replace(append, is_follow_up=True) for append in appends]
         return context.broker.records.append(appends)
     return context.broker.fences.append(appends, request.fencing_tokens)
 

@@ -173,7 +173,8 @@ def check_free_space(files: Files, size: int) -> None:
     The reserve counts, since the new segment replaces a larger one.
     """
     if not release(files, 2 * size):
-        raise OSError(errno.ENOSPC, "not enough free disk space: rewriting a segment needs twice its size")
+        reason = f"not enough free disk space: rewriting a segment needs twice its size, {2 * size:,} bytes"
+        raise OSError(errno.ENOSPC, reason)
 
 
 def group_of(

@@ -62,6 +62,12 @@ class Servers:
         self._stop(self.primary, signal.SIGINT)
         self._start(self.primary)
 
+    @contextmanager
+    def stopped(self, server: str) -> Iterator[None]:
+        self._stop(server)
+        yield
+        self._start(server)
+
     def copy(self, *flags: str) -> str:
         """Start a server from a base backup of the primary."""
         server = str(self._root / str(len(self._processes)))

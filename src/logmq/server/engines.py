@@ -144,11 +144,11 @@ async def open_meta(config: Config, stack: AsyncExitStack) -> Meta:
     return await cluster.open_meta(config, stack)
 
 
-async def check_cluster_services(config: Config) -> None:
+async def check_cluster_services(config: Config, memory: Memory) -> None:
     """Check that the cluster's etcd and object store can be used. Raises: StartupError."""
     from logmq.storage.cluster import engine as cluster  # noqa: PLC0415 - an extra
 
-    await cluster.check_services(config)
+    await cluster.check_services(config, memory.witness)
 
 
 async def unless_stopped(opening: Coroutine[Any, Any, T], stopping: asyncio.Event) -> T | None:

@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, StartupError
-from logmq.server.engines import check_cluster_services
+from logmq.server.engines import Memory, check_cluster_services
 from logmq.server.handshakes import Handshakes
 from logmq.server.listener import Listener
 from logmq.server.refusal import Refusals, RefusingProtocol
@@ -30,19 +30,21 @@ _REFUSAL = (
 )
 
 
-async def wait_for_services(config: Config, sockets: Sequence[socket.socket], tls: TlsContext | None) -> None:
+async def wait_for_services(
+    config: Config, sockets: Sequence[socket.socket], tls: TlsContext | None, memory: Memory
+) -> None:
     """Return once etcd and the object store work. Meanwhile, tell the clients of `sockets` to go elsewhere."""
     _log.warning(f"this broker rejoins the cluster as soon as it reaches {' and '.join(_services(config))}")
     with ExitStack() as stack:
         _refuse_clients(config, sockets, tls, stack)
-        is_reported = False
+        reported = None
         while True:
             try:
-                return await check_cluster_services(config)
+                return await check_cluster_services(config, memory)
             except StartupError as error:
-                if not is_reported:
+                if reported is None or (config.is_on_postgresql and str(error) != reported):
                     _log.error("this broker cannot rejoin the cluster yet", extra={"reason": str(error)})
-                is_reported = True
+                reported = str(error)
             await asyncio.sleep(_PAUSE_S)
 
 

@@ -193,7 +193,7 @@ class Server:
         self._config = replace(self._config, port=address_of(sockets[0])[1])  # for a successor, if it was 0
         await asyncio.to_thread(load_protocols)
         if self._rejoins:
-            await unless_stopped(wait_for_services(self._config, sockets, self._tls), self._stopping)
+            await unless_stopped(wait_for_services(self._config, sockets, self._tls, self._memory), self._stopping)
         return not self._stopping.is_set()
 
     def _stop(self) -> None:

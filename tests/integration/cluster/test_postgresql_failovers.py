@@ -170,6 +170,30 @@ def test_the_promotion_of_a_lagging_standby_is_a_loss(servers, tmp_path):
         until(lambda: "gone back" not in command(url, "cluster", "status", code=None))
 
 
+def test_a_former_primary_is_reported_and_not_used(servers, tmp_path):
+    """Not after a reset of the connections, nor while its successor is away, nor by a broker that starts."""
+    former, standby = servers.primary, servers.synchronous_standby()
+    run_sql(former, "alter system reset synchronous_standby_names")  # from its next start on
+    url = url_of(f"{former},{standby}")
+    with brokers_on(url, tmp_path, "--cluster-lease-ms=6s", count=1) as brokers:
+        (broker,) = brokers.running.values()
+        with servers.stopped(former), rejoining(brokers):
+            servers.fail_over(standby)
+        with logmq.Client(brokers.servers, timeout=120) as mq:
+            mq.topic("t").send(b"a")
+            run_sql(standby, "select pg_terminate_backend(pid) from pg_stat_activity where usename = 'app'")
+            mq.topic("t").send(b"b")
+        assert command(url, "cluster", "status", code=1).count("servers accept writes") == 1
+
+        with rejoining(brokers), servers.stopped(standby):
+            broker.output.wait_for("is a former primary")
+        broker.output.wait_for("servers accept writes")
+
+        with brokers_on(url, tmp_path, count=1) as started, logmq.Client(started.servers, timeout=120) as mq:
+            assert [message.value for message in mq.topic("t").read()] == [b"a", b"b"]
+            assert not mq.describe_topic("t").loss_epoch
+
+
 @pytest.mark.long
 def test_a_bucket_makes_up_for_a_lagging_standby(servers, seaweed, tmp_path, monkeypatch):
     """G13: nothing is lost, and no epoch begins. The bucket is even enough for an empty database."""

@@ -162,6 +162,14 @@ async def test_foreign_tables_and_newer_versions_are_left_alone(connect, server,
         await connect(url)
 
 
+async def test_two_ways_to_one_server_are_no_split(connect, server, schema):
+    """As with two poolers. If the one in use fails, the other takes its place."""
+    with TcpProxy(f"127.0.0.1:{server.port}") as proxy:
+        keys = await connect(f"postgresql://app@127.0.0.1:{server.port},{proxy.address}/app?schema={schema}")
+        assert await keys.split_problem() is None
+    assert await until_answered(partial(keys.commit, {}, {"a": b""}))
+
+
 async def test_a_provider_may_hide_the_timeline(connect, server, url):
     """Then each run of the server counts as another timeline."""
     server.sql("revoke execute on function pg_control_system from public")

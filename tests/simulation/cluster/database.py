@@ -62,6 +62,9 @@ class DatabaseLink(Link):
     def on_break(self, callback: Callable[[], None]) -> None:
         self._on_break = callback
 
+    async def split_problem(self) -> None:
+        return None
+
     async def size(self) -> int:
         return sum(map(len, self.world.objects.values()))
 

@@ -279,7 +279,7 @@ class Services:
     def in_use(self) -> Iterator[None]:
         """Within this block, an engine that connects to its services gets these."""
 
-        async def connect_to_keys(url: str) -> Link:
+        async def connect_to_keys(url: str, **_: object) -> Link:
             if is_postgresql(url):
                 return DatabaseLink(self.database, self._random, self.faults, url)
             return _Etcd(self.world, self._random, self.faults)

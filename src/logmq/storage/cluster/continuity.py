@@ -72,6 +72,8 @@ class Witness:
         """Those of its last membership, which know the last revision that it saw."""
         self.repaired_ms = 0
         """The last repair before that membership."""
+        self.timeline: str | None = None
+        """The last one that it has tried to join."""
 
     def missing_in(self, record: Record, keys: DatabaseKeys) -> str | None:
         """What this process saw and the database lacks, in words; None if nothing, or if that has been repaired."""
@@ -100,6 +102,7 @@ class Continuity:
     async def open(cls, keys: DatabaseKeys, witness: Witness | None = None) -> Continuity:
         """Record a new run. Ordering: before any other commit, whose revision would hide a lost one."""
         continuity = cls(keys, witness or Witness())
+        continuity._witness.timeline = keys.run.timeline
         while (record := await continuity._read()).run != keys.run.name:
             awaited = {key.removeprefix(BROKERS) for key in await keys.under(BROKERS)}
             if record.timeline != keys.run.timeline:  # leases end, but heads still say who could have written last

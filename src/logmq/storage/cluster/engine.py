@@ -20,6 +20,7 @@ from logmq.storage.cluster.catalog_writer import wait_for_brokers
 from logmq.storage.cluster.continuity import Continuity, Witness
 from logmq.storage.cluster.cost import publish_rates
 from logmq.storage.cluster.database_size import watch_size
+from logmq.storage.cluster.database_split import watch_split
 from logmq.storage.cluster.etcd_space import watch_space
 from logmq.storage.cluster.formats import BROKERS, CHANGES, DRAINS, LANE_COUNT
 from logmq.storage.cluster.identity import ForeignObjects, claim
@@ -103,7 +104,7 @@ class ClusterEngine:
             )
         if config.node_id:
             raise StartupError(f"node_id is {config.node_id}, but a cluster assigns its brokers' ids: leave it out")
-        keys = await connect_keys(config.cluster)
+        keys = await connect_keys(config.cluster, seen_timeline=witness.timeline if witness else None)
         stack.push_async_callback(keys.close)
         continuity = None
         if isinstance(keys, DatabaseKeys):
@@ -157,10 +158,11 @@ class ClusterEngine:
         self._member.store.pipeline.give_up()
 
 
-async def check_services(config: Config) -> None:
+async def check_services(config: Config, witness: Witness | None = None) -> None:
     """Check that etcd answers and that the object store can be written to. Raises: StartupError."""
     assert config.cluster is not None
-    await (await connect_keys(config.cluster, creates=False)).close()
+    keys = await connect_keys(config.cluster, creates=False, seen_timeline=witness.timeline if witness else None)
+    await keys.close()
     if config.objects is None:
         return
     try:
@@ -238,7 +240,7 @@ async def _announce_once(
 def _measurements(
     keys: EtcdKeys | DatabaseKeys, store: ClusterStore, bucket: CountedObjects | None
 ) -> Iterator[Coroutine[None, None, None]]:
-    """The background work that tells how much of its services this broker uses."""
+    """The background work that watches the services, and how much of them this broker uses."""
     metrics = store.cluster_metrics
     metrics.object_requests = {} if bucket is None else bucket.counts
     if bucket is not None:
@@ -246,6 +248,7 @@ def _measurements(
     if isinstance(keys, DatabaseKeys):
         metrics.database_bytes = 0
         yield watch_size(keys, metrics)
+        yield watch_split(keys, store.metrics.problems)
     else:
         yield watch_space(keys, metrics, store.metrics.problems)
 

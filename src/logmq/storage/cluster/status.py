@@ -30,6 +30,8 @@ async def status_of(cluster: str) -> ClusterStatus:
             etcd = await keys.status()
         exists = bool(found.lanes) or await keys.get(COUNTERS) is not None
         problems = await problems_of(keys, found, etcd)
+        if isinstance(keys, DatabaseKeys) and (split := await keys.split_problem()):
+            problems = [split, *(one for one in problems if not one.endswith(split))]
 
     if not exists:
         problems.insert(0, no_such_cluster(cluster))

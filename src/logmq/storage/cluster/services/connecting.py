@@ -18,13 +18,13 @@ if TYPE_CHECKING:
 # ruff: noqa: PLC0415
 
 
-async def connect_keys(url: str, *, creates: bool = True) -> EtcdKeys | PostgresKeys:
-    """The keys at `--cluster`. For `creates`, see `Database.connect`. Raises: StartupError."""
+async def connect_keys(url: str, *, creates: bool = True, seen_timeline: str | None = None) -> EtcdKeys | PostgresKeys:
+    """The keys at `--cluster`. For the options, see `Database.connect`. Raises: StartupError."""
     if is_postgresql(url):
         _require("postgresql", "psycopg")
         from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
 
-        return await PostgresKeys.connect(url, creates=creates)
+        return await PostgresKeys.connect(url, creates=creates, seen_timeline=seen_timeline)
 
     require_etcd()
     from logmq.storage.cluster.services.etcd import EtcdKeys

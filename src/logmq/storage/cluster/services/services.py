@@ -135,6 +135,10 @@ class DatabaseKeys(Keys, Protocol):
         """Call `callback` when they break, instead of the one that was given before."""
         ...
 
+    async def split_problem(self) -> str | None:
+        """A message if more than one of the servers in the address accepts writes."""
+        ...
+
     async def size(self) -> int:
         """The bytes that the cluster takes up in the database. Raises: ServiceTimeout."""
         ...

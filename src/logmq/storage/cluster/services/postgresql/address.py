@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import cycle
 from urllib.parse import unquote
 
@@ -54,9 +54,21 @@ class PostgresAddress:
 
         if len(hosts) > 1:
             options.setdefault("target_session_attrs", "read-write")
-            options.setdefault("connect_timeout", "2")  # each new connection waits this long for a dead host
+            options.setdefault("connect_timeout", "2")  # the choice of a server waits this long for a dead host
         endpoints = (f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in zip(hosts, cycle(ports)))
         return cls(tuple(endpoints), database, schema, options)
+
+    def servers(self) -> list[PostgresAddress]:
+        """An address for each of the endpoints."""
+        servers = []
+        for index, endpoint in enumerate(self.endpoints):
+            options = dict(self.options)
+            for name in ("host", "hostaddr", "port"):
+                values = options.get(name, os.environ.get(f"PG{name.upper()}", "")).split(",")
+                if len(values) == len(self.endpoints) > 1:
+                    options[name] = values[index]
+            servers.append(replace(self, endpoints=(endpoint,), options=options))
+        return servers
 
     @property
     def shown(self) -> str:

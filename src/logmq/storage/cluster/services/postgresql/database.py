@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from enum import Enum, auto
 from functools import partial
 
@@ -19,6 +19,7 @@ from logmq.runtime.liveness import Watchdog
 from logmq.storage.cluster.services.postgresql.address import PostgresAddress
 from logmq.storage.cluster.services.postgresql.connection import Connection, Parameter, Row
 from logmq.storage.cluster.services.postgresql.errors import RunEnded, WrongServer
+from logmq.storage.cluster.services.postgresql.primaries import find_primaries, newest, split_message
 from logmq.storage.cluster.services.postgresql.schema import Server, prepare
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, answered_within
 
@@ -53,6 +54,9 @@ class Database:
         """See `DatabaseKeys`."""
         self.on_break: Callable[[], None] = lambda: None
         self._creates = creates
+        self._listed = address.servers()
+        self._chosen = self._listed[0]
+        """Where the known server was last reached."""
         self._shares = {purpose: asyncio.Semaphore(count) for purpose, count in _CONNECTIONS_MAX.items()}
         self._connections: set[Connection] = set()
         self._idle: list[Connection] = []
@@ -60,11 +64,14 @@ class Database:
         self._ended_because = ""
 
     @classmethod
-    async def connect(cls, url: str, *, creates: bool = True) -> Database:
-        """Open the first connection. With `creates`, a missing schema is created. Raises: StartupError."""
+    async def connect(cls, url: str, *, creates: bool = True, seen_timeline: str | None = None) -> Database:
+        """Open the first connection. With `creates`, a missing schema is created.
+
+        Of several servers it takes the newest, and none from before `seen_timeline`. Raises: StartupError.
+        """
         database = cls(PostgresAddress.parse(url), creates=creates)
         try:
-            database._idle.append(await answered_within(_START_TIMEOUT_S, database._open))
+            database._idle.append(await answered_within(_START_TIMEOUT_S, partial(database._open_first, seen_timeline)))
         except ServiceTimeout as error:
             raise StartupError(f"{database.address.shown} cannot be used: {error}") from error
         if database.server is not None and not database.server.syncs:
@@ -92,6 +99,15 @@ class Database:
     async def query(self, statement: str, *parameters: Parameter) -> list[Row]:
         """Run a statement without checking which server gets it. Raises: ServiceTimeout."""
         return await self._send(Purpose.READ, await self._acquire(Purpose.READ), statement, *parameters)
+
+    async def split_problem(self) -> str | None:
+        """See `DatabaseKeys.split_problem`."""
+        if len(self._listed) > 1:
+            with suppress(ServiceTimeout):
+                primaries = await find_primaries(self._listed, self._watchdog)
+                if len(primaries) > 1:
+                    return split_message(primaries)
+        return None
 
     def _send(
         self, purpose: Purpose, connection: Connection, statement: str, *parameters: Parameter
@@ -123,9 +139,31 @@ class Database:
         elif isinstance(error, WrongServer):
             self._drop_connections(str(error))
 
+    async def _open_first(self, seen_timeline: str | None) -> Connection:
+        if len(self._listed) == 1:
+            return await self._open_at(self._chosen)
+        return await self._open_newest(self._listed, seen_timeline)
+
     async def _open(self) -> Connection:
+        """The other servers are asked only if the known one fails, to notice a failover."""
+        assert self.server is not None
+        chosen = self._chosen
+        try:
+            return await self._open_at(chosen)
+        except ServiceTimeout:
+            others = [one for one in self._listed if one is not chosen]
+            if others and not self._ended_because:
+                with suppress(ServiceTimeout):
+                    return await self._open_newest(others, self.server.timeline)
+            raise
+
+    async def _open_newest(self, servers: list[PostgresAddress], seen_timeline: str | None) -> Connection:
+        primaries = await find_primaries(servers, self._watchdog)
+        return await self._open_at(newest(primaries, seen_timeline).address)
+
+    async def _open_at(self, address: PostgresAddress) -> Connection:
         self._check_open()
-        connection = await Connection.open(self.address, self._watchdog)
+        connection = await Connection.open(address, self._watchdog)
         self._connections.add(connection)
         try:
             await self._examine(connection)
@@ -133,6 +171,7 @@ class Database:
             connection.close()
             self._connections.discard(connection)
             raise
+        self._chosen = address
         return connection
 
     async def _examine(self, connection: Connection) -> None:

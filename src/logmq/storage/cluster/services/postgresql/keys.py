@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from logmq.storage.cluster.services.postgresql.database import Database, Purpose
 from logmq.storage.cluster.services.postgresql.gathering import Gathering
@@ -22,7 +22,7 @@ class PostgresKeys:
     def __init__(self, database: Database) -> None:
         server, address = database.server, database.address
         assert server is not None
-        addresses = tuple(replace(address, endpoints=(endpoint,)).shown for endpoint in address.endpoints)
+        addresses = tuple(one.shown for one in address.servers())
         self.run = Run(f"{server.token} {server.timeline}", server.timeline, server.revision, addresses)
         self.name = "PostgreSQL"
         self.identity = "0" * 16
@@ -36,9 +36,9 @@ class PostgresKeys:
         """That of the last commit that was answered. All earlier ones are durable too."""
 
     @classmethod
-    async def connect(cls, url: str, *, creates: bool = True) -> PostgresKeys:
+    async def connect(cls, url: str, *, creates: bool = True, seen_timeline: str | None = None) -> PostgresKeys:
         """See `Database.connect`."""
-        return cls(await Database.connect(url, creates=creates))
+        return cls(await Database.connect(url, creates=creates, seen_timeline=seen_timeline))
 
     async def close(self) -> None:
         """Close the connections."""
@@ -139,6 +139,10 @@ class PostgresKeys:
     def on_break(self, callback: Callable[[], None]) -> None:
         """See `DatabaseKeys.on_break`."""
         self.database.on_break = callback
+
+    async def split_problem(self) -> str | None:
+        """See `DatabaseKeys.split_problem`."""
+        return await self.database.split_problem()
 
     async def size(self) -> int:
         """See `DatabaseKeys.size`."""

@@ -97,3 +97,15 @@ def test_a_declared_loss_and_a_restored_dump(postgresql_directory, tmp_path):
 
     run_sql(postgresql_directory, f"create database staging_{name} template {name} owner app")
     assert "recover --copy" in command(url.replace("/app?", f"/staging_{name}?"), "cluster", "verify", code=1)
+
+
+@pytest.mark.parametrize("has_bucket", [False, True])
+def test_the_first_broker_decides_where_messages_are_kept(postgresql_directory, tmp_path, has_bucket):
+    """Even before there are any."""
+    url, bucket = url_of(postgresql_directory), (tmp_path / "objects").as_uri()
+    refusal = f"keeps its messages in {bucket if has_bucket else 'the database'}:"
+    with brokers_on(url, tmp_path, count=1, objects=bucket if has_bucket else "none"):
+        assert refusal in command(url, "serve", "--port=0", f"--objects={bucket}-other", code=1)
+        if has_bucket:
+            assert refusal in command(url, "serve", "--port=0", code=1)
+            assert refusal in command(url, "cluster", "verify", code=1)

@@ -60,7 +60,7 @@ class Record(msgspec.Struct, frozen=True):
     addresses: list[str] = []
     """Where brokers have reached this database."""
     objects: str = ""
-    """The location of the bucket; empty without one."""
+    """The location of the bucket; empty without one. The first broker decides, before it announces itself."""
 
 
 class Witness:
@@ -142,13 +142,25 @@ class Continuity:
                 " --copy"
             )
 
+    def check_objects(self, url: str | None) -> None:
+        """Raises: StartupError: the cluster has a bucket and none is given, or the reverse."""
+        if self._revision and self.has_bucket != (url is not None):
+            raise self._wrong_objects()
+
+    def _wrong_objects(self) -> StartupError:
+        if self.has_bucket:
+            return StartupError(f"this cluster keeps its messages in {self._record.objects}: give that in --objects")
+        return StartupError("this cluster keeps its messages in the database: leave out --objects")
+
     # -- a broker that joins -----------------------------------------------------------------------------------------
 
     async def settle(self, incarnation: str, objects: Objects, config: Config, clock: Clock) -> None:
         """Return when this broker may announce itself. Raises: StartupError, ForeignObjects."""
         keys, witness = self._keys, self._witness
+        location = location_of(config.objects)
         while True:
             record = await self._read()
+            self.check_objects(config.objects)
             if record.loss is not None:
                 await self._repair(objects, config, clock)
             elif missing := witness.missing_in(record, keys):
@@ -156,7 +168,10 @@ class Continuity:
             elif record.awaited is not None:
                 await self._review(record.awaited, config.cluster_lease_ms / 1000)
             elif self._revision == 0:
-                await self._write(record)
+                await identity.check(keys, objects)  # another cluster's bucket must not be recorded
+                await self._write(replace(record, objects=location))
+            elif location != record.objects and not await identity.check(keys, objects):  # a moved bucket is marked
+                raise self._wrong_objects()
             else:
                 witness.incarnations.append(incarnation)
                 witness.keys = keys

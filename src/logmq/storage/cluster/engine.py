@@ -112,6 +112,7 @@ class ClusterEngine:
             with _failing_the_start("the cluster cannot be read"):
                 continuity = await answered_within(_ELECTION_TIMEOUT_S, partial(Continuity.open, keys, witness))
             continuity.check_address()  # before the bucket is contacted
+            continuity.check_objects(config.objects)
         counted = CountedObjects(await connect_objects(keys, config.objects))
         objects = WatchedObjects(counted, store_name(keys, config.objects))
         if config.advertise is None and address[0] in _EVERY_INTERFACE:

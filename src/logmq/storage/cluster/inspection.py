@@ -77,7 +77,9 @@ async def _with_objects(cluster: str, objects_url: str | None) -> AsyncIterator[
     """As `connected`, with the objects, to which nothing is written."""
     async with connected(cluster) as keys:
         if isinstance(keys, DatabaseKeys):
-            (await Continuity.open(keys)).check_address()
+            continuity = await Continuity.open(keys)
+            continuity.check_address()
+            continuity.check_objects(objects_url)
         yield keys, await _objects_of(keys, objects_url, to_read=True)
 
 

@@ -10,6 +10,7 @@ from decimal import Decimal
 from pathlib import Path
 from shutil import copytree
 
+import httpx
 import pytest
 from confluent_kafka import KafkaException, Producer
 from tests.integration.broker import environment
@@ -168,6 +169,18 @@ def test_the_promotion_of_a_lagging_standby_is_a_loss(servers, tmp_path):
         assert "the database has gone back in time" in command(url, "cluster", "status", code=1)
         command(url, "cluster", "confirm")
         until(lambda: "gone back" not in command(url, "cluster", "status", code=None))
+
+
+def test_an_absent_standby_is_named(servers, tmp_path):
+    """Meanwhile the broker answers health checks."""
+    url, standby = url_of(servers.address), servers.synchronous_standby()
+    with brokers_on(url, tmp_path, "--cluster-lease-ms=6s", count=1) as brokers:
+        (broker,) = brokers.running.values()
+        with rejoining(brokers), servers.stopped(standby):
+            broker.output.wait_for("waiting for its synchronous standby")
+            for path in ("healthz", "metrics"):
+                assert httpx.get(f"http://{brokers.servers}/{path}", verify=False, timeout=60).status_code == 503
+            assert "waiting for its synchronous standby" in command(url, "cluster", "status", code=1)
 
 
 def test_a_former_primary_is_reported_and_not_used(servers, tmp_path):

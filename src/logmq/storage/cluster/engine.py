@@ -163,7 +163,12 @@ async def check_services(config: Config, witness: Witness | None = None) -> None
     """Check that etcd answers and that the object store can be written to. Raises: StartupError."""
     assert config.cluster is not None
     keys = await connect_keys(config.cluster, creates=False, seen_timeline=witness.timeline if witness else None)
-    await keys.close()
+    try:
+        if isinstance(keys, DatabaseKeys):  # the first commit of a new run shows whether its standby is there
+            with _failing_the_start("the cluster cannot be read"):
+                await Continuity.open(keys, witness)
+    finally:
+        await keys.close()
     if config.objects is None:
         return
     try:

@@ -20,7 +20,7 @@ from logmq.storage.cluster.services.postgresql.address import PostgresAddress
 from logmq.storage.cluster.services.postgresql.connection import Connection, Parameter, Row
 from logmq.storage.cluster.services.postgresql.errors import RunEnded, WrongServer
 from logmq.storage.cluster.services.postgresql.primaries import find_primaries, newest, split_message
-from logmq.storage.cluster.services.postgresql.schema import Server, prepare
+from logmq.storage.cluster.services.postgresql.schema import Server, check_standby, prepare
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, answered_within
 
 _log = logger(__name__)
@@ -176,6 +176,8 @@ class Database:
 
     async def _examine(self, connection: Connection) -> None:
         """Check that a connection leads to the known server. Raises: ServiceTimeout: it is refused."""
+        if self.server is None:
+            await check_standby(connection, self.address.schema)
         seen = self.revision
         server = await prepare(connection, self.address.schema, creates=self._creates and self.server is None)
         is_known = self.server is None or (server.token == self.server.token and server.revision >= seen)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from logmq.storage.cluster.services.postgresql.connection import Connection
 from logmq.storage.cluster.services.postgresql.errors import READ_ONLY, WrongServer
-from logmq.storage.cluster.services.services import NoCluster, ServiceRefused
+from logmq.storage.cluster.services.services import NoCluster, ServiceRefused, ServiceTimeout
 
 VERSION = 1
 """Of schema.sql. Once released, a version never changes: its successor must upgrade it, and keep its procedures."""
@@ -37,6 +37,10 @@ select "{name}".server_token(), "{name}".timeline() || '/' || oid, "{name}".last
 from pg_database where datname = current_database()
 """
 """A database that was created from a template differs from it in nothing but its own oid."""
+_AWAITED_STANDBY = """
+select current_setting('synchronous_standby_names') from pg_stat_activity
+where wait_event = 'SyncRep' and query_start < now() - interval '2 seconds' and starts_with(query, $1) limit 1
+"""
 
 
 class Server(NamedTuple):
@@ -74,3 +78,16 @@ async def prepare(connection: Connection, name: str, *, creates: bool) -> Server
         raise ServiceRefused(f"the schema {name} has version {version}, and this LogMQ knows {VERSION}: upgrade LogMQ")
     (found,) = await connection.query(_IDENTIFY.format(name=name))
     return Server(*found)
+
+
+async def check_standby(connection: Connection, name: str) -> None:
+    """Raises: ServiceTimeout: a commit in this schema is stuck waiting for a standby, as any other would be."""
+    try:
+        rows = await connection.query(_AWAITED_STANDBY, f'call "{name}".')
+    except ServiceRefused:  # the provider withholds the view
+        return
+    if rows:
+        raise ServiceTimeout(
+            f"PostgreSQL is waiting for its synchronous standby (synchronous_standby_names = '{rows[0][0]}'):"
+            " bring the standby back, or change that setting"
+        )

@@ -85,6 +85,11 @@ class Problems:
         """Note that a problem is over, if there was one."""
         self._reports[kind].pop(subject, None)
 
+    def has(self, kind: ProblemKind, subject: str) -> bool:
+        """Whether this problem was reported, and still lasts."""
+        report = self._reports[kind].get(subject)
+        return report is not None and report.lasts()
+
     def count(self, kind: ProblemKind) -> int:
         """The number of current problems of this kind."""
         return len(self._messages_of(kind))

@@ -94,7 +94,7 @@ def test_a_full_database_is_reported_until_it_has_space(tmp_path):
 
             def is_reported():
                 answer = httpx.get(f"http://127.0.0.1:{broker.port}/broker", verify=False).raise_for_status()
-                return "PostgreSQL is full" in answer.text
+                return sum("PostgreSQL is full" in problem for problem in answer.json()["problems"])
 
             mq.topic("t").send(b"a")
             fill(disk / "filler")
@@ -103,6 +103,8 @@ def test_a_full_database_is_reported_until_it_has_space(tmp_path):
                 until(is_reported, pause_s=0.2)
                 assert values_in(mq) == [b"a"]
                 assert not sending.done()
+                broker.output.wait_for("this broker cannot use PostgreSQL")
+                assert is_reported() == 1
             finally:
                 (disk / "filler").unlink()
 

@@ -256,6 +256,24 @@ async def test_a_frozen_broker_holds_no_lock(connect, server, url):
         await asking
 
 
+async def test_a_change_that_finds_no_space_is_a_problem_until_it_is_made(connect, server, url, schema):
+    """Such as a new topic. Other changes may still fit."""
+    keys = await connect(url)
+    server.sql(f"""
+        set search_path = {schema};
+        create function refuse() returns trigger language plpgsql as $$ begin raise disk_full; end $$;
+        create trigger quota before insert on keys for each row when (new.key = 'topic') execute function refuse()
+    """)
+    with pytest.raises(ServiceRefused):
+        await keys.commit({}, {"topic": b""})
+    await keys.commit({}, {"other": b""})
+    assert keys.problems.messages() == ["PostgreSQL is full: give it more space (disk_full)"]
+
+    server.sql(f"drop trigger quota on {schema}.keys")
+    await keys.commit({}, {"topic": b""})
+    assert keys.problems.messages() == []
+
+
 async def test_a_server_that_turns_read_only_is_noticed(connect, server, url):
     """Even by reads, which could be stale. Afterwards it is used again."""
     keys = await connect(url)

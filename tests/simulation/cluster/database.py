@@ -9,6 +9,7 @@ from typing import Any
 
 from tests.simulation.cluster.world import Faults, Link, World
 
+from logmq.diagnostics.problems import Problems
 from logmq.storage.cluster.services.services import Run, ServiceRefused, ServiceTimeout
 
 
@@ -56,6 +57,7 @@ class DatabaseLink(Link):
         self.run = Run(str(database.run), str(database.timeline), self.world.revision, (address,))
         self.seen_revision = self.world.revision
         self.is_broken = False
+        self.problems = Problems()
         self._database = database
         self._on_break: Callable[[], None] = lambda: None
 

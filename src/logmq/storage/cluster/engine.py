@@ -124,6 +124,7 @@ class ClusterEngine:
         member.salvages = salvages
         if isinstance(keys, DatabaseKeys):
             keys.on_break(partial(_end_membership, member.store))
+            keys.problems = member.store.metrics.problems
         member.store.partitions.metadata_version = member.meta.seen_version
         objects.problems = member.store.metrics.problems
         renewing = asyncio.create_task(_keep(presence, config.cluster_lease_ms / 1000, member.store))

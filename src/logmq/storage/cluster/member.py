@@ -40,6 +40,7 @@ from logmq.storage.cluster.moves import Mover, Moves
 from logmq.storage.cluster.outage import StoreWatch
 from logmq.storage.cluster.pipeline import JointCommits
 from logmq.storage.cluster.services.hedging import HedgedObjects
+from logmq.storage.cluster.services.refusals import DATABASE_FULL
 from logmq.storage.cluster.services.services import (
     DatabaseKeys,
     KeysWithObjects,
@@ -196,6 +197,8 @@ class ClusterMember:
             keys = self._leadership.keys
             kind = ProblemKind.DATABASE if isinstance(keys, DatabaseKeys) else ProblemKind.ETCD
             problems.report(kind, f"{keys.name} does not answer", lasts=lambda: self.membership.is_etcd_silent)
+        if problems.has(ProblemKind.DATABASE, DATABASE_FULL):  # the rest would only repeat it
+            return
         if self._store_watch.is_stalled:
             message = f"cannot use {self._store_watch.store_name}: {self._store_watch.reason}"
             problems.report(ProblemKind.OBJECT_STORE, message, lasts=lambda: self._store_watch.is_stalled)

@@ -16,6 +16,8 @@ from logmq.storage.objects.contract import StoreFull
 
 _log = logger(__name__)
 
+DATABASE_FULL = "full"
+"""The subject of that problem, which is one and the same whichever request meets it."""
 _FORGET_S = 300.0
 """A refusal that is not repeated for this long is over: the request is no longer needed, or is another broker's."""
 
@@ -89,8 +91,11 @@ class WatchedObjects:
             self._clear(kind, subject)
 
     def _report(self, kind: ProblemKind, subject: str, name: str, error: ServiceRefused) -> None:
+        is_database_full = isinstance(error, StoreFull) and self._store_name != OBJECT_STORE
         what = f"{self._store_name} refuses a request"
-        if kind is ProblemKind.DELETES_DENIED:
+        if is_database_full:
+            what = f"{self._store_name} is full"
+        elif kind is ProblemKind.DELETES_DENIED:
             what = f"{self._store_name} denies deletes, so it keeps growing"
         elif isinstance(error, StoreFull):
             what = f"{self._store_name} is full (logmq cluster gc --delete-topic frees space)"
@@ -101,7 +106,12 @@ class WatchedObjects:
 
         expiry = asyncio.get_running_loop().call_later(_FORGET_S, self._clear, kind, subject)
         self._refusals[subject] = _Refusal(name, expiry)
-        self.problems.report(kind, f"{what}: {error}", subject)
+        if is_database_full:
+            self.problems.report(
+                ProblemKind.DATABASE, str(error), DATABASE_FULL, lasts=lambda: subject in self._refusals
+            )
+        else:
+            self.problems.report(kind, f"{what}: {error}", subject)
 
     def _clear(self, kind: ProblemKind, subject: str) -> None:
         self._refusals.pop(subject).expiry.cancel()

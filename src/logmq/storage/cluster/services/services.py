@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
 
+from logmq.diagnostics.problems import Problems
 from logmq.storage.objects.contract import ObjectMissing, Objects, ScannableObjects, ServiceRefused, ServiceTimeout
 
 # The part of this contract that backups use, too.
@@ -120,6 +121,8 @@ class DatabaseKeys(Keys, Protocol):
     """
 
     run: Run
+    problems: Problems
+    """Where they report a full database. To be replaced by those of the broker, once it has them."""
 
     @property
     def seen_revision(self) -> int:

@@ -5,11 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
+from logmq.diagnostics.problems import ProblemKind, Problems
+from logmq.runtime.clock import monotonic
 from logmq.storage.cluster.services.postgresql.database import Database, Purpose
 from logmq.storage.cluster.services.postgresql.gathering import Gathering
 from logmq.storage.cluster.services.postgresql.watches import Snapshot, Watches
+from logmq.storage.cluster.services.refusals import DATABASE_FULL
 from logmq.storage.cluster.services.services import Run, ServiceRefused, StoredValue
+from logmq.storage.objects.contract import StoreFull
 
+_FULL_S = 300.0
+"""For how long the database counts as full if the refused change is not tried again."""
 _SIZE = """
 select coalesce(sum(pg_total_relation_size(format('%I.%I', schemaname, tablename))), 0)::bigint from pg_tables
 where schemaname = $1 and tablename in ('counter', 'keys', 'leases', 'objects')
@@ -28,6 +34,9 @@ class PostgresKeys:
         self.identity = "0" * 16
         """`Continuity` replaces it with the stored one."""
         self.database = database
+        self.problems = Problems()
+        self._refused_keys: set[str] = set()
+        """Those of the last commit that found no space, until one is written. Others may fit into a full database."""
         self._watches = Watches(self._read)
         self._listings = Gathering(self._under_each)
         self._is_in_doubt = False
@@ -96,6 +105,9 @@ class PostgresKeys:
         changed = [key.encode() for key in changes], list(changes.values())
         try:
             (revision,) = await self.database.call(Purpose.COMMIT, "commit_keys", *compared, *changed, name, data)
+        except StoreFull as error:
+            self._report_full(error, changes)
+            raise
         except ServiceRefused:  # so it was certainly not carried out
             raise
         except BaseException:
@@ -106,7 +118,18 @@ class PostgresKeys:
         self._committed(revision, changes)
         return int(revision)
 
+    def _report_full(self, error: StoreFull, keys: Iterable[str]) -> None:
+        self._refused_keys = set(keys)
+        end_s = monotonic() + _FULL_S
+
+        def lasts() -> bool:
+            return bool(self._refused_keys) and monotonic() < end_s
+
+        self.problems.report(ProblemKind.DATABASE, str(error), DATABASE_FULL, lasts=lasts)
+
     def _committed(self, revision: int, keys: Iterable[str]) -> None:
+        if not self._refused_keys.isdisjoint(keys):
+            self._refused_keys.clear()
         self.database.see(revision)
         self._durable_revision = revision
         self._watches.tell(keys)

@@ -217,7 +217,7 @@ def _parse_file(text: str) -> Path | None:
 
 def is_postgresql(address: str | None) -> bool:
     """Whether this is the address of a PostgreSQL database."""
-    return address is not None and address.startswith(("postgresql://", "postgres://"))
+    return address is not None and address.startswith(("postgresql://", "postgres://", "postgresql+"))
 
 
 def _parse_address(text: str) -> str | None:
@@ -311,7 +311,9 @@ ORIGINS = SettingKind(
     several=True,
 )
 ADDRESS: SettingKind[str | None] = SettingKind(
-    "an address such as etcd://host:2379/name or s3://bucket, or none", _parse_address, lambda value: value or "none"
+    "an address such as postgresql://user@host/database, etcd://host:2379/name or s3://bucket, or none",
+    _parse_address,
+    lambda value: value or "none",
 )
 BACKUP: SettingKind[str | None] = SettingKind(
     "an address such as s3://bucket/path, gs://..., az://... or file:///directory, a directory, or none",

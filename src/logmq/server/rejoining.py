@@ -28,6 +28,11 @@ _REFUSAL = (
     "ERR UNAVAILABLE this broker cannot reach {services}, and rejoins the cluster when it can;"
     " use another broker, or retry later\n"
 )
+_DATABASE_REFUSAL = (
+    "ERR UNAVAILABLE this broker cannot use its cluster in {services} (its log says why), and rejoins when it can;"
+    " use another broker, or retry later\n"
+)
+"""A database may well be reached, and yet lack its standby or the schema."""
 
 
 async def wait_for_services(
@@ -65,7 +70,8 @@ def _refuse_clients(config: Config, sockets: Sequence[socket.socket], tls: TlsCo
     """Answer every client with an error in its own protocol until `stack` ends. The sockets stay open."""
     loop = asyncio.get_running_loop()
     refused = Refusals(loop)
-    refusal = _REFUSAL.format(services=" or ".join(_services(config))).encode()
+    template = _DATABASE_REFUSAL if config.is_on_postgresql else _REFUSAL
+    refusal = template.format(services=" or ".join(_services(config))).encode()
 
     def refuse(_address: str) -> RefusingProtocol:
         # Kafka clients reconnect in crowds now, and some would take a line of text for a fatal error.

@@ -91,6 +91,7 @@ def test_a_declared_loss_and_a_restored_dump(postgresql_directory, tmp_path):
     subprocess.run([programs() / "pg_restore", *login, "--dbname", name], input=dump, check=True)
     moved = url.replace("/app?", f"/{name}?")
     assert "recover --replacement" in command(moved, "serve", "--port=0", code=1)
+    assert "recover --replacement" in command(moved, "cluster", "status", code=1)
     command(moved, "cluster", "recover", "--replacement")
     values, restored = served(moved, tmp_path)
     assert values == [b"one"] and restored > declared

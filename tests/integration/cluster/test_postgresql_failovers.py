@@ -242,6 +242,8 @@ def test_a_dump_is_restored_under_running_brokers(servers, tmp_path):
             run_sql(servers.address, "alter schema logmq rename to former")
             for broker in brokers.running.values():
                 broker.output.wait_for("cannot rejoin the cluster yet")
+                broker.output.wait_for("If the schema was dropped")
+                assert "cannot use its cluster" in httpx.get(f"http://127.0.0.1:{broker.port}", verify=False).text
             subprocess.run([programs() / "pg_restore", *login, "--single-transaction"], input=dump, check=True)
         assert [message.value for message in mq.topic("t").read()] == [b"kept"]
         assert "gone back in time" in command(url, "cluster", "status", code=1)

@@ -9,6 +9,7 @@ import pytest
 from logmq.config import SETTINGS, load_config
 from logmq.errors import InvalidConfig, StartupError
 from logmq.protocols.http.handlers.broker import _setting_line
+from logmq.storage.cluster.services.connecting import connect_keys
 from logmq.storage.cluster.services.postgresql.address import PostgresAddress
 
 
@@ -16,6 +17,7 @@ from logmq.storage.cluster.services.postgresql.address import PostgresAddress
     ("url", "shown"),
     [
         ("postgres://user:hunter2@db:1/app?sslmode=require", "postgresql://db:1/app"),
+        ("postgresql+psycopg://user:hunter2@db:1/app", "postgresql://db:1/app"),
         ("postgresql://db:1/app?password=hunter2&schema=Shop-1", "postgresql://db:1/app?schema=Shop-1"),
         ("postgresql://user@a:1,[::1]:2/app?sslpassword=x@hunter2", "postgresql://a:1,[::1]:2/app"),
     ],
@@ -25,6 +27,7 @@ def test_an_address_is_shown_without_its_password(url, shown):
     address = PostgresAddress.parse(url)
     setting = _setting_line("cluster", SETTINGS["cluster"], load_config({"cluster": url}, {}))
     assert address.shown == shown
+    assert load_config({"cluster": url}, {}).is_on_postgresql
     assert "hunter2" not in repr(address) + setting.value
 
 
@@ -49,3 +52,13 @@ def test_a_wrong_parameter_is_explained(query, cause):
 def test_only_a_bucket_needs_a_linger(flags, linger_ms):
     """A linger that the user has chosen stays."""
     assert load_config({"cluster": "postgresql://db/app", **flags}, {}).cluster_linger_ms == linger_ms
+
+
+async def test_libpqs_other_form_is_answered_with_the_url():
+    """By brokers and by commands, without the password."""
+    text = "host=/nowhere password=hunter2"
+    with pytest.raises(InvalidConfig, match="postgresql://user@host") as by_broker:
+        load_config({"cluster": text}, {})
+    with pytest.raises(StartupError, match="postgresql://user@host") as by_command:
+        await connect_keys(text)
+    assert "hunter2" not in f"{by_broker.value} {by_command.value}"

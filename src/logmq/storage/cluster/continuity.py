@@ -129,18 +129,24 @@ class Continuity:
         return bool(self._record.objects)
 
     def check_address(self) -> None:
-        """Raises: StartupError: this may be a copy, whose peers and bucket are those of its original.
+        """Raises: StartupError, with the `address_problem`."""
+        if problem := self.address_problem():
+            raise StartupError(problem)
+
+    def address_problem(self) -> str | None:
+        """A message if this may be a copy, whose peers and bucket are those of its original.
 
         A run that brokers have joined is the same server under any address, such as that of a pooler.
         """
         known, given = self._record.addresses, self._keys.run.addresses
         is_new_address = bool(known) and set(known).isdisjoint(given) and self._witness.keys is None
         if is_new_address and self._record.awaited is not None:
-            raise StartupError(
+            return (
                 f"this cluster's database was at {known[-1]}, and is now at {given[0]}. If it replaces that one, run:"
                 " logmq cluster recover --replacement. If it is a copy, such as for staging, run: logmq cluster recover"
                 " --copy"
             )
+        return None
 
     def check_objects(self, url: str | None) -> None:
         """Raises: StartupError: the cluster has a bucket and none is given, or the reverse."""

@@ -6,6 +6,7 @@ from msgspec import UNSET, UnsetType
 
 from logmq.diagnostics.problems import Problem, ProblemKind
 from logmq.storage.cluster.confirmation import read_doubts, waiting_message
+from logmq.storage.cluster.continuity import Continuity
 from logmq.storage.cluster.cost import request_rates
 from logmq.storage.cluster.etcd_space import space_problem, space_warning
 from logmq.storage.cluster.formats import COUNTERS, STALLED
@@ -24,7 +25,9 @@ async def status_of(cluster: str) -> ClusterStatus:
         requests = await request_rates(keys, incarnations) if await has_bucket(keys) else UNSET
         etcd: EtcdStatus | UnsetType = UNSET
         database: DatabaseStatus | UnsetType = UNSET
+        address_problem = None
         if isinstance(keys, DatabaseKeys):
+            address_problem = (await Continuity.open(keys)).address_problem()
             database = DatabaseStatus(await keys.size())
         else:
             etcd = await keys.status()
@@ -35,6 +38,8 @@ async def status_of(cluster: str) -> ClusterStatus:
 
     if not exists:
         problems.insert(0, no_such_cluster(cluster))
+    elif address_problem:
+        problems.insert(0, address_problem)
     elif orphaned := orphaned_lanes(found):
         problems.insert(0, f"{orphaned} lanes have no leader: their partitions cannot be written or read")
     warning = None if etcd is UNSET else space_warning(etcd)

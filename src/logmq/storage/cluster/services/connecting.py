@@ -26,6 +26,9 @@ async def connect_keys(url: str, *, creates: bool = True, seen_timeline: str | N
 
         return await PostgresKeys.connect(url, creates=creates, seen_timeline=seen_timeline)
 
+    if "=" in url.partition("://")[0]:  # not quoted, as it may have a password
+        raise StartupError("--cluster takes a URL, not libpq's host=... form: write postgresql://user@host/database")
+
     require_etcd()
     from logmq.storage.cluster.services.etcd import EtcdKeys
 

@@ -17,6 +17,8 @@ from logmq.errors import StartupError
 _DEFAULT_SCHEMA = "logmq"
 _DEFAULT_PORT = "5432"
 _SCHEMA_NAME = re.compile(r"(?!pg_)[A-Za-z0-9_-]{1,63}")
+_DRIVER = re.compile(r"^postgresql\+\w+")
+"""As in SQLAlchemy's URLs."""
 _FOR_OTHER_CLIENTS = frozenset({"connection_limit", "pgbouncer", "pool_timeout", "supa"})
 """Parameters that some providers add for Prisma or for themselves."""
 _INVALID = (
@@ -40,7 +42,7 @@ class PostgresAddress:
     @classmethod
     def parse(cls, url: str) -> PostgresAddress:
         """Parse an address. Raises: StartupError: it is invalid."""
-        url, schema = _split_off_schema(url)
+        url, schema = _split_off_schema(_DRIVER.sub("postgresql", url))
         try:
             options = {name: str(value) for name, value in conninfo_to_dict(url).items()}
         except (psycopg.Error, UnicodeError):

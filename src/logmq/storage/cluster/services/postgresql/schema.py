@@ -67,7 +67,10 @@ async def prepare(connection: Connection, name: str, *, creates: bool) -> Server
 
     if not exists:
         if not creates:
-            raise NoCluster(f"the database has no cluster in the schema {name}")
+            raise NoCluster(
+                f"the database has no cluster in the schema {name}: check the address. If the schema was dropped,"
+                " restore it, or restart the brokers to begin an empty cluster"
+            )
         definitions = files(__package__).joinpath("schema.sql").read_text().replace("{schema}", f'"{name}"')
         await connection.query(_CREATE.format(name=name, definitions=definitions))
 

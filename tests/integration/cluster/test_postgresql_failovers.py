@@ -13,7 +13,7 @@ from shutil import copytree
 import httpx
 import pytest
 from confluent_kafka import KafkaException, Producer
-from tests.integration.broker import environment
+from tests.integration.broker import BrokerProcess, environment
 from tests.integration.cluster.kafka_load import CLIENT, KafkaLoad
 from tests.integration.cluster.on_postgresql import brokers_on, command, rejoining, url_of
 from tests.integration.python import bank
@@ -171,6 +171,7 @@ def test_the_promotion_of_a_lagging_standby_is_a_loss(servers, tmp_path):
         until(lambda: "gone back" not in command(url, "cluster", "status", code=None))
 
 
+@pytest.mark.long
 def test_an_absent_standby_is_named(servers, tmp_path):
     """Meanwhile the broker answers health checks."""
     url, standby = url_of(servers.address), servers.synchronous_standby()
@@ -202,7 +203,10 @@ def test_a_former_primary_is_reported_and_not_used(servers, tmp_path):
             broker.output.wait_for("is a former primary")
         broker.output.wait_for("servers accept writes")
 
-        with brokers_on(url, tmp_path, count=1) as started, logmq.Client(started.servers, timeout=120) as mq:
+        with (
+            BrokerProcess(tmp_path, f"--cluster={url}") as started,
+            logmq.Client(f"127.0.0.1:{started.port}", timeout=120) as mq,
+        ):
             assert [message.value for message in mq.topic("t").read()] == [b"a", b"b"]
             assert not mq.describe_topic("t").loss_epoch
 

@@ -25,7 +25,8 @@ salvage.py                        reads what is left of a lane with a missing co
 catalog.py, catalog_writer.py     keep a copy of the metadata in the object store (decision 24)
 acknowledged.py, fencing.py       notice an outdated etcd, and keep the brokers of two etcds from writing to one store
 restoring.py, chains.py, loss.py  rebuild etcd from the object store, and open an epoch if data was lost
-continuity.py, database_size.py, database_split.py   notice that PostgreSQL has gone back in time (decision 43), and watch its size
+continuity.py, database_size.py   notice that PostgreSQL has gone back in time (decision 43), and watch its size
+database_split.py                 reports a second PostgreSQL server that accepts writes
 confirmation.py, strays.py        suspend deletion after a doubtful recovery, and give topics to logs that its catalog
                                   does not know
 backup.py, lineage.py, inventory.py

@@ -20,6 +20,8 @@ DATABASE_FULL = "full"
 """The subject of that problem, which is one and the same whichever request meets it."""
 _FORGET_S = 300.0
 """A refusal that is not repeated for this long is over: the request is no longer needed, or is another broker's."""
+_FORGET_FULL_S = 10.0
+"""The same for a full database. Writes that wait are repeated much sooner, and a refused probe never is."""
 
 
 class _Refusal(NamedTuple):
@@ -104,7 +106,8 @@ class WatchedObjects:
         else:
             _log.error(what, extra={"reason": str(error)})
 
-        expiry = asyncio.get_running_loop().call_later(_FORGET_S, self._clear, kind, subject)
+        forget_s = _FORGET_FULL_S if is_database_full else _FORGET_S
+        expiry = asyncio.get_running_loop().call_later(forget_s, self._clear, kind, subject)
         self._refusals[subject] = _Refusal(name, expiry)
         if is_database_full:
             self.problems.report(

@@ -2,40 +2,64 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 
 import click
 from click.core import ParameterSource
 
 from logmq.cli.options import argument
 from logmq.cli.passwords import with_login
-from logmq.client.address import Address, parse_address
+from logmq.client.address import Address, parse_address, parse_several
 from logmq.client.connection import SERVER
-from logmq.errors import InvalidTopicName
+from logmq.client.probe import probe
+from logmq.errors import InvalidTopicName, LogMQError
 from logmq.limits import PARTITION_COUNT_MAX
 from logmq.model import TopicPartition, check_topic_name
+from logmq.runtime.liveness import PROBE_TIMEOUT_S
 
 
 class ServerAddress(click.ParamType):
-    """The address of a broker, with a login if the environment names a user."""
+    """The address of a broker, or the first of several that answers, with a login if the environment names a user."""
 
     name = "host:port"
 
     def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> Address:
         """Parse the address, and prompt for a password if one is needed. Raises: UsageError, OSError."""
         try:
-            address = parse_address(value)
+            addresses = _parse_servers(value)
         except ValueError as error:
             raise click.BadParameter(str(error)) from None
         if ctx is None or ctx.resilient_parsing:  # never prompt during tab completion
-            return address
+            return addresses[0]
+        login = next((one.login for one in addresses if one.login is not None), None)
         is_typed = ctx.get_parameter_source("server") is ParameterSource.COMMANDLINE
-        if is_typed and address.login is not None and address.login.password:
+        if is_typed and any(one.login is not None and one.login.password for one in addresses):
             raise click.BadParameter(
                 "other users of this machine can see a password on the command line;"
                 " put it into LOGMQ_PASSWORD or LOGMQ_PASSWORD_FILE, or the whole address into LOGMQ_SERVER"
             )
-        return with_login(address)
+        address = addresses[0] if len(addresses) == 1 else asyncio.run(_first_to_answer(addresses))
+        return with_login(replace(address, login=login))
+
+
+def _parse_servers(text: str) -> list[Address]:
+    """Raises: ValueError."""
+    addresses = parse_several(text) if "," in text else [parse_address(text)]
+    if any(one.tls != addresses[0].tls for one in addresses):
+        raise ValueError("all addresses must have the same TLS options")
+    return addresses
+
+
+async def _first_to_answer(addresses: Sequence[Address]) -> Address:
+    """If none does, the command tries the first, and reports what is wrong with it."""
+    for address in addresses:
+        with suppress(OSError, LogMQError):
+            await asyncio.wait_for(probe(address), PROBE_TIMEOUT_S)
+            return address
+    return addresses[0]
 
 
 class TopicName(click.ParamType):

@@ -58,6 +58,16 @@ class Address:
         return place if self.tls is None else f"{_TLS}{place}"
 
 
+def parse_several(text: str) -> list[Address]:
+    """Read `a:1,b:2`, or `logmqs://user@a:1,b:2?ca=FILE`, whose scheme, login and options apply to all hosts."""
+    if text.count("://") > 1:
+        return [parse_address(one) for one in text.split(",")]
+    front, question_mark, options = text.strip().partition("?")
+    start = max(front.find("://") + 3 if "://" in front else 0, front.rfind("@") + 1)
+    hosts = front[start:].split(",")
+    return [parse_address(f"{front[:start]}{host.strip()}{question_mark}{options}") for host in hosts]
+
+
 def parse_address(text: str) -> Address:
     """Read `host:port`, `host`, `port`, `:port` or `[IPv6]:port`; the host defaults to 127.0.0.1, the port to 8080.
 

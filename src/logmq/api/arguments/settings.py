@@ -6,7 +6,7 @@ import os
 from collections.abc import Sequence
 from dataclasses import replace
 
-from logmq.client.address import Address, Login, parse_address
+from logmq.client.address import Address, Login, parse_several
 from logmq.client.connection import SERVER
 from logmq.client.environment import PASSWORD, PASSWORD_FILE, SERVER_VARIABLE, USER, password_in_environment
 from logmq.records.batches import Compression
@@ -33,21 +33,11 @@ def seeds_of(server: object, user: str | None, password: str | None) -> list[Add
     texts = [server] if isinstance(server, str) else server
     if not isinstance(texts, Sequence) or isinstance(texts, bytes) or not texts:
         raise TypeError(f"server must be an address such as '127.0.0.1:8080', or a list of them, not {texts!r}")
-    addresses = [address for text in texts for address in _parse_several(checked(text, str, "an address"))]
+    addresses = [address for text in texts for address in parse_several(checked(text, str, "an address"))]
     if len({address.tls for address in addresses}) > 1:
         raise ValueError("all addresses must have the same TLS options: write logmqs://a:8080,b:8080?ca=FILE")
     login = _login(next((one.login for one in addresses if one.login is not None), None), user, password)
     return [replace(address, login=login) for address in addresses]
-
-
-def _parse_several(text: str) -> list[Address]:
-    """Read `a:1,b:2`, or `logmqs://user@a:1,b:2?ca=FILE`, whose scheme, login and options apply to all hosts."""
-    if text.count("://") > 1:
-        return [parse_address(one) for one in text.split(",")]
-    front, question_mark, options = text.strip().partition("?")
-    start = max(front.find("://") + 3 if "://" in front else 0, front.rfind("@") + 1)
-    hosts = front[start:].split(",")
-    return [parse_address(f"{front[:start]}{host.strip()}{question_mark}{options}") for host in hosts]
 
 
 def _login(in_address: Login | None, user: str | None, password: str | None) -> Login | None:

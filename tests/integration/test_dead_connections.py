@@ -7,6 +7,8 @@ rule for dead connections ends a wait before the test's own limit.
 from __future__ import annotations
 
 import os
+import re
+import select
 import signal
 import subprocess
 import sys
@@ -22,6 +24,7 @@ import celery
 import pytest
 from tests.integration.broker import BrokerProcess, environment
 from tests.integration.cluster.networks import Networks
+from tests.integration.cluster.tcp_proxy import TcpProxy
 from tests.integration.output import Output
 from tests.support.certificates import Authority
 from tests.support.ports import free_ports
@@ -72,6 +75,12 @@ class Command:
 
     def write(self, line: str) -> None:
         os.write(self._process.stdin.fileno(), f"{line}\n".encode())
+
+    def finish(self) -> int:
+        """End the input, and return the exit code."""
+        self._process.stdin.close()
+        self.output.join()
+        return self._process.wait(LIMIT_S)
 
 
 @contextmanager
@@ -162,6 +171,84 @@ def test_a_piped_produce_outlasts_a_restart(tmp_path: Path, flags: tuple[str, ..
         producer.output.wait_for("retrying")
         with BrokerProcess(tmp_path, f"--port={broker.port}"):
             producer.output.wait_for(r"\n(0/)?1\n")
+
+
+def long_pipe(stack: ExitStack, url: str, *flags: str) -> Command:
+    """A `produce` that has stored `a` and `b` with a pause between them."""
+    producer = Command(stack, url, "produce", "t", "--offsets", *flags)
+    producer.write("a")
+    producer.output.wait_for_count("\n", 1)
+    time.sleep(0.3)
+    producer.write("b")
+    producer.output.wait_for_count("\n", 2)
+    return producer
+
+
+class LostAcknowledgement(TcpProxy):
+    """Once a request with the word `lost` is answered, it is cut until it is mended."""
+
+    def __init__(self, target: str) -> None:
+        super().__init__(target)
+        self.has_happened = threading.Event()
+
+    def _pass_on(self, pair) -> None:
+        client, server = pair
+        while data := (source := select.select(pair, [], [])[0][0]).recv(1 << 16):
+            (server if source is client else client).sendall(data)
+            if b"lost" in data and not self.has_happened.is_set():
+                select.select([server], [], [], LIMIT_S)
+                self.cut()
+                self.has_happened.set()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("form", "flags", "crashes", "code"),
+    [
+        ("batch", (), True, 0),
+        ("batch", ("--key=k", "--header=h=v"), False, 0),
+        ("plain", (), False, 3),
+    ],
+)
+def test_piped_lines_in_flight_are_stored_once(tmp_path: Path, form: str, flags, crashes: bool, code: int) -> None:
+    with ExitStack() as stack:
+        broker = stack.enter_context(BrokerProcess(tmp_path, f"--port={free_ports(1)[0]}"))
+        url = f"127.0.0.1:{broker.port}"
+        assert broker.ask(f"CREATE t 1 format={form}".encode())[0].startswith(b"OK")
+        proxy = stack.enter_context(LostAcknowledgement(url))
+        producer = long_pipe(stack, proxy.address, *flags)
+        producer.write("lost\nc")
+        assert proxy.has_happened.wait(LIMIT_S)
+        if crashes:
+            broker.kill()
+            stack.enter_context(BrokerProcess(tmp_path, f"--port={broker.port}"))
+        proxy.mend()
+
+        assert producer.finish() == code
+        messages = list(stack.enter_context(logmq.Client(url)).topic("t").read())
+    assert [message.value for message in messages] == [b"a", b"b", b"lost", b"c"]
+    assert (messages[3].key, messages[3].headers) == (messages[0].key, messages[0].headers)
+    if code:
+        assert "the lines before line 3 are stored; lines 3 to 4 may or may not be" in producer.output.text
+    else:
+        assert re.findall(r"(?m)^(?:0/)?(\d+)$", producer.output.text) == [str(one.offset) for one in messages]
+
+
+@pytest.mark.slow
+def test_a_long_pipe_reports_a_refused_line(tmp_path: Path) -> None:
+    with BrokerProcess(tmp_path) as broker, ExitStack() as stack:
+        assert broker.ask(b"CREATE t 1 max.message.bytes=1024")[0].startswith(b"OK")
+        producer = long_pipe(stack, f"127.0.0.1:{broker.port}")
+        producer.write(f"c\n{'x' * 2000}\nd")
+        assert producer.finish() == 1
+    assert re.search("line 4 was refused.*\n.*the other lines up to 5 are stored", producer.output.text)
+
+
+@pytest.mark.slow
+def test_a_command_uses_the_first_server_that_answers(tmp_path: Path) -> None:
+    with BrokerProcess(tmp_path) as broker, TcpProxy(f"127.0.0.1:{broker.port}") as gone, ExitStack() as stack:
+        gone.cut()
+        assert Command(stack, f"{gone.address},127.0.0.1:{broker.port}", "produce", "t", "a").finish() == 0
 
 
 @pytest.mark.slow

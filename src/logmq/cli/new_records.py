@@ -20,7 +20,7 @@ from msgspec import Raw
 from logmq.cli.exits import ExitCode
 from logmq.cli.input_file import NOT_UTF8, USE_ARRAY, USE_WHOLE
 from logmq.cli.options import MessageFormat
-from logmq.cli.piped_client import ensure_connected
+from logmq.cli.piped_client import Messages, RepeatingSender, ensure_connected
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.errors import ServerError
@@ -61,6 +61,16 @@ class Recipe:
     def is_plain(self) -> bool:
         """Whether records consist of only a value, in a partition that is known."""
         return self == Recipe(partition=self.partition)
+
+    @property
+    def has_keys(self) -> bool:
+        """Whether an option gives the records keys."""
+        return (self.key, self.key_separator, self.key_field) != (None, None, None)
+
+    @property
+    def unit(self) -> str:
+        """What the parts of the input are called."""
+        return "element" if self.form is MessageFormat.ARRAY else "line"
 
     @property
     def skips_blank_lines(self) -> bool:
@@ -222,6 +232,11 @@ def _text_or_base64(data: bytes) -> object:
         return {"base64": data}
 
 
+def _bytes_of(field: Any) -> bytes:
+    """The inverse of `_text_or_base64`."""
+    return field.encode() if isinstance(field, str) else bytes(field["base64"])
+
+
 _FIELDS_SHOWN = 20
 _EXPORTED_FIELDS = {"offset", "partition", "timestamp_ms", "key", "headers", "value", "base64", "size_bytes"}
 _ARRAY_OF_OBJECTS = re.compile(rb"\s*\[\s*(\{|$)")
@@ -244,7 +259,10 @@ _END_OF_NAME = re.compile(r"[.\[]")
 class RecordSender:
     """Stores lines as records of a topic. Blocks, so that standard input can be read in between."""
 
-    def __init__(self, server: Address, topic: str, recipe: Recipe, *, quiet: bool) -> None:
+    def __init__(self, server: Address, topic: str, recipe: Recipe, *, quiet: bool, is_piped: bool = False) -> None:
+        partition = recipe.partition if recipe.has_keys or recipe.spreads else recipe.partition or 0
+        can_repeat = is_piped and recipe.form is not MessageFormat.JSON  # only the broker understands those records
+        self._repeating = RepeatingSender(server, topic, partition, is_enabled=can_repeat)
         self._runner = asyncio.Runner()
         self._link = HttpLink(server, CONNECT_TIMEOUT_S)
         self._server = server
@@ -261,10 +279,11 @@ class RecordSender:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self._repeating.close()
         self._runner.run(self._link.close())
         self._runner.close()
 
-    def ensure_connected(self) -> None:
+    def _ensure_connected(self) -> None:
         """Return once a connection has just worked, unless the first one has yet to be opened. Raises: ClientError."""
         if self._has_stored:
             self._runner.run(ensure_connected(self._link))
@@ -290,11 +309,21 @@ class RecordSender:
             records = maker.records_of(lines)
         except UnusableLine as error:
             raise self._refused(numbers, error.index, str(error)) from None
-        places = self._store(numbers, records)
+
+        offsets = self._repeating.store(len(records), lambda: self._messages_of(records), self._ensure_connected)
+        places = [Placed(self._recipe.partition or 0, offset) for offset in offsets]
+        if len(offsets) < len(records):
+            places += self._store(numbers[len(offsets) :], records[len(offsets) :])
+            self._repeating.note_stored()
+
         if self._warns and maker.warning is not None:
             self._warns = False
             click.echo(f"logmq: warning: {maker.warning}", err=True)
         return places
+
+    def _messages_of(self, records: Sequence[Fields]) -> Messages:
+        keys = [_bytes_of(record["key"]) if "key" in record else None for record in records]
+        return Messages(keys, [_bytes_of(record["value"]) for record in records], self._recipe.headers)
 
     def _store(self, numbers: Sequence[int], records: Sequence[Any]) -> list[Placed]:
         try:
@@ -332,7 +361,7 @@ class RecordSender:
             click.echo(f"logmq: the message was refused: {reason}", err=True)
             return SystemExit(ExitCode.REFUSED)
 
-        unit = "element" if self._recipe.form is MessageFormat.ARRAY else "line"
+        unit = self._recipe.unit
         click.echo(f"logmq: {unit} {numbers[index]:,} was refused: {reason}", err=True)
         stored = f"the {unit}s before {unit} {numbers[0]:,} are stored" if self._has_stored else f"no {unit} is stored"
         click.echo(f"logmq: {stored}, later ones were not sent", err=True)

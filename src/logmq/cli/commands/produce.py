@@ -6,8 +6,8 @@ import asyncio
 import os
 import shlex
 import sys
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -29,7 +29,7 @@ from logmq.cli.options import (
     argument,
     parse_seconds,
 )
-from logmq.cli.piped_client import PipedClient
+from logmq.cli.piped_client import Messages, PipedClient, RepeatingSender, reporting_loss
 from logmq.cli.terminal import ProgressListener, progress, visible_text
 from logmq.client.address import Address
 from logmq.client.blocking import Client
@@ -37,11 +37,8 @@ from logmq.client.errors import ProduceError, ServerError
 from logmq.errors import RequestError
 from logmq.limits import JOB_PRIORITY_MAX
 from logmq.model import TopicPartition
-from logmq.runtime.clock import monotonic
 from logmq.wire.http.producing import Placed
 
-_PAUSE_S = 0.01
-"""Input that takes longer to arrive is worth a round trip to check the connection."""
 _FORMATS = {
     **dict.fromkeys((".csv", ".tsv"), MessageFormat.CSV),
     **dict.fromkeys((".jsonl", ".ndjson", ".json"), MessageFormat.JSONL),
@@ -377,20 +374,20 @@ class ProduceJob:
             self._say(f"{_messages(len(places))} stored in {self.target.topic}")
             return
         with progress(f"to {self.target.topic}", source.size, enabled=not (self.quiet or source.is_terminal)) as shown:
-            summary = self._store_values(runs, shown) if self.recipe.is_plain else self._store_records(runs, shown)
+            store = self._store_values if self.recipe.is_plain else self._store_records
+            summary = store(runs, shown, is_piped=source.size is None)
         self._say(summary)
 
-    def _store_values(self, runs: Iterable[LineChunk], shown: ProgressListener) -> str:
+    def _store_values(self, runs: Iterable[LineChunk], shown: ProgressListener, *, is_piped: bool) -> str:
         """Store messages that are only a value, in a known partition; returns a summary."""
         count, first, last = 0, None, None
-        with PipedClient(self.server) as client:
-            for size, _, lines in _with_checks(runs, client.ensure_connected):
-                stored = self._send_first(client, lines[0]) if lines and not count else []
-                try:
-                    stored += client.produce_many(self.target.topic, lines[len(stored) :], partition=self.target.index)
-                except ProduceError as error:
-                    _report(error, count + len(stored))
-                    raise SystemExit(1) from None
+        with (
+            PipedClient(self.server) as client,
+            closing(RepeatingSender(self.server, self.target.topic, self.target.index, is_enabled=is_piped)) as sender,
+        ):
+            for size, _, lines in runs:
+                with reporting_loss(count + 1, count + len(lines)):
+                    stored = self._send_values(client, sender, lines, count) if lines else []
                 if self.prints_offsets and stored:
                     click.echo("\n".join(map(str, stored)))
                 if stored:
@@ -400,6 +397,24 @@ class ProduceJob:
                 shown.advance(size, len(lines))
         where = f", offsets {first} to {last}" if count > 1 else f", offset {first}" if count else ""
         return f"{_messages(count)} stored in {self.target}{where}"
+
+    def _send_values(
+        self, client: PipedClient, sender: RepeatingSender, lines: Sequence[bytes], before: int
+    ) -> list[int]:
+        """Store lines that follow `before` others, and return their offsets. Raises: SystemExit, if one is refused."""
+        stored = sender.store(len(lines), lambda: Messages([None] * len(lines), lines), client.ensure_connected)
+        if len(stored) == len(lines):
+            return stored
+
+        if not before:
+            stored = self._send_first(client, lines[0])
+        try:
+            stored += client.produce_many(self.target.topic, lines[len(stored) :], partition=self.target.index)
+        except ProduceError as error:
+            _report(error, before + len(stored))
+            raise SystemExit(1) from None
+        sender.note_stored()
+        return stored
 
     def _send_first(self, client: Client, value: bytes) -> list[int]:
         """Store the first message with SEND, so that a new topic can also take keys. Returns its offset.
@@ -413,12 +428,14 @@ class ProduceJob:
                 raise
             return []
 
-    def _store_records(self, runs: Iterable[LineChunk], shown: ProgressListener) -> str:
+    def _store_records(self, runs: Iterable[LineChunk], shown: ProgressListener, *, is_piped: bool) -> str:
         """Store messages that need more than the text protocol, such as keys or headers; returns a summary."""
         count = 0
-        with RecordSender(self.server, self.target.topic, self.recipe, quiet=self.quiet) as sender:
-            for size, numbers, lines in _with_checks(runs, sender.ensure_connected):
-                places = sender.send(numbers, lines)
+        with RecordSender(self.server, self.target.topic, self.recipe, quiet=self.quiet, is_piped=is_piped) as sender:
+            for size, numbers, lines in runs:
+                has_lines = lines and self.recipe.form is not MessageFormat.WHOLE
+                with reporting_loss(numbers[0], numbers[-1], self.recipe.unit) if has_lines else nullcontext():
+                    places = sender.send(numbers, lines)
                 self._print_places(places)
                 count += len(places)
                 shown.advance(size, len(places))
@@ -437,17 +454,6 @@ class ProduceJob:
     def _say(self, note: str) -> None:
         if not self.quiet:
             click.echo(visible_text(note), err=True)
-
-
-def _with_checks(runs: Iterable[LineChunk], ensure_connected: Callable[[], None]) -> Iterator[LineChunk]:
-    """The runs, with a call before each one that has kept the connection idle."""
-    used_s = monotonic()
-    for run in runs:
-        if run.lines and monotonic() > used_s + _PAUSE_S:
-            ensure_connected()
-        yield run
-        if run.lines:
-            used_s = monotonic()
 
 
 def _messages(count: int) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, cast
 
 from uvicorn.protocols.http.flow_control import FlowControl
@@ -76,9 +77,11 @@ class Turn:
             return
         if self._head:
             data, self._head = self._head + data, b""
+        if self._transport.is_closing():
+            return
         # When the listener drops a client that it has just accepted, uvloop closes the transport without calling
-        # `connection_lost`, and raises for a write.
-        if not self._transport.is_closing():
+        # `connection_lost` or changing `is_closing`, and raises for a write.
+        with suppress(RuntimeError):
             self._transport.write(data)
 
     def is_closing(self) -> bool:

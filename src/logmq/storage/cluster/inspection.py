@@ -75,12 +75,15 @@ async def connected(cluster: str, *, creates: bool = False) -> AsyncIterator[Etc
 @asynccontextmanager
 async def _with_objects(cluster: str, objects_url: str | None) -> AsyncIterator[tuple[Keys, ScannableObjects]]:
     """As `connected`, with the objects, to which nothing is written."""
+    objects = None
+    if objects_url is not None and not is_postgresql(cluster):  # a database may be a copy, so it is asked first
+        objects = await _connect(objects_url, to_read=True)
     async with connected(cluster) as keys:
         if isinstance(keys, DatabaseKeys):
             continuity = await Continuity.open(keys)
             continuity.check_address()
             continuity.check_objects(objects_url)
-        yield keys, await _objects_of(keys, objects_url, to_read=True)
+        yield keys, objects or await _objects_of(keys, objects_url, to_read=True)
 
 
 async def _objects_of(keys: Keys, url: str | None, *, to_read: bool = False) -> ScannableObjects:

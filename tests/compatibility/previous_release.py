@@ -49,6 +49,8 @@ PUBLIC_BEHAVIOUR = (
     "tests/unit/client",
     "tests/unit/protocols/http",
 )
+_HANG_S = 480
+"""Some tests run a whole project's tests, and older releases allowed too little time for that on a busy machine."""
 _RELEASES_AT_ONCE = 3
 """Much of a release's time goes to one file, Django's, which mostly waits."""
 _FOR_BUSY_MACHINES = {
@@ -163,7 +165,8 @@ def prepare(commit: str, directory: Path, covered: set[str], *, everything: bool
 
 def passes(commit: str, directory: Path, arguments: list[str]) -> bool:
     """Run pytest, and print its output in one piece."""
-    command = [sys.executable, "-m", "pytest", "--dist", "loadfile", "-m", "not long and not alone", *arguments]
+    command = [sys.executable, "-m", "pytest", "--dist", "loadfile", "-m", "not long and not alone"]
+    command += [f"--timeout={_HANG_S}", *arguments]
     with TemporaryDirectory(prefix="", ignore_cleanup_errors=True) as root:  # see `confine_nested_runs`
         variables = os.environ | {"PYTEST_DEBUG_TEMPROOT": root}
         output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}

@@ -288,6 +288,7 @@ PROGRAM_OF_PACKAGE = {
     "etcd-server": "etcd",
     "iproute2": "ip",
     "faketime": "faketime",
+    "nftables": "nft",
 }
 
 

@@ -48,7 +48,7 @@ class Run:
         assert self.table == self.model
         if len(self.simulation.hosts) == 1:
             self.simulation.skip(1000)  # a broker takes the other uptime of its next process for a change of the date
-        await until(self.is_compacted)
+        await until(self.is_compacted, 70)  # a moved key's tombstone takes several rounds, 15 s apart in a cluster
         await self.load()
         assert self.table == self.model == {key: value for key, value in told.items() if value is not None}
         await asyncio.sleep(2)

@@ -107,10 +107,15 @@ def _read_request(reader: KafkaReader, *, has_ids: bool) -> ProduceRequest:
         has_chosen_times = reader.tagged(CHOSEN_TIMES_TAG) is not None
         topics.append(TopicData(name, partitions, topic_id, has_chosen_times))
 
-    tags_position = reader.position
-    is_follow_up = reader.tagged(FOLLOW_UP_TAG) is not None
-    reader.position = tags_position
-    field = reader.tagged(TOKENS_TAG)
+    is_follow_up = False
+    field = None
+    for _ in reader.tags():
+        tag = reader.uvarint()
+        start = reader.skip(reader.uvarint())
+        if tag == FOLLOW_UP_TAG:
+            is_follow_up = True
+        elif tag == TOKENS_TAG:
+            field = bytes(reader.data[start : reader.position])
     tokens = None if field is None else _tokens_in(field, topics)
     return ProduceRequest(transactional_id, acks, timeout_ms, topics, records_position, tokens, is_follow_up)
 

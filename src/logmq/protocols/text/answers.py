@@ -20,6 +20,7 @@ from logmq.records.batches import CorruptBatch, InvalidBatch, UnsupportedMagic
 from logmq.records.compression import CannotDecompress, ExpandsTooMuch
 from logmq.records.records import MalformedRecord
 from logmq.wire.fencing import TokenRevoked
+from logmq.wire.refusal_causes import BrokerReplaced
 
 REASON_SIZE_MAX = 512
 """Characters of a reason: some reasons repeat what the client sent."""
@@ -83,6 +84,7 @@ CODES: Mapping[type[LogMQError], str] = {
     errors.TokenExists: "TOKEN_EXISTS",
     errors.TooManyTokens: "TOO_MANY_TOKENS",
     errors.RetriableError: "TRY_AGAIN",
+    BrokerReplaced: "TRY_AGAIN",
     errors.TooManyLogins: "TOO_MANY_LOGINS",
     errors.SeveralLeaders: "BAD_REQUEST",
     errors.NotLeader: "NOT_LEADER",

@@ -33,6 +33,8 @@ serve: $(VENV)/.installed ## Start the broker on port 8080 with ./data; flags in
 
 # Some machines set this: each of a thousand brokers would compile all modules again.
 unexport PYTHONDONTWRITEBYTECODE
+# And this: `print` would write each word separately, so the lines of processes that share a pipe would get mixed up.
+unexport PYTHONUNBUFFERED
 
 # Every part runs to its end, so one run shows every problem. The lint takes the processor time that the tests leave.
 test: $(VENV)/.installed-dev ## The lint and the quick tests, which need no other programs

@@ -233,7 +233,7 @@ def test_the_command_runs_handlers_and_tasks_in_processes(mq, tmp_path, start_me
 
         @mq.task
         def thank(order: int) -> None:
-            print("thanked", order, flush=True)
+            print(f"thanked {{order}}", flush=True)
 
         @orders.handler("billing")
         def bill(order: int) -> None:
@@ -241,7 +241,7 @@ def test_the_command_runs_handlers_and_tasks_in_processes(mq, tmp_path, start_me
 
         @orders.handler("audit")
         async def audit(message: logmq.Record[int]) -> None:
-            print("audited", message.key, flush=True)
+            print(f"audited {{message.key}}", flush=True)
     """
     script(tmp_path, application)
     mq.topic("orders", int).send(7, key="ada")

@@ -11,7 +11,7 @@ import pytest
 from tests.simulation.product.simulation import Simulation, simulate
 from tests.simulation.product.tables.topics import BROKER, create, names, until
 
-from logmq.api.tables import source
+from logmq.api.tables import contents, source
 from logmq.config import Config
 
 KEYS = names(25)
@@ -127,6 +127,7 @@ def run_seed(seed: int, broker_count: int, directory: Path, monkeypatch: pytest.
     random = Random(seed)
     monkeypatch.setattr(source, "_FETCH_SIZE", random.choice([1, 300, 1 << 20]))
     monkeypatch.setattr(source, "TURN_RECORD_COUNT", random.choice([1, 2000]))
+    monkeypatch.setattr(contents, "TURN_RECORD_COUNT", source.TURN_RECORD_COUNT)
     simulate(lambda one: Run(one).run(40), random, directory, broker_count=broker_count, config=Config(**BROKER))
 
 

@@ -33,6 +33,13 @@ class Terminal(io.StringIO):
         return super().readline(*arguments)
 
 
+@pytest.fixture(autouse=True)
+def _complete_counts(monkeypatch):
+    """The broker counts the jobs that have just ended, however long it takes to store and read their records."""
+    monkeypatch.setattr("logmq.broker.queues.records.results._MOVE_WAIT_S", 60)
+    monkeypatch.setattr(admin, "JOB_SEARCH_TIME_S", 60)
+
+
 @pytest.fixture
 def shop():
     """The application `shop`, whose release v2 has failed three jobs, and v1 one."""

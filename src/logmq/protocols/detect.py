@@ -104,6 +104,11 @@ class Detector(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
 
+    @property
+    def has_received(self) -> bool:
+        """Whether bytes have arrived, so that another protocol may have the transport by now."""
+        return bool(self._prefix)
+
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start to wait for the first bytes."""
         self._transport = cast(asyncio.Transport, transport)

@@ -11,7 +11,7 @@ from typing import Any
 
 from logmq.diagnostics.log_relay import logger
 from logmq.limits import REFUSED_SILENCE_MAX_S
-from logmq.runtime.background import Tasks
+from logmq.protocols.detect import Detector
 from logmq.server.handshakes import peek
 from logmq.server.refusal import RefusingProtocol
 
@@ -35,7 +35,7 @@ class Listener:
         self._make_protocol: Callable[[str], asyncio.Protocol] = lambda _: asyncio.Protocol()
         self._refuse: Refuse = lambda _: None
         self._connect_socket: Connect = self._connect_plain
-        self._connecting = Tasks()
+        self._connecting: dict[asyncio.Task[None], asyncio.Protocol] = {}
         self._resume: asyncio.TimerHandle | None = None
 
     def start(
@@ -53,7 +53,11 @@ class Listener:
 
     def close(self) -> None:
         """Stop accepting, and drop clients without a transport yet. Open connections stay open."""
-        self._connecting.cancel_nowait()
+        for task, protocol in self._connecting.items():
+            # A request can arrive before its client's task has ended. If that is cancelled then, uvloop closes the
+            # transport without telling the protocol, whose next write raises.
+            if not (isinstance(protocol, Detector) and protocol.has_received):
+                task.cancel()
         if self._socket.fileno() < 0:
             return
         if self._resume is not None:
@@ -90,17 +94,19 @@ class Listener:
             if refusal.at_once:
                 _refuse_at_once(accepted, refusal)
             else:
-                self._start_task(self._refuse_client(accepted, refusal))
+                self._start_task(self._refuse_client(accepted, refusal), refusal)
             return
         with suppress(OSError):  # not on a Unix socket
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             # A client that follows a silent topic may be long gone.
             accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         protocol = self._make_protocol(address)  # created now, so that it counts: one iteration may accept many
-        self._start_task(self._connect(accepted, protocol))
+        self._start_task(self._connect(accepted, protocol), protocol)
 
-    def _start_task(self, connecting: Coroutine[Any, Any, None]) -> None:
-        self._connecting.start(connecting)
+    def _start_task(self, connecting: Coroutine[Any, Any, None], protocol: asyncio.Protocol) -> None:
+        task = asyncio.create_task(connecting)
+        self._connecting[task] = protocol
+        task.add_done_callback(self._connecting.pop)
 
     async def _refuse_client(self, accepted: socket.socket, refusal: RefusingProtocol) -> None:
         """Refuse a client in its own protocol, or as text if it waits for the broker to speak."""

@@ -23,6 +23,7 @@ from tempfile import TemporaryDirectory
 from typing import Literal
 
 from tests.integration.broker import MIB
+from tests.support.waiting import until
 
 FileSystem = Literal["ext4", "xfs"]
 _SHUTDOWN = 0x8004587D
@@ -64,6 +65,8 @@ class LoopDisk:
     def restart(self) -> None:
         """Mount what is left. None of its files may be open."""
         _run("umount", str(self.path))
+        # Another mount namespace may hold the stopped file system a little longer, and `mount` would use it again.
+        until(lambda: not _run("losetup", "--associated", str(self._image)), failure="the file system is still in use")
         self._mount()
 
     def close(self) -> None:
@@ -72,10 +75,11 @@ class LoopDisk:
         _run("umount", str(self._room))
 
 
-def _run(*command: str) -> None:
+def _run(*command: str) -> str:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise OSError(f"{' '.join(command)}: {done.stderr.strip()}")
+    return done.stdout
 
 
 @cache
@@ -83,7 +87,7 @@ def why_not(kind: FileSystem) -> str:
     """Why power cuts on this file system are not possible here; empty if they are."""
     if os.geteuid() != 0:
         return "only root can mount a file system"
-    for program in ("mount", f"mkfs.{kind}"):
+    for program in ("mount", "losetup", f"mkfs.{kind}"):
         if shutil.which(program) is None:
             return f"{program} is not installed"
     with TemporaryDirectory() as directory:

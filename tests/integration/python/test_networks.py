@@ -8,6 +8,7 @@ import socket
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 from tests.integration.cluster.tcp_proxy import TcpProxy
@@ -127,6 +128,12 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     return clock
 
 
+def catch_up(client: logmq.Client) -> None:
+    """Wait for a turn of the client's event loop. Otherwise the clock would make a short stall of it a long one."""
+    with suppress(logmq.ClientClosed):
+        client._runner().call(asyncio.sleep(0))
+
+
 @pytest.mark.parametrize("interval_s", [6, 60])
 def test_a_burst_after_rare_sends_uses_no_forgotten_connection(
     broker: logmq.Broker,
@@ -156,6 +163,9 @@ def test_a_worker_uses_no_forgotten_connection(
     filled(broker, name, *[b""] * 22)
     with Network(broker.address, clock, idle_max_s=20) as network, opened(kind, None, network.address) as log:
         for job in log.topic(name).jobs(name, timeout=0):
+            if kind == "Client":  # its own thread may still be keeping the idle connection alive
+                catch_up(log)
+                until(lambda: not log._runner().session._cluster.watchdog._waits, pause_s=0.001)
             clock.moved_s += job_s
             job.done()
         assert network.forgotten_count == 0
@@ -231,6 +241,8 @@ def test_a_client_with_a_subscription_recovers_from_an_outage_despite_slow_answe
 class NarrowNetwork(TcpProxy):
     """Passes on 10 kB of an answer for each second of the clock, which it moves."""
 
+    client: logmq.Client
+
     def __init__(self, target: str, clock: Clock) -> None:
         super().__init__(target)
         self._clock = clock
@@ -244,6 +256,7 @@ class NarrowNetwork(TcpProxy):
             client.sendall(data)
             if len(data) == 10_000:
                 time.sleep(0.02)  # the client's timers run in real time
+                catch_up(self.client)
                 self._clock.moved_s += 1
 
 
@@ -257,6 +270,7 @@ def test_an_answer_may_take_longer_than_the_timeout_while_it_keeps_arriving(
     filled(broker, name, *sent)
     received = []
     with NarrowNetwork(broker.address, clock) as network, logmq.Client(network.address) as log:
+        network.client = log
         topic = log.topic(name)
         if call == "work":
             topic.work(lambda job: received.append(job.value), "g", timeout=0.1)

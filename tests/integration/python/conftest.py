@@ -11,6 +11,8 @@ from tests.integration.python.logs import KIND_PARAMETERS, opened
 
 import logmq
 import logmq.testing
+from logmq.api.kafka import retry
+from logmq.api.sending import sender
 
 
 @pytest.fixture(scope="module")
@@ -29,6 +31,13 @@ def log(request: pytest.FixtureRequest, broker: logmq.Broker) -> Iterator[Any]:
 def name() -> str:
     """A name for a topic or a group that no other test uses."""
     return f"t-{uuid4().hex}"
+
+
+@pytest.fixture
+def patient_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A request that is sent before the deadline of its call gets its answer, even if the broker is slow."""
+    for module in (retry, sender):
+        monkeypatch.setattr(module, "ATTEMPT_MIN_S", 5)
 
 
 @pytest.fixture

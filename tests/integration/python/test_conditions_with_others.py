@@ -15,6 +15,7 @@ from logmq.broker.producing import conditional
 
 
 @pytest.mark.parametrize("commits", [True, False])
+@pytest.mark.usefixtures("patient_attempts")
 def test_an_open_transaction_holds_up_only_the_conditions_that_depend_on_it(broker, name, commits, monkeypatch):
     monkeypatch.setattr(conditional, "CONDITION_WAIT_MAX_S", 0.01)
     topic = broker.topic(name)

@@ -114,6 +114,7 @@ def test_a_send_without_an_answer_says_so_and_the_next_one_is_stored(faulty: Bro
     assert [message.value for message in faulty.topic("orders").read()] == [b"first", b"a", b"b", b"c", b"d"]
 
 
+@pytest.mark.usefixtures("patient_attempts")
 def test_refusals_until_the_deadline_are_not_in_doubt(faulty: Broker) -> None:
     """Nor is a full disk, although Kafka's code for it could mean either."""
     faulty.topic("orders").send(b"first")

@@ -65,6 +65,11 @@ class Customers:
         """By the line of each operation."""
         self.have_left = Event()
 
+    def have_exchanged(self):
+        """Whether a transfer between two currencies has succeeded. Many are refused, depending on their order."""
+        outcomes = self.outcomes.copy()
+        return any("EUR" in line and "USD" in line and outcome == "done" for line, outcome in outcomes.items())
+
     def visit(self, teller, name):
         rng = Random(f"{SEED} {name}")
         for number in count():

@@ -89,6 +89,7 @@ def test_the_books_balance_after_every_part_was_killed(examples, tmp_path):
                 assert not visit.done(), visit.exception()
 
         wait_for_operations(50)
+        until(customers.have_exchanged)
         rates.send(DOLLAR_RATES[1], key="USD")
         for victim in rng.sample([broker, *rng.sample(tellers, 2), *workers], 5):
             wait_for_operations(rng.randrange(5, 30))

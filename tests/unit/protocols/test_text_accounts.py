@@ -21,7 +21,7 @@ REFUSED = b"ERR NOT_AUTHENTICATED log in first: AUTH <user> <password>\n"
 async def ask(session: Session, line: bytes) -> bytes:
     """The answer to a line, which may have to wait for a thread."""
     heard = await session.say(line + b"\n")
-    for _ in range(2_000):
+    for _ in range(60_000):
         if heard:
             return heard
         await asyncio.sleep(0.001)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 
 import pytest
 from tests.contract.stores import Bench, SimulatedBackend, append
+from tests.support.waiting import eventually
 
 from logmq.config import Config
 from logmq.errors import Unavailable
@@ -29,10 +29,7 @@ async def test_a_sync_that_fails_in_the_background_ends_the_store(name: str) -> 
         backend.disk.fail("sync", 1, errno.EIO, only=name)
         bench.clock.ms += 10 * bench.config.checkpoint_interval_ms
         await store.maintain()
-        for _ in range(1_000):
-            if bench.failures:
-                break
-            await asyncio.sleep(0.001)
+        await eventually(lambda: bench.failures)
         assert [type(error) for error in bench.failures] == [SyncFailed]
         assert isinstance((await store.append([append(A, b"after")]))[0], Unavailable)
 

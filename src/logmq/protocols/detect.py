@@ -77,8 +77,8 @@ class Detector(asyncio.Protocol):
     """
 
     __slots__ = (
-        "_address", "_factories", "_loop", "_on_end", "_prefix", "_requires_tls", "_silence_s", "_timeout_s", "_timer",
-        "_transport",
+        "_address", "_factories", "_is_closed", "_loop", "_on_end", "_prefix", "_requires_tls", "_silence_s",
+        "_timeout_s", "_timer", "_transport",
     )  # fmt: skip
 
     def __init__(
@@ -101,6 +101,7 @@ class Detector(asyncio.Protocol):
         self._silence_s = silence_s
         self._on_end = on_end
         self._prefix = b""
+        self._is_closed = False
         self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
 
@@ -112,7 +113,9 @@ class Detector(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start to wait for the first bytes."""
         self._transport = cast(asyncio.Transport, transport)
-        if self._silence_s:
+        if self._is_closed:
+            transport.close()
+        elif self._silence_s:
             self._timer = self._loop.call_later(self._silence_s, self.close)
 
     def data_received(self, data: bytes) -> None:
@@ -137,7 +140,8 @@ class Detector(asyncio.Protocol):
         self._end()
 
     def close(self) -> None:
-        """Drop the client, which has no request in progress yet."""
+        """Drop the client, which has no request in progress yet, and may get its transport only later."""
+        self._is_closed = True
         if self._transport is not None:
             self._transport.close()
 

@@ -56,8 +56,11 @@ class Listener:
         for task, protocol in self._connecting.items():
             # A request can arrive before its client's task has ended. If that is cancelled then, uvloop closes the
             # transport without telling the protocol, whose next write raises.
-            if not (isinstance(protocol, Detector) and protocol.has_received):
-                task.cancel()
+            if isinstance(protocol, Detector):
+                if protocol.has_received:
+                    continue
+                protocol.close()  # so that none arrives before the cancellation takes effect
+            task.cancel()
         if self._socket.fileno() < 0:
             return
         if self._resume is not None:
@@ -94,19 +97,27 @@ class Listener:
             if refusal.at_once:
                 _refuse_at_once(accepted, refusal)
             else:
-                self._start_task(self._refuse_client(accepted, refusal), refusal)
+                self._start_task(self._refuse_client(accepted, refusal), accepted, refusal)
             return
         with suppress(OSError):  # not on a Unix socket
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             # A client that follows a silent topic may be long gone.
             accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         protocol = self._make_protocol(address)  # created now, so that it counts: one iteration may accept many
-        self._start_task(self._connect(accepted, protocol), protocol)
+        self._start_task(self._connect(accepted, protocol), accepted, protocol)
 
-    def _start_task(self, connecting: Coroutine[Any, Any, None], protocol: asyncio.Protocol) -> None:
+    def _start_task(
+        self, connecting: Coroutine[Any, Any, None], accepted: socket.socket, protocol: asyncio.Protocol
+    ) -> None:
+        def forget(task: asyncio.Task[None]) -> None:
+            del self._connecting[task]
+            if task.cancelled():  # before its first step; later it cleans up by itself
+                accepted.close()
+                protocol.connection_lost(None)
+
         task = asyncio.create_task(connecting)
         self._connecting[task] = protocol
-        task.add_done_callback(self._connecting.pop)
+        task.add_done_callback(forget)
 
     async def _refuse_client(self, accepted: socket.socket, refusal: RefusingProtocol) -> None:
         """Refuse a client in its own protocol, or as text if it waits for the broker to speak."""

@@ -141,7 +141,7 @@ def test_forked_children_keep_neither_the_directory_nor_the_port(program: Progra
         broker = logmq.testing.Broker("data")
         client = socket.create_connection(("127.0.0.1", broker.port))
         client.sendall(b"PRODUCE orders one\\n")
-        print(client.recv(100).decode().strip())
+        print(client.recv(100).decode().strip(), flush=True)
         socket.setdefaulttimeout(30)
         if os.fork() == 0:
             sys.exit()

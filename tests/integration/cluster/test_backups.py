@@ -14,7 +14,7 @@ from obstore.store import S3Store
 from tests.integration.backup.s3_server import S3Server
 from tests.integration.broker import BrokerProcess, run
 from tests.integration.cluster.asking import answers
-from tests.integration.cluster.brokers import Brokers
+from tests.integration.cluster.brokers import LONG_LEASE, Brokers
 from tests.integration.cluster.processes import Etcd, Seaweed
 from tests.integration.cluster.releases import earlier  # noqa: F401 - a fixture
 from tests.support.waiting import until
@@ -22,6 +22,17 @@ from tests.support.waiting import until
 from logmq import Client
 from logmq.errors import Damaged
 from logmq.limits import CLUSTER_TAIL_EXTENTS
+
+PATIENT_STOP = """
+import sys
+from logmq.cli.main import main
+from logmq.storage.cluster import store
+
+store._LAST_CHECKPOINT_TIMEOUT_S *= 100
+del sys.argv[1 : sys.argv.index("serve")]
+main()
+"""
+"""Runs a broker that finishes the checkpoint of its stop, which it would give up after a few seconds."""
 
 
 def logmq(brokers: Brokers, *arguments: str, variables: dict[str, str] | None = None) -> tuple[int, str]:
@@ -57,8 +68,9 @@ def test_a_paged_index_on_s3_with_a_lost_page(tmp_path: Path, etcd: Etcd, seawee
     target = "s3://test/backup"
     only_at_a_stop = ["--checkpoint-interval-ms=1h"]
 
-    with Brokers(tmp_path, etcd.address, "s3://test/live", seaweed.variables, only_at_a_stop) as live:
-        (broker,) = live.start_some(1)
+    with Brokers(tmp_path, etcd.address, "s3://test/live", seaweed.variables, [*only_at_a_stop, LONG_LEASE]) as live:
+        broker = live.start(under=[sys.executable, "-c", PATIENT_STOP])
+        live.await_share(broker)
         for of_one_segment in (values[:-4], values[-4:]):
             for value in of_one_segment:
                 assert broker.ask(b"PRODUCE t " + value)[0].startswith(b"OK")

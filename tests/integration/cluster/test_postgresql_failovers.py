@@ -72,6 +72,7 @@ def bank_at_work(directory: Path, mq: logmq.Client, brokers: str):
         stack.callback(customers.have_left.set)
         visits = [threads.submit(customers.visit, teller, f"t{number}") for number, teller in enumerate(tellers)]
         until(lambda: len(customers.outcomes) >= 50)
+        until(customers.have_exchanged)
         rates.send(bank.DOLLAR_RATES[1], key="USD")
         yield lambda: len(customers.outcomes)
 

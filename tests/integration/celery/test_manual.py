@@ -31,6 +31,9 @@ def add(x, y):
 def test_a_project_tests_its_tasks_with_the_fixture(tmp_path: Path, with_django: bool) -> None:
     """It imports nothing of LogMQ, and the fixture's broker takes the place of the configured one."""
     page = (ROOT / "docs/integrations/celery.md").read_text().replace("logmq://127.0.0.1:8080", "unused://")
+    # The broker loads each protocol at its first request, which a busy machine may not manage within Celery's 4 s.
+    page = page.replace("@pytest.fixture", "app.conf.broker_connection_timeout = 60\n@pytest.fixture")
+    page = page.replace("timeout=10", "timeout=60")
     for name, code in re.findall(r'```python title="(.+?)"\n(.*?)```', page, re.DOTALL):
         (tmp_path / name).write_text(code)
     if with_django:

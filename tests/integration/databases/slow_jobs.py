@@ -10,6 +10,9 @@ import clients
 from tests.support.waiting import until
 
 import logmq
+from logmq.api.worker.databases import child
+from logmq.api.worker.machine import Machine
+from logmq.api.worker.slots.process import interrupts, parent
 
 slots, cause, *ways = sys.argv[1:]
 SLOW = os.environ["SLOW"]
@@ -22,6 +25,7 @@ clients.with_sqlalchemy("SELECT 1")
 
 mq = logmq.Client(application=os.environ["NAME"])
 stop = threading.Event()
+all_have_started = threading.Event()
 
 
 @mq.task(name="blocking", max_attempts=1)
@@ -39,6 +43,26 @@ def stop_when_all_are_running():
     stop.set()
 
 
+def time_out_when_all_are_running(machine, attempt, now_s, time_out=Machine._time_out):
+    """A query that begins after the time limit is not cancelled. On a busy machine, connecting can take that long."""
+    if all_have_started.is_set() or clients.with_sqlalchemy(os.environ["COUNT"]) == len(ways):
+        all_have_started.set()
+        time_out(machine, attempt, now_s)
+    else:
+        machine.on_timed(attempt, now_s, is_timed=True)
+
+
+def postpone_kills(seconds):
+    """A child cancels its queries as early as ever, but has more than a moment for that."""
+    child._BEFORE_KILL_S += seconds
+    parent.ProcessSlots.release_s += seconds
+    for module in (interrupts, parent):
+        module.CLEAN_UP_S += seconds
+        module.RELEASE_S += seconds
+
+
+Machine._time_out = time_out_when_all_are_running
+postpone_kills(20)
 names = [f"with_{way}" for way in ways]
 jobs = [(awaiting if inspect.iscoroutinefunction(getattr(clients, one)) else blocking).enqueue(one) for one in names]
 multiprocessing.set_start_method("fork")

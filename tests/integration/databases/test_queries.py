@@ -16,6 +16,7 @@ from logmq.api.worker import databases
 pytestmark = pytest.mark.needs("postgresql")
 
 BLOCKED = sa.text("SELECT 1 FROM pg_advisory_xact_lock_shared(1)")
+SS_CONNECTING = "02"
 
 
 class Lock:
@@ -105,16 +106,18 @@ def test_a_request_that_is_not_answered_holds_up_nothing_and_its_connection_is_n
     directory = engine.url.query["host"]
     server = int(Path(directory, "data/postmaster.pid").read_text().split()[0])
 
-    def socket_count():
-        return Path("/proc/net/unix").read_text().count(directory)
+    def is_request_waiting():
+        """Whether a connection has not been accepted. A count of all would also change as earlier sessions end."""
+        sockets = Path("/proc/net/unix").read_text().splitlines()
+        return any(line.split()[5] == SS_CONNECTING for line in sockets if directory in line)
 
     call = threads.submit(job, "slow", query, engine)
     until(lock.waiting_count)
     os.kill(server, signal.SIGSTOP)
     try:
-        earlier_count = socket_count()
+        assert not is_request_waiting()
         databases.cancel_queries("slow")
-        until(lambda: socket_count() > earlier_count, 20)
+        until(is_request_waiting, 20)
         lock.release()
         assert call.exception(60).connection_invalidated
     finally:

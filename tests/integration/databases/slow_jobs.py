@@ -10,9 +10,7 @@ import clients
 from tests.support.waiting import until
 
 import logmq
-from logmq.api.worker.databases import child
 from logmq.api.worker.machine import Machine
-from logmq.api.worker.slots.process import interrupts, parent
 
 slots, cause, *ways = sys.argv[1:]
 SLOW = os.environ["SLOW"]
@@ -52,17 +50,7 @@ def time_out_when_all_are_running(machine, attempt, now_s, time_out=Machine._tim
         machine.on_timed(attempt, now_s, is_timed=True)
 
 
-def postpone_kills(seconds):
-    """A child cancels its queries as early as ever, but has more than a moment for that."""
-    child._BEFORE_KILL_S += seconds
-    parent.ProcessSlots.release_s += seconds
-    for module in (interrupts, parent):
-        module.CLEAN_UP_S += seconds
-        module.RELEASE_S += seconds
-
-
 Machine._time_out = time_out_when_all_are_running
-postpone_kills(20)
 names = [f"with_{way}" for way in ways]
 jobs = [(awaiting if inspect.iscoroutinefunction(getattr(clients, one)) else blocking).enqueue(one) for one in names]
 multiprocessing.set_start_method("fork")

@@ -21,6 +21,7 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import tomllib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache
@@ -53,11 +54,7 @@ _HANG_S = 480
 """Some tests run a whole project's tests, and older releases allowed too little time for that on a busy machine."""
 _RELEASES_AT_ONCE = 3
 """Much of a release's time goes to one file, Django's, which mostly waits."""
-_FOR_BUSY_MACHINES = {
-    "tests/integration/broker.py": ("timeout=45,", "timeout=240,"),
-    "tests/integration/test_examples_together.py": ('.replace("timeout=1", "timeout=0")', ""),
-}
-"""Replacements that give the support code of earlier releases the time that today's has. They change no assertion."""
+_RACES = tomllib.loads(Path(__file__).with_name("races.toml").read_text())
 _DOCUMENTED_NAME = re.compile(r"(?<=`)(?:--[a-z][a-z-]+|logmq_\w+|(?:GET|PUT|POST|PATCH|DELETE) /[\w/{}-]*)")
 
 
@@ -79,9 +76,10 @@ def adapt(commit: str, directory: Path) -> list[str]:
     """Make the checked-out tests fit today's internals, and return the tests and files to leave out."""
     for path in (directory / "tests").rglob("*.py"):
         update_imports(path)
-    for name, replacement in _FOR_BUSY_MACHINES.items():
+    for name, replacements in _RACES.items():
         if (path := directory / name).exists():
-            path.write_text(path.read_text().replace(*replacement))
+            for replacement in replacements:
+                path.write_text(path.read_text().replace(replacement["old"], replacement["new"]))
     return differences.allow(commit, directory)
 
 

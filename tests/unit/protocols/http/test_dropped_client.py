@@ -1,4 +1,4 @@
-"""A client that the listener drops while it accepts it, as when the broker stops."""
+"""A client whose accepting task is cancelled."""
 
 import asyncio
 import socket

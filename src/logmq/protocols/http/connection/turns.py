@@ -79,7 +79,7 @@ class Turn:
             data, self._head = self._head + data, b""
         if self._transport.is_closing():
             return
-        # When the listener drops a client that it has just accepted, uvloop closes the transport without calling
+        # If the task that accepts a client is cancelled, uvloop closes the transport without calling
         # `connection_lost` or changing `is_closing`, and raises for a write.
         with suppress(RuntimeError):
             self._transport.write(data)

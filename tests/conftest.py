@@ -23,6 +23,9 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # some machines set it: each pr
 # Whoever starts the tests in the background of a script has Ctrl-C ignored, and so would every broker that they start.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+# The same goes for SIGHUP under nohup. Unlike an ignored signal, a handler is not passed on to programs.
+if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+    signal.signal(signal.SIGHUP, lambda *_: None)
 
 # On a busy machine, a request can take longer than the five seconds that httpx allows unless a test says otherwise.
 default_timeout = inspect.signature(httpx.Client).parameters["timeout"].default  # all its functions share this object

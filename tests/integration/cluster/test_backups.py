@@ -175,6 +175,7 @@ def test_denied_deletes_show_in_the_status(tmp_path: Path, etcd: Etcd, s3: S3Ser
 
         orphans = [f"wal/dead/{number:012d}" for number in range(1001)]
         broker.stop()
+        assert logmq(brokers, "cluster", "gc")[0] == 0  # the checkpoint of the stop may have left some garbage
         s3.objects |= {f"live/{name}": b"x" for name in orphans}
         code, words = logmq(brokers, "cluster", "gc", "--format=json")
         assert code == 0 and json.loads(words) == {"orphans": orphans, "deleted": 1001}

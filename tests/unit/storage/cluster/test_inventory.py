@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
 import tracemalloc
 from collections.abc import Callable, Iterable
 
 import pytest
+from tests.needs import ROOT
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import LinkObjects, World
 from tests.unit.storage.cluster.backups import back_up
@@ -32,30 +36,42 @@ class Crowded(LinkObjects):
         self.deleted_count += sum(name.startswith(SEGMENTS) for name in names)
 
 
+async def peak_size(command: str, page_count: int) -> int:
+    a = await with_topic()
+    await a.member.store.maintenance.checkpoint()
+    target = World()
+    await back_up(a.world, target)
+    link = link_to(a.world)
+    crowded = Crowded(link if command == "gc" else link_to(target))
+    crowded.page_count = page_count
+
+    tracemalloc.start()
+    if command == "backup":
+        await backup.back_up(link, LinkObjects(link), crowded, ("from", "to"), clock())
+    else:
+        with new_inventory() as inventory:
+            assert await _find_garbage(link, crowded, inventory)
+            async for names in inventory.unneeded():
+                await crowded.delete(names)
+    _, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+
+    assert crowded.deleted_count == 1000 * page_count
+    return peak
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("command", ["gc", "backup"])
 def test_ten_times_the_objects_take_no_more_memory(command: str) -> None:
-    async def peak_size(page_count: int) -> int:
-        a = await with_topic()
-        await a.member.store.maintenance.checkpoint()
-        target = World()
-        await back_up(a.world, target)
-        link = link_to(a.world)
-        crowded = Crowded(link if command == "gc" else link_to(target))
-        crowded.page_count = page_count
+    """Each size gets its own process: tracemalloc also counts the threads and caches that other tests have left."""
 
-        tracemalloc.start()
-        if command == "backup":
-            await backup.back_up(link, LinkObjects(link), crowded, ("from", "to"), clock())
-        else:
-            with new_inventory() as inventory:
-                assert await _find_garbage(link, crowded, inventory)
-                async for names in inventory.unneeded():
-                    await crowded.delete(names)
-        _, peak = tracemalloc.get_traced_memory()
-        tracemalloc.stop()
+    def measure(page_count: int) -> int:
+        program = [sys.executable, "-P", __file__, command, str(page_count)]
+        return int(subprocess.check_output(program, env=os.environ | {"PYTHONPATH": str(ROOT)}))
 
-        assert crowded.deleted_count == 1000 * page_count
-        return peak
+    assert measure(30) < 1.5 * measure(3)
 
-    assert run(peak_size(30)) < 1.5 * run(peak_size(3))
+
+if __name__ == "__main__":
+    run(peak_size(sys.argv[1], 1))  # what is loaded only once must not count
+    print(run(peak_size(sys.argv[1], int(sys.argv[2]))))

@@ -616,6 +616,7 @@ export interface components {
             schedule?: string | null;
             dry_run?: boolean;
             preview?: string | null;
+            argument?: string | null;
         };
         ChangedJobs: {
             count: number;
@@ -634,6 +635,7 @@ export interface components {
             schedule?: string | null;
             dry_run?: boolean;
             preview?: string | null;
+            argument?: string | null;
         };
         TakenJobs: {
             jobs: components["schemas"]["TakenJob"][];

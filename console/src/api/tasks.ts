@@ -29,9 +29,11 @@ export interface JobFilter extends Scope {
   /** The id of a group of failed jobs. */
   failure: string;
   schedule: string;
+  /** Such as `user_id=37`. */
+  argument: string;
 }
 
-export const NO_FILTER = { task: "", state: "", search: "", since_ms: null, until_ms: null, release: "", failure: "", schedule: "" };
+export const NO_FILTER = { task: "", state: "", search: "", since_ms: null, until_ms: null, release: "", failure: "", schedule: "", argument: "" };
 
 export const getTasks = async (scope: Scope, signal: AbortSignal) => (await call<Schemas["TaskList"]>(`/tasks${query({ ...scope })}`, { signal })).tasks;
 

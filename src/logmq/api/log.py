@@ -366,6 +366,7 @@ class Log(ABC):
             mq.search_jobs("ada@example.com", task="shop.send_welcome", since=timedelta(days=1))
 
         - `words` must all occur in a job's arguments, its error or the name of its task, in any case.
+        - `argument` is the name or the position of an argument with its exact value, such as `("user_id", 37)`.
         - `task` is the full name of a task, and `state` one of those of `TaskStatus`, such as `"failed"`.
         - `since` and `until` are a `datetime`, or a `timedelta` for an age.
         - `release` is that of the worker in which a job has ended, `failure` the `id` of one of `list_failures` or a
@@ -384,8 +385,8 @@ class Log(ABC):
     ) -> int:
         """Make the jobs of a task in these states ready, by default the `"failed"` ones. Returns their number.
 
-        The filters `words`, `since`, `until`, `release`, `failure` and `schedule` are those of `search_jobs`. With one
-        of them, `task` can be left out. `dry_run=True` only counts the jobs.
+        The filters `words`, `argument`, `since`, `until`, `release`, `failure` and `schedule` are those of
+        `search_jobs`. With one of them, `task` can be left out. `dry_run=True` only counts the jobs.
         """
         return self._administer(
             lambda admin: task_admin(self, admin, group, queue).change("retry", task, states, filters)

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from logmq.api.job_reports import JobInfo
 from logmq.django import job_keys
 from logmq.django.declared import Declarations
-from logmq.django.lookup import check_arguments, import_task, placeholder
+from logmq.django.lookup import check_arguments, import_task, placeholder, positional_names
 from logmq.django.messages import Call, Failure, Result
 from logmq.django.options import Options
 from logmq.django.outbox.backend import BackendOutbox
@@ -101,6 +101,7 @@ class TaskBackend(BaseTaskBackend):
             int(task.priority),
             task.run_after,
             timezone.now(),
+            names=positional_names(task)[: len(args)],
         )
         try:
             check_arguments(task, call)

@@ -33,6 +33,13 @@ def check_arguments(task: Task, call: Call) -> None:
         raise InvalidTask(f"the task {call.task} does not take these arguments: {error}") from None
 
 
+def positional_names(task: Task) -> list[str]:
+    """The names of the parameters that a call can pass by position, as far as no decorator hides them."""
+    parameters = inspect.signature(task.func, follow_wrapped=False).parameters.values()
+    names = [one.name for one in parameters if one.kind in {one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD}]
+    return names[1:] if task.takes_context else names
+
+
 def placeholder(path: str, backend: str, queue_name: str, error: InvalidTask) -> Task:
     """A task that stands for an invalid one, since every `TaskResult` needs a task. It raises `error`."""
 

@@ -39,6 +39,8 @@ _LENGTH = _EPOCH = _DELTA = struct.Struct(">i")
 _HEAD = struct.Struct(">qii")
 _EXTENT = struct.Struct(">qi11xi")
 _LENGTH_AND_COUNT = struct.Struct(">8xI45xi")
+_OUTLINE = struct.Struct(">qI9xhi30xi")
+"""The base offset, the length, the attributes, the last offset delta and the count of records."""
 _CRC = struct.Struct(">I")
 _COPIED_SIZE_MAX = 4096
 """Up to this size a copy costs less than a view."""
@@ -161,6 +163,22 @@ def has_empty(data: Octets) -> bool:
             return True
         position += LENGTH_SIZE + length
     return False
+
+
+def uncompressed_prefix(data: Octets, start: int, end: int) -> tuple[int, int]:
+    """The size and the end of the first batches in `[start, end)` that are uncompressed and lack no record.
+
+    A search asks this of a whole topic, so it makes no headers.
+    """
+    position = 0
+    last_position = len(data) - HEADER_SIZE
+    while position <= last_position and start < end:
+        base_offset, length, attributes, last_offset_delta, record_count = _OUTLINE.unpack_from(data, position)
+        if attributes & COMPRESSION_MASK or base_offset > start or record_count <= last_offset_delta:
+            break
+        start = base_offset + record_count
+        position += LENGTH_SIZE + length
+    return position, start
 
 
 def seek(data: Octets, offset_count: int) -> tuple[int, int]:

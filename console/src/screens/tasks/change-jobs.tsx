@@ -100,6 +100,7 @@ function factsOf(filter: JobFilter, failure: string, state: string): [string, st
     ["Failure", failure],
     ["Release", filter.release || (state === "failed" ? "any" : "")],
     ["Schedule", filter.schedule],
+    ["Argument", filter.argument],
     ["Words", filter.search],
     ["From", time(filter.since_ms)],
     ["Until", time(filter.until_ms)],

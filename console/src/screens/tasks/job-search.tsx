@@ -23,7 +23,7 @@ import { keyOf, useFoundJobs } from "./found-jobs";
 import { OTHER_TASKS } from "./task-table";
 
 const STATES = ["ready", "delayed", "waiting", "running", "done", "failed", "cancelled", "expired", "finished", "acknowledged"];
-const FIELDS = ["search", "task", "state", "since", "until", "release", "failure", "schedule"] as const;
+const FIELDS = ["search", "argument", "task", "state", "since", "until", "release", "failure", "schedule"] as const;
 /** Only links set these two. */
 const LINKED_FIELDS = ["failure", "schedule"] as const;
 
@@ -119,6 +119,7 @@ function Filters({ scope, fields, onChange }: { scope: Scope; fields: Fields; on
   return (
     <div class="toolbar filters">
       <SearchBox label="Search jobs" hint="Argument or error" value={fields.search} onInput={(search) => onChange({ search })} />
+      {input("argument", "Exact argument", "Exact: user_id=37")}
       {input("task", "Task", "Any task", listId)}
       <datalist id={listId}>{tasks.map(({ task }) => task !== OTHER_TASKS && <option key={task} value={task} />)}</datalist>
       <Select label="State" value={fields.state} options={[["", "Any state"], ...STATES.map((state) => [state, state] as const)]} onChange={(state) => onChange({ state })} />

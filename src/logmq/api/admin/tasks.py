@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from logmq.api.admin.queues import job_record_of, time_or_none
 from logmq.api.admin.topics import Admin
 from logmq.api.arguments import positions
+from logmq.api.arguments.json_values import json_encoder
 from logmq.api.arguments.values import group_name
 from logmq.api.failure_reports import FailureGroup
 from logmq.api.job_reports import FoundJob, TaskInfo, WorkerInfo
@@ -39,6 +40,7 @@ class JobFilters(TypedDict, total=False):
     release: str | None
     failure: str | Sequence[str] | None
     schedule: str | None
+    argument: tuple[str | int, object] | None
 
 
 class SearchArguments(JobFilters, total=False):
@@ -153,7 +155,8 @@ class TaskAdmin:
         """As the fields of a request."""
         times = {f"{name}_ms": self._time_ms(given.get(name), name) for name in ("since", "until")}
         names = {name: _text(given, name) for name in ("release", "schedule")}
-        return times | names | {"failure": _failure_ids(given.get("failure"))}
+        others = {"failure": _failure_ids(given.get("failure")), "argument": _argument_text(given.get("argument"))}
+        return times | names | others
 
     def _time_ms(self, time: object, name: str) -> int | None:
         if time is None:
@@ -186,6 +189,15 @@ def _failure_ids(failure: object) -> str | None:
     if not failure:
         raise ValueError("failure must name at least one group")
     return ",".join([checked(one, str, "a failure") for one in failure])
+
+
+def _argument_text(argument: object) -> str | None:
+    match argument:
+        case None:
+            return None
+        case (str() | int() as name, value) if not isinstance(name, bool) and "=" not in str(name):
+            return f"{name}={json_encoder()(value).decode()}"
+    raise TypeError("argument must be a name or a position with a value, such as ('user_id', 37)")
 
 
 def _check_states(states: Sequence[object], accepted: object) -> None:

@@ -191,7 +191,7 @@ class TaskDefinition(Definition[P, R_co]):
     def _message(self, call: Call) -> TaskMessage:
         """A new job for a call. Every way of enqueueing gets its messages from here."""
         uuid = new_uuid(SYSTEM_CLOCK.now_ms())
-        value = encode(Call(call.task, call.args, call.kwargs, uuid, call.secrets))
+        value = encode(Call(call.task, call.args, call.kwargs, uuid, call.secrets, call.names))
         return TaskMessage(self._topic, value, self._sending.key, self._sending.headers(), uuid)
 
     def _warn_of_replacement(self, replacement: Callable[..., object]) -> None:

@@ -4,6 +4,7 @@
 
 Only `task` is required, so a schedule or any other producer can send one. `id` is the job's uuid.
 `secrets` says which parts of the arguments are masked wherever the job is shown (wire/masking.py).
+`names` are those of the parameters that `args` were passed for. Only searches use them.
 Django's jobs have more fields.
 """
 
@@ -29,6 +30,7 @@ class Call(Struct, omit_defaults=True, gc=False):
     kwargs: dict[str, Raw] = {}
     id: Any = None
     secrets: Any = None
+    names: Any = None
 
 
 class TaskMessage(Struct, frozen=True, gc=False):

@@ -109,6 +109,7 @@ class TaskSignature:
     def call_of(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Call:
         """Check and encode the arguments of a call. Raises: TypeError."""
         call = Call(self._name, *self._convert(self._encode, args, kwargs))
+        call.names = self._positional[: len(args)] or None
         if self._may_have_secrets:
             call.secrets = self._secrets_of(args, kwargs, call) or None
         return call

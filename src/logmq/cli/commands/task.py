@@ -113,10 +113,12 @@ _until_option = _single_option("--until", type=Position(), metavar="TIME", help=
 def _filter_options(command: F) -> F:
     """What searches and changes have in common, apart from the times. `_filters` takes these arguments."""
     failure_help = "Only the jobs in this group of `logmq task failures`. Repeatable."
+    argument_help = "Only the jobs with exactly this argument, such as user_id=37. The value is JSON, or else a string."
     options = [
         _release_option,
         click.option("failures", "--failure", metavar="ID", multiple=True, help=failure_help),
         _single_option("--schedule", metavar="NAME", help="Only the jobs that this schedule has sent."),
+        _single_option("--argument", metavar="NAME=VALUE", help=argument_help),
     ]
     for option in reversed(options):
         command = option(command)

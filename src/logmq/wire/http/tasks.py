@@ -51,6 +51,13 @@ _Failure = Annotated[
     ),
 ]
 _Schedule = Annotated[str, Meta(min_length=1, max_length=249, description="only the jobs that this schedule sent")]
+_Argument = Annotated[
+    str,
+    Meta(
+        max_length=JOB_SEARCH_TEXT_LENGTH_MAX,
+        description="only the jobs with exactly this argument, as in `user_id=37`, whose value is JSON or text",
+    ),
+]
 
 
 class ApplicationQuery(Query, frozen=True):
@@ -176,6 +183,7 @@ class JobSearchQuery(ApplicationQuery, frozen=True):
     release: _Release | None = None
     failure: _Failure | None = None
     schedule: _Schedule | None = None
+    argument: _Argument | None = None
 
 
 class FoundJob(Struct, frozen=True):
@@ -281,10 +289,11 @@ class JobChange(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     schedule: _Schedule | None = None
     dry_run: bool = False
     preview: str | None = None
+    argument: _Argument | None = None
 
     def filters(self) -> dict[str, str | int]:
         """Those that are set, by name, other than the queues and the states."""
-        names = "task", "release", "failure", "schedule", "since_ms", "until_ms"
+        names = "task", "release", "failure", "schedule", "argument", "since_ms", "until_ms"
         filters = {name: getattr(self, name) for name in names} | {"search": self.search.strip()}
         return {name: value for name, value in filters.items() if value not in {None, ""}}
 

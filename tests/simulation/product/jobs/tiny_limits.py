@@ -86,8 +86,10 @@ _LIMITS = {
     "broker.queues.tools.search_logs": {
         "_BLOCK_COUNT_MIN": [1],
         "_BLOCK_COUNT_MAX": [2],
+        "_UNFILTERED_COUNT": [0],
     },
-    "broker.queues.tools.search_records": {"_INDEX_PRECISION_COUNT": [1]},
+    "broker.queues.tools.prefilter": {"_SPAN_COUNT": [4], "_READS_MAX": [1]},
+    "broker.queues.tools.search_records": {"_INDEX_PRECISION_COUNT": [1], "_SKIPPED_COUNT": [2]},
     "broker.queues.serving.served": {"_LOCKS_PER_TURN": [1]},
     "broker.queues.storing.snapshots": {"_ITEMS_PER_ROW": [2], "_ERRORS_PER_ROW": [1], "_BLOCKS_PER_ROW": [1]},
     "broker.queues.state.state": {"JOB_ERRORS_KEPT_MAX": [1], "_TOKEN_RANGES_MAX": [2]},

@@ -165,6 +165,8 @@ class JobSearch:
         self, group: str, topics: list[str], wanted: JobSelection, cursor: str, count_max: int, with_reasons: bool
     ) -> FoundJobs:
         """Uses the call that earlier brokers know whenever it can."""
+        if wanted.needs_second_version:
+            return await self._selected_page_2(group, topics, wanted, cursor, count_max, with_reasons)
         page = self._filtered_page if wanted.is_plain else self._selected_page
         return await page(group, topics, wanted, cursor, count_max, with_reasons)
 
@@ -173,6 +175,12 @@ class JobSearch:
         self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int, with_reasons: bool
     ) -> FoundJobs:
         return await self._selected_page(group, topics, JobSelection.of(wanted), cursor, count_max, with_reasons)
+
+    @routed("queues.select_2")
+    async def _selected_page_2(
+        self, group: str, topics: list[str], wanted: JobSelection, cursor: str, count_max: int, with_reasons: bool
+    ) -> FoundJobs:
+        return await self._selected_page(group, topics, wanted, cursor, count_max, with_reasons)
 
     @routed("queues.select")
     async def _selected_page(

@@ -10,6 +10,8 @@ chosen_jobs.py      the jobs in some states, noted before any of them is changed
 search_logs.py      reads a queue's unfinished jobs backwards, for a search
 search_records.py   the same for the records of its jobs
 selection.py        the criteria of a search
+argument_filter.py  one of them: the exact value of an argument
+prefilter.py        rules out jobs by their bytes, so that a search decodes few
 failures.py         groups failed jobs by their causes, and sums up attempts for charts
 arguments.py        the arguments of a job as text
 """

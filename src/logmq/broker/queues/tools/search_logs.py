@@ -24,6 +24,7 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.tools.admin import lists_of
 from logmq.broker.queues.tools.arguments import arguments_of, shown, unshortened_arguments
+from logmq.broker.queues.tools.prefilter import Needle, Prefilter
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import OffsetOutOfRange
 from logmq.limits import KIB, READ_SIZE
@@ -38,6 +39,8 @@ from logmq.wire.jobs import JobId, JobState
 _BLOCK_COUNT_MIN = 16
 _BLOCK_COUNT_MAX = 256
 """Jobs in a block, which takes some 3 ms. Blocks begin small, and grow while they have less than `READ_SIZE` bytes."""
+_UNFILTERED_COUNT = 200
+"""A page uses the prefilter after so many jobs, since a search for something common ends sooner without it."""
 _LETTERS_AT_ONCE = 50
 _SIZE_PER_MESSAGE = KIB
 _PLAIN_OFFSETS_PER_JOB = 50
@@ -66,6 +69,9 @@ class SearchedLog(ABC):
         self._reached_ms = NEVER
         self._block_count = _BLOCK_COUNT_MIN
         self._block_size = 0
+        self._examined_count = 0
+        self._needle = Needle.of(wanted.words, wanted.argument)
+        self._prefilter: Prefilter | None = None
 
     @property
     def is_exhausted(self) -> bool:
@@ -91,7 +97,10 @@ class SearchedLog(ABC):
         count = self._block_count
         self._block_size = 0
         self.is_started = True
+        if self._needle is not None and self._examined_count >= _UNFILTERED_COUNT:
+            self._prefilter = self._prefilter or Prefilter(self.served.queue, self._needle)
         await self._search(count)
+        self._examined_count += count
         following = 2 * count if self._block_size < READ_SIZE else count // 2
         self._block_count = max(_BLOCK_COUNT_MIN, min(_BLOCK_COUNT_MAX, following))
         return count
@@ -176,11 +185,13 @@ class Unfinished(SearchedLog):
         messages: AsyncIterator[tuple[JobId, BatchRecord | None]]
         if unread is not None and (not known or known[0] < unread.end):
             start = unread.start
+            if self._prefilter is not None and not await self._prefilter.candidates(self.number, range(*unread)):
+                unread = Range(start, start + 1)  # for the time that the search has reached
             messages = ((JobId(self.number, one.offset), one) async for one in self._read(topic, self.number, unread))
         else:
             known = [offset for offset in known if unread is None or offset >= unread.end]
             start = known[-1] if known else self._start
-            known = list(filter(self._has_wanted_failure, known))
+            known = await self._prefiltered(list(filter(self._has_wanted_failure, known)))
             errors = await self._errors_of_dead(known) if self._wanted.words else {}
             messages = self._messages_of([JobId(self.number, offset) for offset in known])
         async for id, message in messages:
@@ -202,6 +213,21 @@ class Unfinished(SearchedLog):
         offsets += jobs.running if JobState.RUNNING in states else ()
         offsets += jobs.failed if JobState.DEAD in states else ()
         return nlargest(count, [offset for offset in offsets if self._start <= offset < self._end])
+
+    async def _prefiltered(self, offsets: list[int]) -> list[int]:
+        """Those of these jobs that may match, and the last, which tells the time that the search has reached."""
+        if self._prefilter is None or not offsets:
+            return offsets
+        kept = await self._prefilter.candidates(self.number, offsets) | {offsets[-1]}
+        if not self._prefilter.needle.is_argument:  # it may be in an error
+            state = self.served.queue.state
+            jobs = state.partitions[self.number]
+            kept.update(
+                [offset for offset in offsets if (self.number, offset) in state.errors or offset in jobs.failed]
+            )
+            for dead in jobs.dead.values():
+                kept.update(dead.get_many(offsets[::-1]).offsets)
+        return list(kept)
 
     def _has_wanted_failure(self, offset: int) -> bool:
         """A job that has failed since the search began has no known failure yet, and is left out."""

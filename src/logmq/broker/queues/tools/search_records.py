@@ -34,6 +34,8 @@ from logmq.wire.jobs import JobId, JobState
 _MOVE_DELAY_MS = 5_000
 _INDEX_PRECISION_COUNT = 1_000
 """Records of a time can follow the offset that is found for it by this much time, and by so many offsets."""
+_SKIPPED_COUNT = 1_500
+"""So many records are ruled out together."""
 
 
 class _Unmoved(NamedTuple):
@@ -60,6 +62,8 @@ class Ended(SearchedLog):
         self._replaced: set[bytes] = set()
         """The keys of the acknowledgements whose reports this page has seen, which saves looking each of them up."""
         self._expired_ms = served.results.expired_ms()
+        self._decoded_from = NEVER
+        """The records from this offset on could not be ruled out together."""
 
     @property
     def is_exhausted(self) -> bool:
@@ -104,7 +108,10 @@ class Ended(SearchedLog):
         self._end = min(NEVER if end is None else end, records.bounds(partition).high_watermark)
 
     async def _search(self, count: int) -> None:
-        await (self._search_unmoved(count) if self._unmoved else self._search_topic(count))
+        if self._unmoved:
+            await self._search_unmoved(count)
+        elif not await self._skip_records():
+            await self._search_topic(count)
 
     # -- unmoved records ---------------------------------------------------------------------------------------------
 
@@ -156,6 +163,28 @@ class Ended(SearchedLog):
 
     # -- the results topic -------------------------------------------------------------------------------------------
 
+    async def _skip_records(self) -> bool:
+        """Pass over the next records if none of them can match. Returns whether it has."""
+        if self._prefilter is None or self._topic is None or self._end > self._decoded_from:
+            return False
+        start = max(self._start, self._end - _SKIPPED_COUNT)
+        if (first := await self._prefilter.rule_out_records(self._topic, Range(start, self._end))) is None:
+            self._decoded_from = start
+            return False
+        self._end = first.base_offset
+        self._reached_ms = min(self._reached_ms, first.max_timestamp_ms)
+        return True
+
+    async def _prefiltered(self, ends: list[StoredEnd]) -> list[JobId]:
+        """The jobs that may match, of those with these records."""
+        if (prefilter := self._prefilter) is None:
+            return [end.id for end in ends]
+        kept = set() if prefilter.needle.is_argument else {end.id for end in ends if end.record and end.record.error}
+        for index in {end.id.partition for end in ends}:
+            offsets = [end.id.offset for end in ends if end.id.partition == index]
+            kept.update([JobId(index, offset) for offset in await prefilter.candidates(index, offsets)])
+        return list(kept)
+
     async def _search_topic(self, count: int) -> None:
         assert self._topic is not None
         start = max(self._start, self._end - count)
@@ -170,7 +199,7 @@ class Ended(SearchedLog):
                     last[end.id] = stored.offset, end
 
         found: list[tuple[Place, FoundJob]] = []
-        current = [id for id, (_, end) in last.items() if end.key not in self._replaced]
+        current = await self._prefiltered([end for _, end in last.values() if end.key not in self._replaced])
         async for id, message in self._messages_of(current):
             offset, end = last[id]
             if (job := self._match(end, message)) is not None and await self._is_last(end, message):

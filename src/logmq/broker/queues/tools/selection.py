@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import astuple
 
+from logmq.broker.queues.tools.argument_filter import ArgumentFilter
 from logmq.records.records import BatchRecord
 from logmq.wire.failure_causes import cause_of
 from logmq.wire.http.schedules import NAME_HEADER
@@ -21,6 +22,8 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     schedule: str | None = None
     failed_by_ms: int | None = None
     """Leaves out the jobs that have failed after this time."""
+    argument: str | None = None
+    """The text of an `ArgumentFilter`."""
 
     @classmethod
     def of(cls, wanted: JobFilter) -> JobSelection:
@@ -30,7 +33,13 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     @property
     def is_plain(self) -> bool:
         """Whether a `JobFilter` says the same."""
-        return (self.release, self.failures, self.schedule, self.failed_by_ms) == (None, None, None, None)
+        criteria = self.release, self.failures, self.schedule, self.failed_by_ms
+        return criteria == (None, None, None, None) and not self.needs_second_version
+
+    @property
+    def needs_second_version(self) -> bool:
+        """Whether it has criteria that a broker before 0.8.0 would ignore."""
+        return self.argument is not None
 
     @property
     def needs_failures(self) -> bool:
@@ -67,6 +76,8 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
 
     def has_message(self, message: BatchRecord | None) -> bool:
         """Whether it finds a job with this message."""
-        if self.schedule is None:
-            return True
-        return message is not None and (NAME_HEADER, self.schedule.encode()) in message.headers
+        if message is None:
+            return self.schedule is None and self.argument is None
+        if self.schedule is not None and (NAME_HEADER, self.schedule.encode()) not in message.headers:
+            return False
+        return self.argument is None or ArgumentFilter.parse(self.argument).matches(message)

@@ -187,6 +187,7 @@ def _selection(given: JobSearchQuery | TaskToRetry | TaskToCancel, states: list[
         release=given.release,
         failures=None if given.failure is None else frozenset(given.failure.split(",")),
         schedule=given.schedule,
+        argument=given.argument,
     )
 
 
@@ -217,9 +218,9 @@ async def _change(request: Request, body: TaskToRetry | TaskToCancel) -> Respons
 
 
 def _audited(body: TaskToRetry | TaskToCancel) -> str:
-    """The target of a change in the audit log. The words of a search are left out, since they may be personal data."""
+    """The target of a change in the audit log. Words and arguments are left out, since they may be personal data."""
     parts = [f"{check_group_name(body.group)}/{body.queue or '*'}"]
-    parts += ["search" if name == "search" else f"{name} {value}" for name, value in body.filters().items()]
+    parts += [name if name in {"search", "argument"} else f"{name} {value}" for name, value in body.filters().items()]
     parts.append(",".join(body.chosen_states()))
     return " ".join([*parts, "(dry run)"] if body.dry_run else parts)
 

@@ -1,0 +1,76 @@
+"""The exact filter on one argument of a job, such as `user_id=37`, `order.customer="ada"` or `0=37`.
+
+A call stores the names of its positional arguments. Those of Celery and of releases before 0.8.0 do not, and so are
+found only by their positions. In a message that is not a call, such as an event, the name is that of a field.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, NamedTuple
+
+from logmq.errors import InvalidJobRequest
+from logmq.records.records import BatchRecord
+from logmq.wire.celery_messages import call_in, with_plain_uuids
+from logmq.wire.masking import MASK, masked
+
+
+class ArgumentFilter(NamedTuple):
+    """The way to an argument or a part of it, and the value that it must have."""
+
+    path: list[str]
+    value: Any
+
+    @classmethod
+    def parse(cls, text: str) -> ArgumentFilter:
+        """From `NAME=VALUE`. A value that is not JSON is a string. Raises: InvalidJobRequest."""
+        name, equals, value = map(str.strip, text.partition("="))
+        if not name or not equals:
+            raise InvalidJobRequest("write the argument as its name or position and its value, such as user_id=37")
+        try:
+            return cls(name.split("."), json.loads(value, parse_constant=str))
+        except (ValueError, RecursionError):
+            return cls(name.split("."), value)
+
+    def matches(self, message: BatchRecord) -> bool:
+        """Whether a job has this argument. Neither a secret nor its mask ever matches."""
+        shown = masked(message)
+        if shown is not message and MASK in str(self.value):
+            return False
+        try:
+            found: Any = _arguments_of(shown)
+            for step in self.path:
+                found = found[int(step) if isinstance(found, list) else step]
+            return _are_equal(found, self.value)
+        except (ValueError, LookupError, TypeError, RecursionError):  # the message can be anything
+            return False
+
+
+def _arguments_of(message: BatchRecord) -> object:
+    """Each by its name and by its position."""
+    text = (message.value or b"").decode()
+    if call_in(message.headers) is not None:
+        args, kwargs, _ = json.loads(with_plain_uuids(text))
+        return {**_by_position(args), **kwargs}
+
+    value = json.loads(text)
+    if not isinstance(value, dict) or "task" not in value or value.keys().isdisjoint({"args", "kwargs"}):
+        return value
+    args = value.get("args", [])
+    named = dict(zip(value.get("names") or [], args, strict=False))
+    return {**_by_position(args), **value.get("kwargs", {}), **named}
+
+
+def _by_position(args: list[object]) -> dict[str, object]:
+    return {str(position): value for position, value in enumerate(args)}
+
+
+def _are_equal(one: Any, other: Any) -> bool:
+    """In JSON, unlike in Python, `true` is not 1."""
+    if one != other:
+        return False
+    if isinstance(one, list):
+        return all(map(_are_equal, one, other))
+    if isinstance(one, dict):
+        return all(_are_equal(value, other[key]) for key, value in one.items())
+    return isinstance(one, bool) == isinstance(other, bool)

@@ -1,0 +1,74 @@
+"""Jobs are listed, retried and cancelled by the exact value of an argument."""
+
+from __future__ import annotations
+
+import json
+import sys
+from uuid import UUID
+
+import pytest
+from celery import Celery
+from pydantic import SecretStr
+from tests.integration.broker import run
+
+import logmq
+
+
+@pytest.fixture
+def mq(logmq_own_broker):
+    with logmq.Client(logmq_own_broker.address) as client:
+        yield client
+
+
+def found(mq, name, value, **options) -> list[str]:
+    return sorted(job.arguments for job in mq.search_jobs(argument=(name, value), **options))
+
+
+def test_only_equal_values_match_however_they_were_passed(mq):
+    export = mq.task(name="export")(lambda user, pages=0: None)
+    for args in [(37,), (370,), ("37",), (1, 37), (True,), ({"id": 37},)]:
+        export.enqueue(*args)
+    export.enqueue(user=37)
+
+    for _ in ("ready", "done"):
+        assert found(mq, "user", 37) == ["37", "user=37"]
+        assert found(mq, "user", "37") == ['"37"']
+        assert found(mq, "user", 1) == found(mq, 1, 37) == ["1, 37"]
+        assert found(mq, "user.id", 37) == ['{"id":37}']
+        mq.work(timeout=0, raise_errors=True)
+    with pytest.raises(TypeError, match="argument must be a name"):
+        mq.cancel_jobs("export", argument={"user": 37})
+
+
+def test_changes_touch_only_the_matches(mq, logmq_own_broker):
+    export = mq.task(name="export", max_attempts=1)(lambda user: 1 / 0)
+    jobs = [export.enqueue(user) for user in (37, 137, 3)]
+    assert mq.cancel_jobs(argument=("user", 3)) == 1
+    mq.work(timeout=0)
+    assert mq.retry_jobs(argument=("user", 37)) == 1
+    assert [job.status().state for job in jobs] == ["ready", "failed", "cancelled"]
+
+    command = [sys.executable, "-m", "logmq", "task", "jobs", "--server", logmq_own_broker.address, "--format=json"]
+    assert [job["uuid"] for job in json.loads(run([*command, "--argument=user=37"])[1])] == [jobs[0].uuid]
+    assert "such as user_id=37" in run([*command, "--argument=37"])[1]
+
+
+def test_a_secret_never_matches(mq):
+    @mq.task
+    def connect(user: str, token: SecretStr) -> None: ...
+
+    connect.enqueue("ada", SecretStr("hunter2"))
+    assert found(mq, "user", "ada") == ['"ada", "**********"']
+    for value in ("hunter2", "**********", SecretStr("hunter2")):
+        assert found(mq, "token", value) == found(mq, 1, value) == []
+
+
+def test_celery_and_events(mq, logmq_own_broker):
+    with Celery(broker=f"logmq://{logmq_own_broker.address}", set_as_current=False) as app:
+        app.send_task("export", [37], {"file": UUID(int=5)})
+        app.send_task("export", [37], argsrepr="<hidden>")
+    assert len(found(mq, 0, 37, group="celery")) == len(found(mq, "file", UUID(int=5), group="celery")) == 1
+
+    mq.topic("orders", dict).send_many([{"user": 37}, {"user": 137}])
+    mq.queue("billing", "orders").create()
+    assert found(mq, "user", 37, group="billing") == ['{"user":37}']

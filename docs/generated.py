@@ -17,7 +17,7 @@ from logmq.cli.app import logmq as top_command
 from logmq.config import SETTINGS
 from logmq.protocols.http.description.manual import Node, calls_about, meaning_of, type_markup
 from logmq.protocols.http.description.openapi import openapi_of
-from logmq.protocols.http.metrics.families import FAMILIES, TASK_FAMILIES
+from logmq.protocols.http.metrics.families import ALL_FAMILIES
 from logmq.protocols.http.routes import API_ROUTES
 
 _MARK = re.compile(r"^<!-- generated: (\w+) -->$", re.MULTILINE)
@@ -58,8 +58,7 @@ def _settings() -> Iterator[str]:
 
 
 def _metrics() -> Iterator[str]:
-    families = {**FAMILIES, **TASK_FAMILIES}
-    rows = [(f"`{name}`", one.kind, ", ".join(one.labels), one.help) for name, one in families.items()]
+    rows = [(f"`{name}`", one.kind, ", ".join(one.labels), one.help) for name, one in ALL_FAMILIES.items()]
     yield "## All metrics"
     yield _table(("name", "kind", "labels", "meaning"), rows)
 

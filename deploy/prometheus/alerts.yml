@@ -151,6 +151,36 @@ groups:
           summary: "A job of {{ $labels.consumergroup }} in {{ $labels.topic }} has been ready for {{ $value | humanizeDuration }}"
           description: Its workers have stopped or cannot keep up. Start more, or delete the group if it is no longer used.
 
+      - alert: LogMQNoWorker
+        # Raise this time and the next if your workers take longer to restart, or run only now and then.
+        expr: logmq_queue_unattended_seconds > 30
+        labels: {severity: critical}
+        annotations:
+          summary: "Jobs of {{ $labels.consumergroup }} in {{ $labels.topic }} have had no worker for {{ $value | humanizeDuration }}"
+          description: Start a worker. If the queue is no longer used, cancel its jobs or delete it.
+
+      - alert: LogMQOutboxWithoutRelay
+        expr: logmq_outbox_unattended_seconds > 30
+        labels: {severity: critical}
+        annotations:
+          summary: "The outbox {{ $labels.outbox }} of {{ $labels.consumergroup }} has had no relay for {{ $value | humanizeDuration }}"
+          description: New jobs stay in the database, because no worker runs or none can use the table. `logmq task workers` says which.
+
+      - alert: LogMQOutboxBehind
+        expr: logmq_outbox_backlog_rows > 0 and logmq_outbox_oldest_age_seconds > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} rows wait in the outbox {{ $labels.outbox }} of {{ $labels.consumergroup }}"
+          description: Its relays do not keep up. Look at the log of the workers, and for locks on the table.
+
+      - alert: LogMQOutboxRowsRefused
+        expr: logmq_outbox_refused_rows > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The broker refuses {{ $value }} rows of the outbox {{ $labels.outbox }} of {{ $labels.consumergroup }}"
+          description: The console and `logmq task workers` show the reasons. Remove the cause, or cancel the rows.
+
       - alert: LogMQQueuePaused
         expr: logmq_queue_paused == 1
         for: 1h

@@ -1097,3 +1097,25 @@ SCHEDULE_RETRY_S = 1.0
 
 SCHEDULE_CLOCK_CHECK_S = 5.0
 """The longest sleep before the next tick. Timers do not notice when the date is set forward or the machine resumes."""
+
+# -- outboxes ----------------------------------------------------------------------------------------------------------
+
+OUTBOXES_MAX = 1000
+OUTBOXES_PER_GROUP_MAX = 100
+"""Outboxes for which a broker or a cluster expects a relay. A further one is relayed, but not shown."""
+
+OUTBOX_ROWS_COUNTED_MAX = 100_000
+"""A relay counts no further, so that a long backlog does not slow it down."""
+
+OUTBOX_ROWS_LISTED_MAX = 100
+OUTBOX_REASON_LENGTH_MAX = 300
+"""The refused rows in a relay's report, and the characters of each reason. The broker keeps them in memory."""
+
+OUTBOX_REPORT_INTERVAL_S = 5.0
+"""How often a relay reports. Each time it counts the rows of its table."""
+
+OUTBOX_CANCEL_TIME_MAX_S = 3 * OUTBOX_REPORT_INTERVAL_S
+"""How long a cancellation waits for a relay to delete the rows."""
+
+UNATTENDED_TIME_MAX_MS = 30_000
+"""How long an outbox may have no relay, or a ready job no worker, before the tools say so. It allows for a restart."""

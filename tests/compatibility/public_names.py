@@ -18,7 +18,7 @@ from tests.needs import ROOT
 import logmq
 from logmq.config import SETTINGS
 from logmq.protocols.http.description.openapi import openapi_of
-from logmq.protocols.http.metrics.families import FAMILIES, TASK_FAMILIES
+from logmq.protocols.http.metrics.families import ALL_FAMILIES
 from logmq.protocols.http.routes import API_ROUTES
 
 FILE = Path("tests", "compatibility", "public_names.txt")
@@ -45,7 +45,7 @@ def _names() -> Iterator[tuple[str, Iterable[str]]]:
         for method, call in calls.items():
             yield f"{method.upper()} {path}", [one["name"] for one in call["parameters"] if one["in"] != "path"]
 
-    for name, family in {**FAMILIES, **TASK_FAMILIES}.items():
+    for name, family in ALL_FAMILIES.items():
         yield name, family.labels
     yield "settings", SETTINGS
 

@@ -96,7 +96,7 @@ def test_a_task_that_fails_is_noticed(mq, fired_by):
 
 def test_jobs_without_a_worker_are_noticed(mq, fired_by):
     mq.task(name="noop")(lambda: None).enqueue()
-    assert fired_by(lambda _: None) == {"LogMQJobsWait"}
+    assert fired_by(lambda _: None) == {"LogMQJobsWait", "LogMQNoWorker"}
 
 
 def test_snoozes_duplicates_delays_parents_and_cancellations_are_healthy(mq, fired_by):

@@ -64,6 +64,8 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Exposition]:
         assert producer.flush(60) == 0
         with closing(HTTPConnection("127.0.0.1", broker.port, timeout=30)) as client:
             until(lambda: has_counted_a_task(client))
+            client.request("PUT", "/groups/tasks/outboxes/default", b"{}", {"Content-Type": "application/json"})
+            client.getresponse().read()
             for _ in range(2):
                 client.request("GET", "/metrics")
                 text = client.getresponse().read().decode()

@@ -13,7 +13,7 @@ from logmq.cli.app import COMMANDS
 from logmq.config import SETTINGS
 from logmq.protocols.http.description.manual import manual_of
 from logmq.protocols.http.description.openapi import openapi_of
-from logmq.protocols.http.metrics.families import FAMILIES, TASK_FAMILIES
+from logmq.protocols.http.metrics.families import ALL_FAMILIES
 from logmq.protocols.http.routes import API_ROUTES
 
 MANUAL = [page for page in ROOT.glob("docs/*/*.md") if page.parent.name != "adr"]
@@ -65,9 +65,8 @@ def test_every_setting_is_listed_with_its_default_and_meaning():
 
 def test_every_metric_is_listed_with_its_kind_labels_and_meaning():
     rows = re.findall(r"^\| `((?:logmq|kafka)_\w+)` \| (\w+) \| (.*) \| (.+) \|$", built("metrics.md"), re.MULTILINE)
-    families = {**FAMILIES, **TASK_FAMILIES}
-    assert rows == [(name, one.kind, ", ".join(one.labels), one.help) for name, one in families.items()]
-    assert all(name.endswith("_total") == (one.kind == "counter") for name, one in families.items())
+    assert rows == [(name, one.kind, ", ".join(one.labels), one.help) for name, one in ALL_FAMILIES.items()]
+    assert all(name.endswith("_total") == (one.kind == "counter") for name, one in ALL_FAMILIES.items())
 
 
 def test_every_exported_name_is_listed_and_its_methods_have_docstrings():

@@ -3,6 +3,7 @@
 broker.py          `BrokerCore`, which protocols call; it wires the parts together
 migration/         moves all data to another store
 queues/            work queues
+outboxes.py        what the relays of outboxes report
 registry/          the schema registry
 streams/           durable streams
 transactions/      transactions and atomic writes

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from logmq.broker.consuming.key_index import KeyIndexes
     from logmq.broker.consuming.key_watcher import KeyWatcher
     from logmq.broker.moved_keys.surveys import Surveys
+    from logmq.broker.outboxes import Outboxes
     from logmq.broker.producing.conditional import ConditionalAppends
     from logmq.broker.producing.fences import Fences
     from logmq.broker.producing.placement import KeyPlacement
@@ -84,6 +85,7 @@ class BrokerCore(TopicLogs):
         self.serving_clock = ServingClock(clock, store, linger_s=0 if self.alone else config.cluster_linger_ms / 1000)
         """By this clock, locks and the sessions of groups expire. Whoever serves clients starts it."""
         self.started_ms = clock.now_ms()
+        self._started_s = self.serving_clock.monotonic()
         self.metrics = Metrics(store.metrics, tls_metrics)
         """Counters since the start; protocols count their requests here."""
         self.health = Health(store, cluster.membership)
@@ -132,6 +134,7 @@ class BrokerCore(TopicLogs):
             for feature in (self.group_admin, self.transactions, running_writes, self.queues, self.registry):
                 router.serve(feature)
             router.serve(self.conditional_appends)
+            router.serve(self.outboxes)
 
     @classmethod
     async def start(
@@ -267,6 +270,13 @@ class BrokerCore(TopicLogs):
             drop_topic=self._drop_with_offsets,
         )
         return Queues(services, self._own_store)
+
+    @cached_property
+    def outboxes(self) -> Outboxes:
+        """The outboxes of applications. A single broker loads them with the first request about them."""
+        from logmq.broker.outboxes import Outboxes  # noqa: PLC0415
+
+        return Outboxes(self._meta, self._own_store, self.groups.coordinators, self.serving_clock, self._started_s)
 
     @cached_property
     def streams(self) -> Streams:

@@ -545,7 +545,7 @@ class LogStore(LedRecords, Inspectable, Protocol):
         ...
 
 
-ENTRY_KINDS = ("acl", "codec", "group", "queue", "quota", "registry", "secret", "token", "user")
+ENTRY_KINDS = ("acl", "codec", "group", "outbox", "queue", "quota", "registry", "secret", "token", "user")
 """The kinds of entries in `Meta` that are copied with a store as they are. The only other one is in epochs.py."""
 
 

@@ -546,6 +546,8 @@ class QueueReport(QueueCounts, frozen=True, array_like=True):
     tasks: dict[str, TaskCounters] = {}  # noqa: RUF012 - msgspec copies it
     waiting: int = 0
     """How many of the delayed jobs have yet to pass the gate."""
+    unattended_ms: int = 0
+    """For how long it has had both a ready job and no worker."""
 
 
 class QueueHistory(Struct, frozen=True, array_like=True):

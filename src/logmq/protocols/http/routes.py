@@ -19,6 +19,7 @@ from logmq.protocols.http.handlers import (
     groups,
     keys,
     logins,
+    outboxes,
     queues,
     quotas,
     records,
@@ -43,6 +44,7 @@ from logmq.protocols.rights import needs
 from logmq.wire.http import access as access_calls
 from logmq.wire.http import broker as broker_calls
 from logmq.wire.http import groups as group_calls
+from logmq.wire.http import outboxes as outbox_calls
 from logmq.wire.http import producing as produce_calls
 from logmq.wire.http import queues as queue_calls
 from logmq.wire.http import records as record_calls
@@ -205,6 +207,14 @@ API_ROUTES: Sequence[ApiRoute] = (
     ApiRoute(task_calls.CANCEL_TASK, tasks.cancel_task, "Cancel the jobs that match", "Tasks",
         rights=needs(remark="read group; changes only the queues with read topic"), action="jobs.cancel",
         problems=(403, 404)),
+    ApiRoute(outbox_calls.LIST_OUTBOXES, outboxes.list_outboxes, "List outboxes with their backlogs", "Tasks",
+        rights=needs(remark="lists only those with describe group, and refused rows with read topic"), problems=(403,)),
+    ApiRoute(outbox_calls.REPORT_OUTBOX, outboxes.report_outbox, "Report the state of an outbox", "Tasks",
+        rights=needs("read group"), problems=(507,)),
+    ApiRoute(outbox_calls.CANCEL_ROWS, outboxes.cancel_rows, "Cancel refused rows of an outbox", "Tasks",
+        rights=needs("read group", remark="read topic"), action="outbox.cancel", problems=(404,)),
+    ApiRoute(outbox_calls.FORGET_OUTBOX, outboxes.forget_outbox, "Forget an outbox that is no longer used", "Tasks",
+        rights=needs("delete group"), action="outbox.forget", status=204),
     ApiRoute(schedule_calls.LIST_SCHEDULES, schedules.list_schedules, "List schedules", "Schedules",
         rights=needs(remark="lists only those with describe topic")),
     ApiRoute(schedule_calls.SET_SCHEDULE, schedules.set_schedule, "Create or replace a schedule", "Schedules",

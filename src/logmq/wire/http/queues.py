@@ -40,6 +40,7 @@ class QueueLine(QueueCounts, frozen=True):
     rate_limit: float | None
     put_off: int
     waiting: int
+    unattended_ms: Annotated[int, Meta(description="for how long it has had ready jobs and no worker; 0 if paused")]
 
 
 class QueuePage(Struct, frozen=True):

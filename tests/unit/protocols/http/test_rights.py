@@ -73,6 +73,10 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
         f"POST {path}": (path, {"json": {"task": "t", "queue": "a"}}, ["read group:tasks", "read topic:tasks.queue.a"])
         for path in ("/jobs/retry", "/jobs/cancel")
     },
+    "GET /outboxes": ("/outboxes?group=shop", {}, ["describe group:shop"]),
+    "PUT /groups/{group}/outboxes/{outbox}": ("/groups/shop/outboxes/a", {"json": {}}, ["read group:shop"]),
+    "POST /groups/{group}/outboxes/{outbox}/cancel": ("/groups/shop/outboxes/a/cancel", {}, ["read group:shop"]),
+    "DELETE /groups/{group}/outboxes/{outbox}": ("/groups/shop/outboxes/a", {}, ["delete group:shop"]),
     "GET /backup": ("/backup", {}, ["describe cluster"]),
     "POST /backup/copies": ("/backup/copies", {}, ["alter cluster"]),
     "POST /topics/{topic}/conversion": ("/topics/orders/conversion", {}, ["alter topic:orders"]),

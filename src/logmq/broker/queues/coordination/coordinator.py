@@ -413,6 +413,7 @@ class QueueCoordinator:
                 served.queue.forget_old_endings()
                 served.queue.wake_job_waiters()
                 served.history.sample(served.queue.counters, self._context.clock.now_ms())
+                served.attendance.sample()
                 served.intake.tidy()
                 served.uuids.tidy()
                 served.unknown_tasks.tidy()

@@ -2,5 +2,6 @@
 
 served.py          puts the parts together; from ready jobs to a worker's response
 unknown_tasks.py   the jobs whose tasks the workers lack
+attendance.py      for how long it has had no worker
 history.py         done and failed attempts over time
 """

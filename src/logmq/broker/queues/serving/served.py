@@ -21,6 +21,7 @@ from logmq.broker.queues.messages.reading import Selection
 from logmq.broker.queues.messages.split import reason_for
 from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.records.uuids import Uuids
+from logmq.broker.queues.serving.attendance import Attendance
 from logmq.broker.queues.serving.history import History
 from logmq.broker.queues.serving.unknown_tasks import UnknownTasks
 from logmq.broker.queues.state.values import Lock, Range
@@ -85,6 +86,7 @@ class ServedQueue:
         self._keys = KeyReader(queue, self.intake, self.dead_letters.keys)
         self.results = Results(queue, self.dead_letters)
         self.uuids = Uuids(queue, self.results, self.dead_letters)
+        self.attendance = Attendance(queue)
         self.unknown_tasks = UnknownTasks(queue)
         self.stored_starts = StoredStarts(queue)
         self.history = History(queue.context.clock.now_ms())

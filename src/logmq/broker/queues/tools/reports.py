@@ -55,6 +55,7 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
         paused=queue.state.is_paused,
         rate_limit=queue.settings.rate_max,
         priorities=_ready_by_priority(served, partitions),
+        unattended_ms=served.attendance.unattended_ms(oldest_ms),
         put_off=served.unknown_tasks.put_off_count(),
         tasks=served.results.counts.report(),
         waiting=sum([jobs.gated.count for jobs in partitions]) - sum([one.count for one in early]),

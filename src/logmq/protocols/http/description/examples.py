@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from logmq.protocols.http.requests.bodies import JSON
+from logmq.wire.http.outboxes import NAME_PATTERN
 
 _V2_JSON = "application/vnd.kafka.json.v2+json"
 
@@ -34,6 +35,7 @@ PARTS_OF_PATHS: Mapping[str, PathParameter] = {
         r"^([0-9]{1,9}-[0-9]{1,18}(-[0-9a-f]{1,15})?|[0-9a-fA-F-]{32,36})$",
     ),
     "schedule": PathParameter("the name of the schedule", "nightly", r"^[A-Za-z0-9._:-]{1,249}$"),
+    "outbox": PathParameter("the name of the outbox", "default", f"^{NAME_PATTERN}$"),
     "user": PathParameter("the name of the user", "alice"),
     "name": PathParameter("the name of the token", "nightly"),
     "cluster": PathParameter("the id of the cluster, as GET /broker has it", "6AWX2vyIRmuaURR5-xQCNA"),
@@ -87,7 +89,7 @@ _QUEUE = "/groups/{group}/queues/{topic}"
 _QUEUE_LINE = {
     "group": "billing", "topic": "orders", "ready": 1, "delayed": 0, "running": 1, "dead": 0,
     "oldest_ready_ms": 1767225600000, "next_due_ms": None, "dead_letter_topic": "dlq.orders.billing", "worker_count": 1,
-    "problems": [], "paused": False, "rate_limit": None, "put_off": 0, "waiting": 0,
+    "problems": [], "paused": False, "rate_limit": None, "put_off": 0, "waiting": 0, "unattended_ms": 0,
 }  # fmt: skip
 _JOB = {
     "id": "0-0", "state": "dead", "attempts": 10, "time_ms": 1767225600000, "error": "card declined", "worker": None,
@@ -108,6 +110,10 @@ _TASK = {
     "expired": 0, "duplicates": 0, "acknowledged": 0, "per_minute": 42.5, "failures_per_minute": 0.2,
     "running": {"mean_ms": 380.0, "p95_ms": 820.0},
     "waiting": {"mean_ms": 21.0, "p95_ms": 46.0},
+}  # fmt: skip
+_OUTBOX = {
+    "group": "billing", "name": "default", "backlog": 2, "oldest_age_ms": 40, "unattended_ms": 1200,
+    "lacks_relay": False, "error": None, "refused": 0, "refused_rows": [],
 }  # fmt: skip
 _RECEIPT = "0-0-5f3a9c01d2"
 _TAKEN = {"id": "0-0", "receipt": _RECEIPT, "attempt": 1, "attempts_max": 10, "lock_ms": 30000, "record": _RECORD}
@@ -237,6 +243,11 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
     ("POST", f"{_QUEUE}/jobs/retry"): Example(body={"states": ["dead"]}, answer={"count": 1}),
     ("POST", f"{_QUEUE}/jobs/cancel"): Example(body={"ids": ["0-1"]}, answer={"count": 1}),
     ("GET", "/tasks"): Example(answer={"tasks": [_TASK]}),
+    ("GET", "/outboxes"): Example(answer={"outboxes": [_OUTBOX]}),
+    ("PUT", "/groups/{group}/outboxes/{outbox}"): Example(
+        body={"backlog": 2, "oldest_age_ms": 40}, answer={"cancel": [], "adopt": []}
+    ),
+    ("POST", "/groups/{group}/outboxes/{outbox}/cancel"): Example(body={"ids": []}, answer={"count": 0}),
     ("GET", "/workers"): Example(
         answer={
             "workers": [

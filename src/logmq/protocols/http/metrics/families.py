@@ -14,6 +14,7 @@ from typing import Literal
 
 _PARTITION = ("topic", "partition")
 _QUEUE = ("consumergroup", "topic")
+_OUTBOX = ("consumergroup", "outbox")
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,6 +201,7 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_queue_attempt_seconds": Family("histogram", "Time from taking a job to the end of that attempt", _QUEUE),
     "logmq_queue_waiting_jobs": Family("gauge", "Delayed jobs that wait for their parents or their key", _QUEUE),
     "logmq_queue_put_off_jobs": Family("gauge", "Jobs that wait for a worker with other code", _QUEUE),
+    "logmq_queue_unattended_seconds": Family("gauge", "How long the queue has had ready jobs and no worker", _QUEUE),
     # Schedules
     "logmq_schedules": Family("gauge", "Schedules of a topic", ("topic",)),
     "logmq_schedule_problems": Family("gauge", "Schedules that report a problem, and send no ticks", ("topic",)),
@@ -250,3 +252,13 @@ TASK_FAMILIES: Mapping[str, Family] = {
     ),
 }
 """These are served only by a broker that has counted a task."""
+
+OUTBOX_FAMILIES: Mapping[str, Family] = {
+    "logmq_outbox_backlog_rows": Family("gauge", "Rows that wait to be relayed; absent without a relay", _OUTBOX),
+    "logmq_outbox_oldest_age_seconds": Family("gauge", "Age of the first waiting row; absent without a relay", _OUTBOX),
+    "logmq_outbox_refused_rows": Family("gauge", "Rows that the broker has refused, which are tried again", _OUTBOX),
+    "logmq_outbox_unattended_seconds": Family("gauge", "Time since a working relay has last reported", _OUTBOX),
+}
+"""These are served only by a broker that knows an outbox."""
+
+ALL_FAMILIES: Mapping[str, Family] = {**FAMILIES, **TASK_FAMILIES, **OUTBOX_FAMILIES}

@@ -18,6 +18,7 @@ _SLICE_COUNT = 50
 _JOBS = "logmq_queue_jobs"
 _AGE = "logmq_queue_oldest_ready_age_seconds"
 _WORKERS = "logmq_queue_workers"
+_UNATTENDED = "logmq_queue_unattended_seconds"
 _PROBLEMS = "logmq_queue_problems"
 _PAUSED = "logmq_queue_paused"
 _RATE_LIMIT = "logmq_queue_rate_limit"
@@ -44,7 +45,7 @@ _COUNTERS = {
 
 async def queue_series(context: HttpContext, *, open_metrics: bool) -> str:
     """The metrics of the queues that this broker coordinates."""
-    gauges = _JOBS, _AGE, _WORKERS, _PROBLEMS, _PAUSED, _RATE_LIMIT, _BY_PRIORITY, _PUT_OFF, _WAITING
+    gauges = _JOBS, _AGE, _WORKERS, _UNATTENDED, _PROBLEMS, _PAUSED, _RATE_LIMIT, _BY_PRIORITY, _PUT_OFF, _WAITING
     reports = await context.broker.queues.reports_here() if len(context.broker.queue_registry) else []
     of_tasks = TASK_FAMILIES if any(report.tasks for report in reports) else ()
     lines = Lines(*gauges, *_COUNTERS, _DURATIONS, *of_tasks, open_metrics=open_metrics)
@@ -65,6 +66,7 @@ def _add_queue(lines: Lines, labels: str, report: QueueReport, now_ms: int) -> N
     values = {
         _AGE: 0 if report.oldest_ready_ms is None else max(0, now_ms - report.oldest_ready_ms) / 1000,
         _WORKERS: len(report.workers),
+        _UNATTENDED: report.unattended_ms / 1000,
         _PROBLEMS: len(report.problems),
         _PUT_OFF: report.put_off,
         _WAITING: report.waiting,

@@ -8,6 +8,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from logmq.protocols.http.context import HttpContext
+from logmq.protocols.http.metrics.outbox_series import outbox_series
 from logmq.protocols.http.metrics.queue_series import queue_series
 from logmq.protocols.http.metrics.registry_series import registry_series
 from logmq.protocols.http.metrics.schedule_series import schedule_series
@@ -47,7 +48,8 @@ async def scrape(context: HttpContext, access: Access, address: str, accept: str
     await asyncio.sleep(0)
     queues = await queue_series(context, open_metrics=open_metrics)
     schedules = await schedule_series(context.broker, open_metrics=open_metrics)
-    series = (partitions, groups, queues, schedules, registry_series(context.broker))
+    outboxes = await outbox_series(context.broker)
+    series = (partitions, groups, queues, outboxes, schedules, registry_series(context.broker))
     body = b"".join([process, few.removesuffix(_EOF), *map(str.encode, series)])
     if not open_metrics:
         return Scrape("text/plain; version=0.0.4; charset=utf-8", body)

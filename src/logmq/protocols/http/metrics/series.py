@@ -18,7 +18,7 @@ from logmq.broker.reporting.snapshots import Snapshot, Snapshots, take_snapshots
 from logmq.errors import LogMQError, NotLeader
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.protocols.http.context import HttpContext
-from logmq.protocols.http.metrics.families import FAMILIES, TASK_FAMILIES
+from logmq.protocols.http.metrics.families import ALL_FAMILIES
 from logmq.protocols.http.records.offsets import offset_unit
 from logmq.protocols.http.records.open_transactions import visible_transactions
 from logmq.runtime.turns import Turns
@@ -56,7 +56,7 @@ class Lines:
 
 
 def _head(name: str, open_metrics: bool) -> str:
-    family = FAMILIES.get(name) or TASK_FAMILIES[name]
+    family = ALL_FAMILIES[name]
     shown = name.removesuffix("_total") if open_metrics else name
     return f"# HELP {shown} {family.help}\n# TYPE {shown} {family.kind}\n"
 

@@ -1,0 +1,224 @@
+"""The outboxes of applications, as their relays report them. Decision 47 has the reasons.
+
+    Meta, kind `outbox`    key `shop default`    an empty value
+
+Only the fact that an outbox exists is stored, so that a missing relay is noticed after a restart too. Reports stay in
+the memory of the coordinator of the application's group, since each is replaced within seconds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from contextlib import suppress
+from math import inf
+from typing import Any
+
+from logmq.broker.groups.offsets import check_group_name
+from logmq.broker.tables.coordinators import Coordinators
+from logmq.broker.tables.routing import routed
+from logmq.errors import InvalidJobRequest, LogMQError, RequestError
+from logmq.limits import OUTBOX_CANCEL_TIME_MAX_S, OUTBOXES_MAX, OUTBOXES_PER_GROUP_MAX, UNATTENDED_TIME_MAX_MS
+from logmq.model import TopicPartition
+from logmq.runtime.clock import Clock, monotonic
+from logmq.storage.engine import LogStore, Meta
+from logmq.wire.http.outboxes import NAME_PATTERN, OutboxLine, RefusedRow, RelayOrders, RelayReport
+
+KIND = "outbox"
+
+_REFRESH_TIME_MAX_S = 1.0
+_CANCEL_POLL_S = 0.1
+_CANCEL_LEASE_S = 2.0
+"""Relays are told to delete a row for this long after a client has last asked for it."""
+
+
+class _Outbox:
+    """What the relays of one outbox have said."""
+
+    def __init__(self, attended_s: float) -> None:
+        self._attended_s = attended_s
+        self._report: RelayReport | None = None
+        self._error: str | None = None
+        self._failed_s = -inf
+        self._refused: dict[str, RefusedRow] = {}
+        self._wanted_s: dict[str, float] = {}
+        """By id, when a client has last asked to cancel a row."""
+        self._cancelled: set[str] = set()
+        """Those of these rows that a relay has deleted."""
+
+    def note(self, report: RelayReport, now_s: float) -> list[RefusedRow]:
+        """Take in a report, and return the rows that its relay should delete."""
+        if report.error is not None:
+            self._error = report.error
+            self._failed_s = now_s
+            return []
+
+        self._report = report
+        self._attended_s = now_s
+        # Only the relay that has tried a row knows the reason.
+        self._refused = {row.id: row if row.reason else self._refused.get(row.id, row) for row in report.refused_rows}
+
+        self._wanted_s = {id: time_s for id, time_s in self._wanted_s.items() if now_s - time_s < _CANCEL_LEASE_S}
+        self._cancelled = self._wanted_s.keys() & {*self._cancelled, *report.cancelled}
+        return [row for row in self._refused.values() if row.id in self._wanted_s]
+
+    def cancel(self, ids: list[str], now_s: float) -> list[str]:
+        """Ask for the deletion of rows, and return those that a relay has deleted by now."""
+        self._wanted_s.update(dict.fromkeys(ids, now_s))
+        return [id for id in ids if id in self._cancelled]
+
+    def line(self, group: str, name: str, now_s: float) -> OutboxLine:
+        unattended_ms = max(0, round((now_s - self._attended_s) * 1000))
+        lacks_relay = unattended_ms > UNATTENDED_TIME_MAX_MS
+        is_failing = lacks_relay and (now_s - self._failed_s) * 1000 <= UNATTENDED_TIME_MAX_MS
+        current = None if lacks_relay else self._report
+        return OutboxLine(
+            group=group,
+            name=name,
+            backlog=None if current is None else current.backlog,
+            oldest_age_ms=None if current is None else current.oldest_age_ms,
+            unattended_ms=unattended_ms,
+            lacks_relay=lacks_relay,
+            error=self._error if is_failing else None,
+            refused=0 if self._report is None else self._report.refused,
+            refused_rows=list(self._refused.values()),
+        )
+
+
+class Outboxes:
+    """The outboxes of all brokers. Not thread-safe. Callers check the client's rights.
+
+    The methods that take a group also raise NotCoordinator, CoordinatorLoading and Unavailable.
+    """
+
+    def __init__(
+        self, meta: Meta, store: LogStore, coordinators: Coordinators[Any], clock: Clock, started_s: float
+    ) -> None:
+        """`coordinators` are those of groups, and `started_s` is the time of the broker's start by `clock`."""
+        self.coordinators = coordinators
+        self._meta = meta
+        self._clock = clock
+        self._started_s = started_s
+        self._led_since_s: dict[TopicPartition, float] = {}
+        self._names: dict[str, list[str]] = {}
+        """By group, those that Meta had when it was last read."""
+        self._reported: dict[tuple[str, str], _Outbox] = {}
+        self._changing = asyncio.Lock()
+        store.on_led(self._leadership_changed)
+
+    @routed("outboxes.report")
+    async def report(self, group: str, name: str, report: RelayReport) -> RelayOrders:
+        """Take in a relay's report. Raises: InvalidGroupName, InvalidJobRequest, DiskFull."""
+        self.coordinators.of(group)
+        if (group, name) not in self._reported or name not in self._names.get(group, ()):
+            await self._register(group, name)
+        elif report.foreign:
+            await self._refresh()
+
+        outbox = self._reported[group, name] = self._outbox(group, name)
+        cancelled = outbox.note(report, self._clock.monotonic())
+        return RelayOrders(cancelled, [rows for rows in report.foreign if name not in self._names.get(rows.group, ())])
+
+    async def groups(self) -> list[str]:
+        """The groups that have outboxes, in order."""
+        await self._refresh()
+        return sorted(self._names)
+
+    async def of_group(self, group: str) -> list[OutboxLine]:
+        """The outboxes of a group, by name."""
+        try:
+            return await self._of_group(group)
+        except RequestError:  # a coordinator of an earlier release takes no reports
+            return []
+
+    @routed("outboxes.of_group")
+    async def _of_group(self, group: str) -> list[OutboxLine]:
+        self.coordinators.of(group)
+        if group not in self._names:
+            await self._refresh()
+        return self._lines(group)
+
+    async def here(self) -> list[OutboxLine]:
+        """The outboxes of the groups that this broker coordinates."""
+        groups = await self.groups()
+        indexes = self.coordinators.all()
+        own = [group for group in groups if self.coordinators.partition_of(group).index in indexes]
+        return [line for group in own for line in self._lines(group)]
+
+    async def cancel(self, group: str, name: str, ids: set[str]) -> int:
+        """Have a relay delete refused rows, and return how many it has deleted. Raises: InvalidJobRequest: none."""
+        deadline_s = monotonic() + OUTBOX_CANCEL_TIME_MAX_S
+        left = set(ids)
+        while left and monotonic() < deadline_s:
+            left.difference_update(await self._cancel(group, name, sorted(left)))
+            await asyncio.sleep(_CANCEL_POLL_S)
+        if left and left == ids:
+            problem = f"no relay has confirmed the cancellation within {OUTBOX_CANCEL_TIME_MAX_S:g} s"
+            raise InvalidJobRequest(f"{problem}; check that a worker of {group} is running, and try again")
+        return len(ids) - len(left)
+
+    @routed("outboxes.cancel")
+    async def _cancel(self, group: str, name: str, ids: list[str]) -> list[str]:
+        self.coordinators.of(group)
+        return self._outbox(group, name).cancel(ids, self._clock.monotonic())
+
+    @routed("outboxes.forget")
+    async def forget(self, group: str, name: str) -> None:
+        """Stop expecting a relay, until one reports again. Durability: when it returns."""
+        self.coordinators.of(group)
+        async with self._changing:
+            await self._meta.change_entries(KIND, {_key(group, name): None})
+            self._reported.pop((group, name), None)
+            await self._reload()
+
+    def _lines(self, group: str) -> list[OutboxLine]:
+        now_s = self._clock.monotonic()
+        return [self._outbox(group, name).line(group, name, now_s) for name in self._names.get(group, ())]
+
+    def _outbox(self, group: str, name: str) -> _Outbox:
+        """Without a report, the silence counts from when this broker could first have got one."""
+        since_s = self._led_since_s.get(self.coordinators.partition_of(group), self._started_s)
+        return self._reported.get((group, name)) or _Outbox(since_s)
+
+    def _leadership_changed(self, led: set[TopicPartition], lost: set[TopicPartition]) -> None:
+        moved = {partition for partition in led | lost if partition.topic == self.coordinators.topic}
+        self._led_since_s.update(dict.fromkeys(moved, self._clock.monotonic()))
+
+        def stays(group: str) -> bool:
+            return self.coordinators.partition_of(group) not in moved
+
+        self._names = {group: names for group, names in self._names.items() if stays(group)}
+        self._reported = {(group, name): one for (group, name), one in self._reported.items() if stays(group)}
+
+    async def _register(self, group: str, name: str) -> None:
+        key = _key(group, name)
+        async with self._changing:
+            await self._reload()
+            names = self._names.get(group, [])
+            if name in names:
+                return
+            if len(names) >= OUTBOXES_PER_GROUP_MAX or sum(map(len, self._names.values())) >= OUTBOXES_MAX:
+                limits = f"{OUTBOXES_PER_GROUP_MAX} for an application, {OUTBOXES_MAX} in all"
+                raise InvalidJobRequest(f"outbox limit reached ({limits}); forget those that are no longer used")
+
+            await self._meta.change_entries(KIND, {key: ""})
+            self._names[group] = sorted([*names, name])
+
+    async def _refresh(self) -> None:
+        """While Meta does not answer, the names stay as they are known, so that metrics can still be scraped."""
+        with suppress(LogMQError, TimeoutError):
+            async with asyncio.timeout(_REFRESH_TIME_MAX_S), self._changing:
+                await self._reload()
+
+    async def _reload(self) -> None:
+        names: dict[str, list[str]] = {}
+        for key in sorted(await self._meta.entries(KIND)):
+            group, _, name = key.rpartition(" ")
+            names.setdefault(group, []).append(name)
+        self._names = names
+
+
+def _key(group: str, name: str) -> str:
+    if not re.fullmatch(NAME_PATTERN, name):
+        raise InvalidJobRequest(f"the name of an outbox must match {NAME_PATTERN}")
+    return f"{check_group_name(group)} {name}"

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from logmq.api.jobs.asynchronous import AsyncJob, AsyncJobs, AsyncQueue, AsyncWorker
     from logmq.api.jobs.blocking import Job, Jobs, Queue, Worker
     from logmq.api.log import Log
+    from logmq.api.outbox_info import OutboxInfo, RefusedRow
     from logmq.api.record import GroupInfo, GroupPartitionInfo, PartitionInfo, Receipt, Record, TopicInfo
     from logmq.api.tables.asynchronous import AsyncTable
     from logmq.api.tables.blocking import Table
@@ -101,12 +102,12 @@ __all__ = [
     "GroupHasMembers", "GroupInUse", "GroupInfo", "GroupPartitionInfo", "InvalidConfig", "InvalidGroupName",
     "InvalidSchedule", "InvalidSetting", "InvalidTopicName", "Job", "JobFinished", "JobInfo", "JobRecord", "Jobs",
     "LockLost", "Log", "LogMQError", "Message", "MessageTooLarge", "Middleware", "NotAuthenticated", "NotAuthorized",
-    "OffsetOutOfRange", "OutcomeUnknown", "PartitionInfo", "PartitionLost", "ProduceError", "ProtocolViolation",
-    "Queue", "QueueInfo", "QueueSettings", "Receipt", "Record", "RequestError", "ScheduleInfo", "SendError",
-    "ServerError", "Snooze", "StartupError", "Subscription", "Table", "Task", "TaskCall", "TaskFailed", "TaskInfo",
-    "TaskJob", "TaskStatus", "TimedOut", "Topic", "TopicExists", "TopicInfo", "Transaction", "UnknownGroup",
-    "UnknownJob", "UnknownPartition", "UnknownQueue", "UnknownSchedule", "UnknownTopic", "UnreadableBatch", "Worker",
-    "WorkerInfo", "WrongJobState", "__version__", "current_job",
+    "OffsetOutOfRange", "OutboxInfo", "OutcomeUnknown", "PartitionInfo", "PartitionLost", "ProduceError",
+    "ProtocolViolation", "Queue", "QueueInfo", "QueueSettings", "Receipt", "Record", "RefusedRow", "RequestError",
+    "ScheduleInfo", "SendError", "ServerError", "Snooze", "StartupError", "Subscription", "Table", "Task", "TaskCall",
+    "TaskFailed", "TaskInfo", "TaskJob", "TaskStatus", "TimedOut", "Topic", "TopicExists", "TopicInfo", "Transaction",
+    "UnknownGroup", "UnknownJob", "UnknownPartition", "UnknownQueue", "UnknownSchedule", "UnknownTopic",
+    "UnreadableBatch", "Worker", "WorkerInfo", "WrongJobState", "__version__", "current_job",
 ]  # fmt: skip
 
 _MODULES = {
@@ -118,6 +119,7 @@ _MODULES = {
     "logmq.api.failure_reports": "FailureGroup",
     "logmq.api.job_reports": "FoundJob JobInfo JobRecord QueueInfo QueueSettings ScheduleInfo TaskInfo WorkerInfo",
     "logmq.api.log": "Log",
+    "logmq.api.outbox_info": "OutboxInfo RefusedRow",
     "logmq.api.topic": "Buffer Subscription Topic Transaction",
     "logmq.api.record": "GroupInfo GroupPartitionInfo PartitionInfo Receipt Record TopicInfo",
     "logmq.api.tables.asynchronous": "AsyncTable",

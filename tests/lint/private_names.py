@@ -66,6 +66,10 @@ ALLOWED = {
     "embedded/loop.py": ({"_set_running_loop"}, "under gevent, several event loops take turns on one thread"),
     "opentelemetry/instrumentor.py": ({"_instrument", "_uninstrument"}, "every instrumentor has to define these"),
     "protocols/http/connection/connection.py": ({"_should_upgrade"}, "must agree with uvicorn about an upgrade"),
+    "sqlalchemy/binds.py": (
+        {"_Session__binds", "_ShardedSession__shards"},
+        "nothing else lists the shards of a session, or before SQLAlchemy 2.1 its binds",
+    ),
     "sqlalchemy/connection.py": ({"_recycle"}, "nothing else tells an engine's `pool_recycle`"),
     "storage/cluster/services/etcd.py": ({"_protobuf"}, "etcd3aio has no builder for comparing a revision"),
     "storage/cluster/services/etcd_nodes.py": ({"_protobuf"}, "etcd3aio does not export the messages of a watch"),

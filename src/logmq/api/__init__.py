@@ -17,7 +17,7 @@ Each of the following groups imports only from those below it, even for annotati
 
     task_queue/        tasks, which know a client only by protocols
 
-    outbox.py          the relay of an outbox, with outbox_databases.py, outbox_liveness.py and outbox_testing.py
+    outbox.py          the relay of an outbox, with the other files whose names begin so
 
     job_features.py    keeps a job away from brokers that are too old for it
     repeating.py       lets Celery repeat a send without storing the message twice

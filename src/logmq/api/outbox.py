@@ -32,6 +32,7 @@ from logmq.api import hooks, job_features
 from logmq.api.arguments.values import header_bytes
 from logmq.api.outbox_databases import is_conflict
 from logmq.api.outbox_liveness import Statement, StatementWatch
+from logmq.api.outbox_reports import ReportedTable, Reporter
 from logmq.api.record import Record
 from logmq.api.sending.sender import REQUEST_OVERHEAD_SIZE, RequestTooLarge, Sender
 from logmq.api.session.handles import TopicHandle
@@ -44,6 +45,7 @@ from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import LOOK_S
 from logmq.runtime.sources import random_below
 from logmq.wire.fencing import TokenRevoked, TokensRequest
+from logmq.wire.job_records import as_uuid, task_in
 
 if TYPE_CHECKING:
     from logmq.api.session.runner import SessionThread
@@ -59,6 +61,8 @@ OUTBOX_CLAIM_MS = 5000
 """How long the jobs wait for a relay that has died."""
 OUTBOX_RETRY_MS = 30_000
 """The wait before a job that the broker has refused is tried again."""
+_UUID_POSITION = 6
+MESSAGE_HEAD_SIZE = _UUID_POSITION + 36
 _POLL_MIN_S = 0.025
 _POLL_MAX_S = 0.2
 _POLL_SHARE = 0.02
@@ -75,6 +79,8 @@ _CONFLICT_RETRIES = 2
 _CONFLICT_PAUSE_S = 0.01
 _OUTBOX_ID = "logmq-outbox-id"
 """The header by which a relay recognises a job. The deduplication id may be the user's, and shared with other jobs."""
+OWNER = "logmq-outbox-owner"
+"""A last header, which names the row's application if the table has no column for that. It is not sent."""
 _MESSAGE_REFUSALS = frozenset({"MESSAGE_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP"})
 """The broker's other refusals apply to all messages of a topic."""
 _HEADER_OVERHEAD_SIZE = 10
@@ -117,7 +123,14 @@ class Event(msgspec.Struct, frozen=True, rename={"value": "event"}):
 
 
 def encode_message(
-    id: str, topic: TopicHandle[Any], value: bytes | None, key: bytes | None, headers: Any, kind: type = Message
+    id: str,
+    topic: TopicHandle[Any],
+    value: bytes | None,
+    key: bytes | None,
+    headers: Any,
+    kind: type = Message,
+    *,
+    owner: bytes | None = None,
 ) -> bytes:
     """The column `message` of a new row, whose `id` is unique. It carries the trace of the caller."""
     with hooks.sending(hooks.SendCall(topic, headers, value, is_deferred=True)) as call:
@@ -126,11 +139,20 @@ def encode_message(
     pairs.append((_OUTBOX_ID, id.encode()))
     if all(name != DEDUP_ID for name, _ in pairs):
         pairs.append((DEDUP_ID, id.encode()))
+    if owner is not None:
+        pairs.append((OWNER, owner))
     return msgspec.msgpack.encode(kind(id, value, key, pairs))
 
 
 def decode_message(data: bytes) -> Message | Event:
-    """What is in the column `message`."""
+    """What is in the column `message`, without its owner."""
+    message = _decode(data)
+    if message.headers and message.headers[-1][0] == OWNER:
+        message.headers.pop()
+    return message
+
+
+def _decode(data: bytes) -> Message | Event:
     try:
         return msgspec.msgpack.decode(data, type=Message)
     except msgspec.ValidationError:
@@ -139,17 +161,25 @@ def decode_message(data: bytes) -> Message | Event:
         raise
 
 
+class Refused(NamedTuple):
+    """The row of a job that the broker has refused."""
+
+    topic: str
+    delete: Callable[[], bool]
+    """Blocks, and returns False if a relay has claimed the row again."""
+
+
 class Unrelayed(NamedTuple):
     """A job that a lookup has found in the table."""
 
     message: Message
-    is_refused: bool
+    refused: Refused | None
 
 
-def unrelayed_job(data: bytes, retry_ms: int = 0) -> Unrelayed | None:
-    """The job in a row with these columns; None for an event."""
+def unrelayed_job(data: bytes, refused: Refused | None = None) -> Unrelayed | None:
+    """The job in the column `message`; None for an event."""
     message = decode_message(data)
-    return Unrelayed(message, retry_ms > 0) if isinstance(message, Message) else None
+    return Unrelayed(message, refused) if isinstance(message, Message) else None
 
 
 def message_range(id: str) -> tuple[bytes, bytes]:
@@ -157,6 +187,11 @@ def message_range(id: str) -> tuple[bytes, bytes]:
     encoded = msgspec.msgpack.encode(Message(id, b"", None, []))
     prefix = encoded[: encoded.index(id.encode()) + len(id)]
     return prefix, prefix + b"\xff"
+
+
+def uuid_in(head: bytes | None) -> str | None:
+    """The id in the first `MESSAGE_HEAD_SIZE` bytes of the column `message`; None unless it is a uuid."""
+    return as_uuid((head or b"")[_UUID_POSITION:MESSAGE_HEAD_SIZE].decode(errors="replace"))
 
 
 class Row(NamedTuple):
@@ -170,7 +205,7 @@ class Row(NamedTuple):
     """Including this try."""
 
 
-class Table(Protocol):
+class Table(ReportedTable, Protocol):
     """The outbox table. One thread uses it. Each call is one statement, which commits itself or raises an error."""
 
     @property
@@ -194,9 +229,6 @@ class Table(Protocol):
 
     def postpone(self, ids: Sequence[int], claimed_until_ms: int, retry_ms: int, *, forget_tries: bool) -> None:
         """Hide those of the rows that still have this claim until `retry_ms`."""
-
-    def delete(self, ids: Sequence[int], claimed_until_ms: int) -> None:
-        """Delete those of the rows that still have this claim. After TRUNCATE, new rows may have their ids."""
 
     def is_disconnect(self, error: Exception) -> bool:
         """Whether a statement has raised this error because its connection was open, but has been lost."""
@@ -326,7 +358,7 @@ def _run_step(step: Callable[[], T], outcome: Future[T]) -> None:
 class Relay(ABC):
     """Relays the jobs of one table. A subclass knows the queues that they belong to."""
 
-    def __init__(self, log: RelayClient, table: Table, poll_interval_s: float | None = None) -> None:
+    def __init__(self, log: RelayClient, group: str, table: Table, poll_interval_s: float | None = None) -> None:
         self._log = log
         self._table = table
         self._poll_interval_s = poll_interval_s
@@ -336,6 +368,7 @@ class Relay(ABC):
         """By topic. Each has got its fencing tokens before the current claim was made or renewed."""
         self._row_seen_s = -inf
         self._statement: Statement | None = None
+        self._reporter = Reporter(group, table, self._execute, log._runner)
 
         self._stop = threading.Event()
         self._wake = threading.Event()
@@ -377,15 +410,15 @@ class Relay(ABC):
             await asyncio.sleep(_FLUSH_CHECK_S)
 
     def _run(self, polls: bool) -> None:
-        last_error: type[Exception] | None = None
+        last_error: Exception | None = None
         while not self._stop.is_set():
             flushes_wanted = self._flushes_wanted
             try:
                 pause_s = 0 if self.relay_batch() else self._pause_s()
             except Exception as error:
-                if type(error) is not last_error:
+                if type(error) is not type(last_error):
                     _log.error("cannot relay the outbox; trying again every second: %s", error, exc_info=True)
-                last_error = type(error)
+                last_error = error
                 pause_s = _ERROR_PAUSE_S
                 self._table.disconnect()
             else:
@@ -393,6 +426,8 @@ class Relay(ABC):
                     _log.warning("the outbox is being relayed again")
                 last_error = None
 
+            if self._reporter.report_if_due(self._now_ms(), last_error, is_idle=pause_s > 0):
+                pause_s = 0
             if polls or pause_s:
                 self._has_tried.set()
             if pause_s:
@@ -434,7 +469,7 @@ class Relay(ABC):
         await watch.follow(statement, is_running)
 
     def _execute(self, statement: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        is_read = statement in (self._table.oldest, self._table.rows)
+        is_read = statement in (self._table.oldest, self._table.rows, self._table.survey)
         self._statement = Statement(monotonic(), 0 if is_read else _ROW_LOCK_S)
         try:
             for _ in range(_CONFLICT_RETRIES):
@@ -484,6 +519,7 @@ class Relay(ABC):
             except (msgspec.DecodeError, UnicodeDecodeError) as error:
                 _log.error("cannot decode the jobs in rows %s of the outbox, which stay there: %s", [row.id], error)
                 claim.postpone([row.id], forget_tries=False)
+                self._reporter.note_refusal(row.id, None, f"the row cannot be decoded: {error}")
             else:
                 by_topic[row.topic].append(row)
         for topic, rows in by_topic.items():
@@ -494,6 +530,10 @@ class Relay(ABC):
             ids = [row.id for row in refused]
             _log.error("topic %r refuses the jobs in rows %s of the outbox, which stay there: %s", topic, ids, error)
             claim.postpone(ids, forget_tries=forget_tries)
+            for row in refused:
+                message = decode_message(row.message)
+                task = task_in(message.value) if isinstance(message, Message) else None
+                self._reporter.note_refusal(row.id, task, str(error))
 
         try:
             claim.during(partial(self.prepare, topic, rows[0].message))

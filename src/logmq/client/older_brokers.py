@@ -88,6 +88,17 @@ def needing_records() -> Iterator[None]:
 
 
 @contextmanager
+def needing_outboxes() -> Iterator[None]:
+    """For a request about outboxes, which brokers up to 0.7.0 do not know."""
+    try:
+        yield
+    except ServerError as error:
+        if error.code == "NOT_FOUND":
+            raise too_old("look at outboxes") from error
+        raise
+
+
+@contextmanager
 def needing_uuids(ids: Sequence[str]) -> Iterator[None]:
     """For a request about these jobs. An older broker takes a uuid for a malformed id, and lacks the path for one."""
     try:

@@ -1,9 +1,11 @@
 """Enqueueing tasks in a transaction of SQLAlchemy 2. docs/jobs/outbox.md is the manual.
 
 outbox.py        `Outbox`, and its relay
+binds.py         the database for a row, in a session that has several
 deferred.py      inserts on an `AsyncConnection` without being awaited
 table.py         the table, and the relay's statements
-connection.py    the connection on which they run
+owners.py        tells the rows of applications that share a table apart
+connection.py    the connection of a relay
 hidden.py        in tests, the rows that the relay's connection cannot see
 """
 

@@ -31,7 +31,10 @@ def insert_before_commit(async_connection: AsyncConnection, insert: sa.Insert, r
         _pending[connection] = []
         sa.event.listen(connection, "savepoint", _execute)
         sa.event.listen(connection, "commit", _execute_or_roll_back)
+        sa.event.listen(connection, "prepare_twophase", _execute)
+        sa.event.listen(connection, "commit_twophase", _execute_or_roll_back)
         sa.event.listen(connection, "rollback", _discard)
+        sa.event.listen(connection, "rollback_twophase", _discard)
         sa.event.listen(connection, "rollback_savepoint", _discard)
     _pending[connection].append((insert, rows))
 
@@ -53,7 +56,7 @@ def _execute(connection: sa.Connection, *_: object) -> None:
         del pending[0]
 
 
-def _execute_or_roll_back(connection: sa.Connection) -> None:
+def _execute_or_roll_back(connection: sa.Connection, *_: object) -> None:
     try:
         _execute(connection)
     except BaseException:

@@ -16,6 +16,7 @@ from sqlalchemy import orm
 
 from logmq.api.outbox import Unrelayed, unrelayed_job
 from logmq.api.outbox_testing import HiddenJob, hidden_jobs
+from logmq.sqlalchemy.binds import address_of
 from logmq.sqlalchemy.connection import is_in_memory, is_shared
 
 
@@ -75,9 +76,4 @@ class HiddenRows:
     def _is_seen_by_relay(self, engine: sa.Engine) -> bool:
         if is_in_memory(engine):
             return engine.pool is self._engine.pool and is_shared(engine)
-        return _address(engine.url) == _address(self._engine.url)
-
-
-def _address(url: sa.URL) -> object:
-    """An application may reach one database with two drivers."""
-    return url.get_backend_name(), url.host, url.port, url.database
+        return address_of(engine.url) == address_of(self._engine.url)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine, Iterable
+from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, Unpack, cast, overload
 from weakref import WeakSet
 
@@ -11,6 +12,7 @@ from sqlalchemy import orm
 
 from logmq.api.arguments.values import Duration
 from logmq.api.outbox import Relay, Unrelayed, decode_message, send_all
+from logmq.api.outbox_reports import outbox_name
 from logmq.api.outbox_testing import HiddenJob, test_brokers
 from logmq.api.session.handles import TopicHandle
 from logmq.api.task_queue.definition import TaskDefinition
@@ -21,8 +23,10 @@ from logmq.api.task_queue.task import AsyncTask, Task
 from logmq.api.worker.databases.engines import replace_pool_after_fork
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import RequestError
+from logmq.sqlalchemy.binds import route_row
 from logmq.sqlalchemy.deferred import insert_before_commit
 from logmq.sqlalchemy.hidden import HiddenRows
+from logmq.sqlalchemy.owners import encode_owner
 from logmq.sqlalchemy.table import OutboxTable, define_table, find_message
 from logmq.values.arguments import check_seconds, checked
 
@@ -62,6 +66,8 @@ class Outbox:
     - `table_name` must differ between applications that share a database but not a broker.
     - `poll_interval` is how often a worker looks for new rows, in seconds or as a `timedelta`. By default that is
       every 25 ms while there are rows, slowing down to every 200 ms when there have been none for ten seconds.
+    - `name` is what the tools call it. The default has the names of the database, the schema and the table, so set it
+      if those are the same for two outboxes of one application, or differ between its workers.
 
     Create it where the tasks are defined, so that workers know it. That does no I/O. It is thread-safe.
     An application factory may create it again, with the same `metadata`.
@@ -75,6 +81,7 @@ class Outbox:
         *,
         table_name: str = "logmq_outbox",
         poll_interval: Duration | None = None,
+        name: str | None = None,
     ) -> None:
         sync_engine = getattr(engine, "sync_engine", engine)
         if not isinstance(sync_engine, sa.Engine):
@@ -86,6 +93,7 @@ class Outbox:
         self._log = log
         self._engine = sync_engine
         self._table = define_table(checked(table_name, str, "table_name"), checked(metadata, sa.MetaData, "metadata"))
+        self._name = None if name is None else outbox_name(checked(name, str, "name"))
         self._check_table_is_free()
         self._row_class = type("OutboxRow", (), {})
         orm.registry().map_imperatively(self._row_class, self._table)
@@ -165,12 +173,12 @@ class Outbox:
         `Topic.send`. Raises `TypeError` for a value of the wrong type, and `ValueError` for a topic of another client.
         """
         _check_target(session)
-        self._insert(session, [event_row(self._log, topic, value, **options)])
+        self._insert(session, [event_row(self._log, topic, value, self._owner(), **options)])
 
     def _add(self, session: _Target, calls: list[BoundTask[Any]]) -> list[TaskJob[Any] | AsyncTaskJob[Any]]:
         with enqueueing(self._log, calls) as messages:
             if messages:
-                self._insert(session, [job_row(self._log, message) for message in messages])
+                self._insert(session, [job_row(self._log, message, self._owner()) for message in messages])
 
         return [
             (AsyncTaskJob if isinstance(call._task, AsyncTask) else TaskJob)(call._task, message.uuid)
@@ -186,16 +194,26 @@ class Outbox:
             for values in rows:
                 row = self._row_class(**values)
                 session.add(row)
+                route_row(row, self._table, self._engine)
                 if test_brokers:
                     self._hidden.watch(row)
         else:
             insert_before_commit(session, self._table.insert(), rows)
 
+    def _owner(self) -> bytes:
+        return encode_owner(self._log._tasks.group)
+
+    def _default_name(self) -> str:
+        """It has neither the host nor the directory, which often change from one deployment to the next."""
+        schemas = self._engine.get_execution_options().get("schema_translate_map") or {}
+        schema = schemas.get(self._table.schema, self._table.schema)
+        return outbox_name(PurePath(self._engine.url.database or "").name, schema, self._table.name)
+
     def _find(self, uuid: str) -> Unrelayed | None:
         return self._hidden.find(uuid) or find_message(self._table, self._engine, uuid)
 
     def _relay(self, log: WorkerClient) -> Relay:
-        table = OutboxTable(self._table, self._engine)
+        table = OutboxTable(self._table, self._engine, self._log._tasks.group, self._name or self._default_name())
         return _TaskRelay(log, self._log._tasks, table, self._poll_interval_s, self._hidden)
 
 

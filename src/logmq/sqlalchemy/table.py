@@ -4,13 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import closing
+from functools import partial
+from typing import Any
 from weakref import WeakSet
 
 import sqlalchemy as sa
 
-from logmq.api.outbox import Row, Unrelayed, message_range, unrelayed_job
+from logmq.api.outbox import MESSAGE_HEAD_SIZE, Refused, Row, Unrelayed, message_range, unrelayed_job, uuid_in
 from logmq.api.outbox_databases import mysql_delete_hint
+from logmq.api.outbox_reports import PostponedRow, Survey
+from logmq.limits import OUTBOX_ROWS_COUNTED_MAX, OUTBOX_ROWS_LISTED_MAX
+from logmq.sqlalchemy import owners
 from logmq.sqlalchemy.connection import configuration_of, is_shared, relay_connection
+from logmq.wire.http.outboxes import ForeignRows
 
 _MESSAGE_SIZE_MAX = 2**32 - 1
 """Makes MySQL choose LONGBLOB. The limit that counts is the broker's."""
@@ -45,25 +51,58 @@ def find_message(table: sa.Table, engine: sa.Engine, id: str) -> Unrelayed | Non
 
     This opens a connection as a relay does, since the caller may hold the pool's last one or be on another event loop.
     """
-    select = sa.select(table.c.message, table.c.retry_ms).where(table.c.message.between(*message_range(id)))
+    select = sa.select(table.c.message, table.c.retry_ms, table.c.id, table.c.topic, table.c.claimed_until_ms)
+    select = select.where(table.c.message.between(*message_range(id)))
     with closing(relay_connection(engine)) as connection:
         rows = connection.read(select, {})
-    return unrelayed_job(*rows[0]) if rows else None
+    if not rows:
+        return None
+
+    row = rows[0]
+    if not row.retry_ms:
+        return unrelayed_job(row.message)
+    postponed = PostponedRow(row.id, id, row.topic, row.claimed_until_ms, row.retry_ms)
+    return unrelayed_job(row.message, Refused(row.topic, partial(_cancel, table, engine, postponed)))
+
+
+def _cancel(table: sa.Table, engine: sa.Engine, row: PostponedRow) -> bool:
+    with closing(relay_connection(engine)) as connection:
+        return not row.is_being_tried and connection.write(_deletion(table, [row.id], row.claimed_until_ms)) > 0
+
+
+def _deletion(table: sa.Table, ids: Sequence[int], claimed_until_ms: int) -> sa.Delete:
+    delete = table.delete().where(_has_claim(table, ids, claimed_until_ms))
+    return delete.prefix_with(mysql_delete_hint(table.name), dialect="mysql")
+
+
+def _has_claim(table: sa.Table, ids: Sequence[int], claimed_until_ms: int) -> sa.ColumnElement[bool]:
+    return sa.and_(table.c.id.in_(ids), table.c.claimed_until_ms == claimed_until_ms)
 
 
 class OutboxTable:
     """The `Table` of api/outbox.py."""
 
-    def __init__(self, table: sa.Table, engine: sa.Engine) -> None:
+    def __init__(self, table: sa.Table, engine: sa.Engine, group: str, name: str) -> None:
+        self.name = name
         self.is_shared = is_shared(engine)
+        self._group = group
         self._table = table
         self._engine = engine
         self._configuration = configuration_of(engine)
         self._connection = relay_connection(engine)
-        columns = table.c
+        self._has_substr = engine.dialect.name in owners.DIALECTS
+        self.adopt([])
+
+    def adopt(self, foreign: Sequence[ForeignRows] | None) -> None:
+        """Treat these rows of other applications as its own; with None, all of them."""
+        self._is_own: sa.ColumnElement[bool] = sa.true()
+        if foreign is not None and self._has_substr:
+            self._is_own = owners.is_relayed_by(self._table, self._group, foreign)
+
+        columns = self._table.c
         self._oldest = (  # built once, since an idle worker does nothing else
             sa.select(columns.id, columns.claimed_until_ms)
-            .where(columns.retry_ms <= sa.bindparam("now_ms"))
+            .where(columns.retry_ms <= sa.bindparam("now_ms"), self._is_own)
             .order_by(columns.id)
             .limit(sa.bindparam("count_max", type_=sa.Integer))
         )
@@ -91,27 +130,39 @@ class OutboxTable:
 
     def move_claim(self, ids: Sequence[int], claimed_until_ms: int, until_ms: int) -> int:
         """Give this claim another end."""
-        update = self._table.update().where(self._has_claim(ids, claimed_until_ms))
+        update = self._table.update().where(_has_claim(self._table, ids, claimed_until_ms))
         return self._connection.write(update.values(claimed_until_ms=until_ms))
 
     def rows(self, ids: Sequence[int], claimed_until_ms: int) -> list[Row]:
         """The rows that have this claim, in order."""
         columns = self._table.c
         select = sa.select(columns.id, columns.topic, columns.message, columns.first_try_ms, columns.try_count)
-        select = select.where(self._has_claim(ids, claimed_until_ms)).order_by(columns.id)
+        select = select.where(_has_claim(self._table, ids, claimed_until_ms)).order_by(columns.id)
         return [Row(*row) for row in self._connection.read(select, {})]
 
     def postpone(self, ids: Sequence[int], claimed_until_ms: int, retry_ms: int, *, forget_tries: bool) -> None:
         """Hide the rows that still have this claim."""
-        update = self._table.update().where(self._has_claim(ids, claimed_until_ms)).values(retry_ms=retry_ms)
+        update = self._table.update().where(_has_claim(self._table, ids, claimed_until_ms)).values(retry_ms=retry_ms)
         if forget_tries:
             update = update.values(try_count=0, first_try_ms=None)
         self._connection.write(update)
 
-    def delete(self, ids: Sequence[int], claimed_until_ms: int) -> None:
+    def delete(self, ids: Sequence[int], claimed_until_ms: int) -> int:
         """Delete the rows that still have this claim."""
-        delete = self._table.delete().where(self._has_claim(ids, claimed_until_ms))
-        self._connection.write(delete.prefix_with(mysql_delete_hint(self._table.name), dialect="mysql"))
+        return self._connection.write(_deletion(self._table, ids, claimed_until_ms))
+
+    def survey(self) -> Survey:
+        """Count the rows."""
+        retry_ms = self._table.c.retry_ms
+        backlog_count, oldest = self._count_and_list(retry_ms == 0, 1)
+        refused_count, refused = self._count_and_list(retry_ms > 0, OUTBOX_ROWS_LISTED_MAX)
+        return Survey(
+            backlog_count,
+            uuid_in(oldest[0].head) if oldest else None,
+            refused_count,
+            [PostponedRow(row.id, uuid_in(row.head), row.topic, row.claimed_until_ms, row.retry_ms) for row in refused],
+            self._foreign() if self._has_substr else [],
+        )
 
     def is_disconnect(self, error: Exception) -> bool:
         """Whether the error is that of a lost connection."""
@@ -130,6 +181,25 @@ class OutboxTable:
         with closing(relay_connection(self._engine)) as connection:
             connection.read(self._oldest, {"now_ms": 0, "count_max": 1})
 
-    def _has_claim(self, ids: Sequence[int], claimed_until_ms: int) -> sa.ColumnElement[bool]:
+    def _count_and_list(self, condition: sa.ColumnElement[bool], listed_max: int) -> tuple[int, list[Any]]:
         columns = self._table.c
-        return sa.and_(columns.id.in_(ids), columns.claimed_until_ms == claimed_until_ms)
+        head: sa.ColumnElement[bytes] = columns.message
+        if self._has_substr:
+            head = sa.func.substr(head, 1, MESSAGE_HEAD_SIZE, type_=sa.LargeBinary)
+        ids = sa.select(columns.id).where(condition, self._is_own)
+        select = ids.add_columns(head.label("head"), columns.topic, columns.claimed_until_ms, columns.retry_ms)
+        rows = self._connection.read(select.order_by(columns.id).limit(listed_max), {})
+        if len(rows) < listed_max:
+            return len(rows), rows
+
+        count = sa.select(sa.func.count()).select_from(ids.limit(OUTBOX_ROWS_COUNTED_MAX).subquery())
+        counted = self._connection.read(count, {})
+        return counted[0][0] if counted else len(rows), rows
+
+    def _foreign(self) -> list[ForeignRows]:
+        table = self._table
+        rows = sa.select(owners.owner_in(table).label("owner"), table.c.topic).where(
+            owners.is_foreign(table, self._group)
+        )
+        select = sa.select(rows.limit(OUTBOX_ROWS_COUNTED_MAX).subquery()).distinct().limit(OUTBOX_ROWS_LISTED_MAX)
+        return [ForeignRows(owners.decode_owner(owner), topic) for owner, topic in self._connection.read(select, {})]

@@ -36,6 +36,8 @@ FIELDS = {
         "name queues done retried failed cancelled expired duplicates acknowledged per_minute mean_duration mean_wait"
     ),
     "logmq.api.job_reports.WorkerInfo": "name running since + queues slots tasks release",
+    "logmq.api.outbox_info.OutboxInfo": "name backlog oldest_age unattended lacks_relay error refused refused_rows",
+    "logmq.api.outbox_info.RefusedRow": "id topic task reason",
     "logmq.api.record.GroupInfo": "name state members partitions",
     "logmq.api.record.GroupPartitionInfo": "topic partition offset lag member",
     "logmq.api.record.PartitionInfo": "partition start_offset end_offset size_bytes",

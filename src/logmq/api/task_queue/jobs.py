@@ -13,6 +13,7 @@ from uuid import UUID
 
 from msgspec import Raw
 
+from logmq.api.admin.outboxes import OutboxAdmin, record_cancellation
 from logmq.api.admin.queues import QueueAdmin
 from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.job_reports import JobInfo, JobRecord
@@ -28,13 +29,14 @@ from logmq.errors import JobFinished, LogMQError, UnknownJob, UnknownQueue, Unkn
 from logmq.records.job_headers import UNIQUE, read_job_headers
 from logmq.runtime.clock import monotonic
 from logmq.values.arguments import checked
+from logmq.wire.http.outboxes import RefusedRow
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, as_uuid, identity_in
 from logmq.wire.job_state import TaskState, task_state
 from logmq.wire.jobs import JobId
 
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
-    from logmq.api.outbox import Unrelayed
+    from logmq.api.outbox import Refused, Unrelayed
     from logmq.api.task_queue.clients import WorkerClient
     from logmq.api.task_queue.definition import TaskDefinition
 
@@ -46,8 +48,6 @@ _log = logger("logmq.jobs")
 ANY_TASK = "(any)"
 """The name of the task of a job from `mq.job`, until the job has been found."""
 
-_REFUSAL = "the broker has refused it, and the log of the workers says why"
-_REFUSED = f"it is still in the outbox: {_REFUSAL}"
 _RELAY_POLL_MIN_S = 0.025
 _RELAY_POLL_MAX_S = 1.0
 """Between these limits, the pause doubles while a job stays in an outbox."""
@@ -254,6 +254,23 @@ class _JobOfTask(Generic[R_co]):
 
     async def _find(self, admin: Admin) -> JobInfo[bytes]:
         """Raises: UnknownJob."""
+        found = await self._locate(admin)
+        if isinstance(found, JobInfo):
+            return found
+
+        job = self._unrelayed(found)
+        if found.refused is None:
+            return job
+        return replace(job, wait_reason=f"{job.wait_reason}: {await self._cause_of_wait(admin, found)}")
+
+    async def _cause_of_wait(self, admin: Admin, found: Unrelayed) -> str:
+        if found.refused is None:
+            return "is a worker running?"
+        reason = await OutboxAdmin(admin, self._task._log._tasks.group).reason_of(self.uuid)
+        return f"the broker has refused it: {reason or 'the log of the workers says why'}"
+
+    async def _locate(self, admin: Admin) -> JobInfo[bytes] | Unrelayed:
+        """The job in its queue, or its row in an outbox. Raises: UnknownJob."""
         if self._place is not None:
             job = await self._at_place(admin, self._place[1])
             self._check(job)
@@ -265,7 +282,8 @@ class _JobOfTask(Generic[R_co]):
                 return await self._search(admin)
         for find in lookups:
             if (found := await asyncio.to_thread(find, self.uuid)) is not None:
-                return self._unrelayed(found)
+                self._check(self._unrelayed(found))
+                return found
         # A relay sends a job before it deletes the row, so the broker has to be asked last.
         return await self._search(admin)
 
@@ -286,21 +304,24 @@ class _JobOfTask(Generic[R_co]):
         job: JobInfo[bytes] = JobInfo(
             self.uuid, "delayed" if is_delayed else "ready", 0, None, None, None, None, uuid=uuid, task=task
         )
-        self._check(job)
-        return replace(job, wait_reason=_REFUSED if found.is_refused else "it is still in the outbox")
+        return replace(job, wait_reason="it is still in the outbox")
 
-    async def _find_in_queue(self, admin: Admin, wait_s: float) -> JobInfo[bytes]:
-        """As `_find`, but wait while the job is in an outbox. Raises: UnknownJob, TimedOut."""
+    async def _find_in_queue(
+        self, admin: Admin, wait_s: float, *, cancels_refused: bool = False
+    ) -> JobInfo[bytes] | None:
+        """As `_find`, but wait while the job is in an outbox. None if it has cancelled it. Raises: also TimedOut."""
         began_s = monotonic()
         pause_s = _RELAY_POLL_MIN_S
         has_warned = False
         while True:
-            job = await self._find(admin)
-            if self._place is not None:
-                return job
+            found = await self._locate(admin)
+            if isinstance(found, JobInfo):
+                return found
+            if cancels_refused and found.refused is not None and await self._cancel_row(admin, found.refused):
+                return None
 
             waited_s = monotonic() - began_s
-            cause = _REFUSAL if job.wait_reason == _REFUSED else "is a worker running?"
+            cause = await self._cause_of_wait(admin, found)
             if waited_s >= wait_s:
                 raise TimedOut(f"job {self.id} is still in the outbox after {wait_s:g} s; {cause}")
             if waited_s >= _RELAY_WAIT_S and not has_warned:
@@ -308,6 +329,12 @@ class _JobOfTask(Generic[R_co]):
                 has_warned = True
             await asyncio.sleep(min(pause_s, wait_s - waited_s))
             pause_s = min(2 * pause_s, _RELAY_POLL_MAX_S)
+
+    async def _cancel_row(self, admin: Admin, row: Refused) -> bool:
+        if not await asyncio.to_thread(row.delete):
+            return False
+        await record_cancellation(admin, group_of(row.topic), RefusedRow(self.uuid, row.topic, self._task.name))
+        return True
 
     async def _at_place(self, admin: Admin, id: str) -> JobInfo[bytes]:
         """If the topic was deleted, a send creates it again, but only a worker would create its queue."""
@@ -348,6 +375,7 @@ class _JobOfTask(Generic[R_co]):
         else:
             finding = self._find_in_queue(admin, inf if wait_s is None else wait_s)
             found = await in_time(f"find job {self.id}", (wait_s or inf) + OVERTIME_S, finding)
+            assert found is not None
             job = await self._queue(admin).wait(found.id, rest_s())
         self._check(job)
         original = await self._merged_into(admin, job)
@@ -363,7 +391,9 @@ class _JobOfTask(Generic[R_co]):
         log = self._task._log
         if log._tasks.outbox is not None and django.is_testing():
             await asyncio.to_thread(log._tasks.relay_for_test, cast("WorkerClient", log))
-        job = await self._find_in_queue(admin, _RELAY_WAIT_S)
+        job = await self._find_in_queue(admin, _RELAY_WAIT_S, cancels_refused=True)
+        if job is None:
+            return True
         try:
             return job.state != "dead" and await self._queue(admin).change_jobs("cancel", [job.id], running=True) > 0
         except JobFinished:
@@ -506,7 +536,8 @@ class TaskJob(_JobOfTask[R_co]):
     def cancel(self) -> bool:
         """Cancel the job, even if it is running. Returns whether it did, which it does not if the job has ended.
 
-        A job in an outbox is cancelled once a worker has moved it to its queue, or else this raises `TimedOut`.
+        A job in an outbox is cancelled once a worker has moved it to its queue, or else this raises `TimedOut`. If
+        the broker has refused it, its row is deleted at once.
         """
         return self._run(self._cancel)
 
@@ -542,7 +573,8 @@ class AsyncTaskJob(_JobOfTask[R_co]):
     async def cancel(self) -> bool:
         """Cancel the job, even if it is running. Returns whether it did, which it does not if the job has ended.
 
-        A job in an outbox is cancelled once a worker has moved it to its queue, or else this raises `TimedOut`.
+        A job in an outbox is cancelled once a worker has moved it to its queue, or else this raises `TimedOut`. If
+        the broker has refused it, its row is deleted at once.
         """
         return await self._cancel(self._admin())
 

@@ -36,13 +36,21 @@ class NewRow(NamedTuple):
     message: bytes
 
 
-def job_row(log: TaskClient, job: TaskMessage) -> NewRow:
+def job_row(log: TaskClient, job: TaskMessage, owner: bytes | None = None) -> NewRow:
     """The row for a job."""
     topic = TopicHandle[bytes](job.topic, bytes, log._time_source())
-    return NewRow(job.uuid, job.topic, encode_message(job.uuid, topic, job.value, job.key, job.headers))
+    message = encode_message(job.uuid, topic, job.value, job.key, job.headers, owner=owner)
+    return NewRow(job.uuid, job.topic, message)
 
 
-def event_row(log: TaskClient, topic: TopicHandle[Any], value: object, /, **options: Unpack[SendArguments]) -> NewRow:
+def event_row(
+    log: TaskClient,
+    topic: TopicHandle[Any],
+    value: object,
+    owner: bytes | None = None,
+    /,
+    **options: Unpack[SendArguments],
+) -> NewRow:
     """Check and encode the arguments of `send`. Raises: TypeError, ValueError."""
     if not isinstance(topic, TopicHandle):
         raise TypeError(f"topic must be what mq.topic(name, type) returns, not {type(topic).__name__}")
@@ -57,7 +65,7 @@ def event_row(log: TaskClient, topic: TopicHandle[Any], value: object, /, **opti
     key = None if get("key") is None else bytes_of(get("key"), "key")
     encoded = None if value is None else topic._codec.encode(value)
     uuid = new_uuid(SYSTEM_CLOCK.now_ms())
-    return NewRow(uuid, topic.name, encode_message(uuid, topic, encoded, key, headers, Event))
+    return NewRow(uuid, topic.name, encode_message(uuid, topic, encoded, key, headers, Event, owner=owner))
 
 
 class ClientRelay(Relay):
@@ -66,7 +74,7 @@ class ClientRelay(Relay):
     def __init__(
         self, log: WorkerClient, tasks: TaskRegistry, table: Table, poll_interval_s: float | None = None
     ) -> None:
-        super().__init__(log, table, poll_interval_s)
+        super().__init__(log, tasks.group, table, poll_interval_s)
         self._worker_client = log
         self._tasks = tasks
 

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 
 from logmq.api.arguments.values import with_job_headers
 from logmq.api.outbox import Relay, Row, Table, decode_message, encode_message
+from logmq.api.outbox_reports import outbox_name
+from logmq.api.task_queue.applications import queue_prefix
 from logmq.api.task_queue.outboxes import NewRow
 from logmq.django.messages import Call, decode, encode
 from logmq.django.outbox.table import OutboxRows
@@ -18,6 +20,7 @@ class BackendOutbox:
     def __init__(self, backend_alias: str, database: str, store: TaskStore) -> None:
         """Raises: as `OutboxRows`."""
         self._rows = OutboxRows(backend_alias, database)
+        self._name = outbox_name(database, backend_alias)
         self._store = store
 
     def add(self, call: Call) -> None:
@@ -35,13 +38,13 @@ class BackendOutbox:
         return None if job is None else decode(job.message.value, Call)
 
     def relay(self) -> Relay:
-        """A new relay for these rows."""
-        return _CallRelay(self._rows.for_relay(), self._store)
+        """A new relay for these rows. Another project may have a backend with the same alias, but other topics."""
+        return _CallRelay(self._rows.for_relay(self._name, queue_prefix(self._store.namespace.name)), self._store)
 
 
 class _CallRelay(Relay):
     def __init__(self, table: Table, store: TaskStore) -> None:
-        super().__init__(store.namespace.log, table)
+        super().__init__(store.namespace.log, store.namespace.name, table)
         self._store = store
 
     def prepare(self, topic: str, message: bytes) -> None:

@@ -11,6 +11,7 @@ from asgiref.sync import sync_to_async
 from django.core.exceptions import ImproperlyConfigured
 
 from logmq.api.outbox import Relay, Unrelayed
+from logmq.api.outbox_reports import outbox_name
 from logmq.api.task_queue.outboxes import ClientRelay, NewRow, SendArguments, event_row, job_row
 from logmq.django.outbox.table import OutboxRows
 
@@ -61,4 +62,4 @@ class ClientOutbox:
         return self._rows.find_from_other_thread(UUID(uuid).hex)
 
     def _relays(self, log: WorkerClient) -> list[Relay]:
-        return [ClientRelay(log, self._log._tasks, self._rows.for_relay())]
+        return [ClientRelay(log, self._log._tasks, self._rows.for_relay(outbox_name(self._database)))]

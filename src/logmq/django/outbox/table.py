@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import AbstractContextManager, closing
 from functools import partial
 from typing import Any
 
@@ -13,14 +13,19 @@ from django.db import Error, connections, reset_queries, transaction
 from django.db.models import BigIntegerField, F
 from django.db.models.functions import Coalesce
 
-from logmq.api.outbox import Row, Table, Unrelayed, unrelayed_job
+from logmq.api.outbox import Refused, Row, Table, Unrelayed, unrelayed_job
 from logmq.api.outbox_databases import mysql_delete_hint
+from logmq.api.outbox_reports import PostponedRow, Survey
 from logmq.api.task_queue.outboxes import NewRow
 from logmq.api.worker.databases import django
 from logmq.api.worker.databases.django import lending
 from logmq.django.outbox.connection import RelayConnection, borrowed, outside_pool
+from logmq.limits import OUTBOX_ROWS_COUNTED_MAX, OUTBOX_ROWS_LISTED_MAX
+from logmq.wire.http.outboxes import ForeignRows
+from logmq.wire.job_records import as_uuid
 
 _APP = "logmq.django.outbox"
+_POSTPONED = ("id", "result_id", "topic", "claimed_until_ms", "retry_ms")
 _INSERT_COUNT_MAX = 100
 """MySQL limits the size of a statement."""
 
@@ -63,28 +68,45 @@ class OutboxRows:
 
     def find_from_other_thread(self, id: str) -> Unrelayed | None:
         """The same on a thread of a pool, while the caller waits. Only in a test does it see uncommitted rows."""
-        if (connection := lending.writers.get(self._database)) is not None and connection.in_atomic_block:
-            with lending.using(connection):
-                return self._job_of(id)
-        with closing(connections[self._database]):
+        with self._on_other_thread():
             return self._job_of(id)
 
-    def _job_of(self, id: str) -> Unrelayed | None:
-        row = self._query().filter(result_id=id).values_list("message", "retry_ms").first()
-        return None if row is None else unrelayed_job(*row)
+    def _on_other_thread(self) -> AbstractContextManager[object]:
+        if (connection := lending.writers.get(self._database)) is not None and connection.in_atomic_block:
+            return lending.using(connection)
+        return closing(connections[self._database])
 
-    def for_relay(self) -> Table:
-        """The same rows for a new relay."""
-        return _RelayTable(self._query(), self._database)
+    def _job_of(self, id: str) -> Unrelayed | None:
+        row = self._query().filter(result_id=id).values_list("message", *_POSTPONED, named=True).first()
+        if row is None:
+            return None
+        refused = Refused(row.topic, partial(self._cancel, _postponed(row))) if row.retry_ms else None
+        return unrelayed_job(row.message, refused)
+
+    def _cancel(self, row: PostponedRow) -> bool:
+        with self._on_other_thread():
+            return not row.is_being_tried and self.for_relay("").delete([row.id], row.claimed_until_ms) > 0
+
+    def for_relay(self, name: str, topic_prefix: str | None = None) -> Table:
+        """The same rows for a new relay, which reports them under `name`."""
+        rows = self._query()
+        if topic_prefix is not None:
+            rows = rows.filter(topic__startswith=topic_prefix)
+        return _RelayTable(rows, self._database, name)
 
     def _query(self) -> Any:
         return self._model.objects.using(self._database).filter(backend=self._owner)
 
 
+def _postponed(row: Any) -> PostponedRow:
+    return PostponedRow(row.id, as_uuid(row.result_id), row.topic, row.claimed_until_ms, row.retry_ms)
+
+
 class _RelayTable:
     """The `Table` of api/outbox.py."""
 
-    def __init__(self, rows: Any, database: str) -> None:
+    def __init__(self, rows: Any, database: str, name: str) -> None:
+        self.name = name
         self._database = database
         self._rows = rows
         self._connection = RelayConnection(database)
@@ -125,7 +147,7 @@ class _RelayTable:
         with self._connection.writing():
             self._claimed(ids, claimed_until_ms).update(retry_ms=retry_ms, **tries)
 
-    def delete(self, ids: Sequence[int], claimed_until_ms: int) -> None:
+    def delete(self, ids: Sequence[int], claimed_until_ms: int) -> int:
         """This is SQL, because `QuerySet.delete` opens a transaction."""
         with self._connection.writing(), connections[self._database].cursor() as cursor:
             name = self._rows.model._meta.db_table
@@ -134,6 +156,20 @@ class _RelayTable:
             condition = f"id IN ({places}) AND claimed_until_ms = %s"
             statement = f"DELETE {hint} FROM {cursor.db.ops.quote_name(name)} WHERE {condition}"
             cursor.execute(statement, [*ids, claimed_until_ms])
+            return int(cursor.rowcount)
+
+    def survey(self) -> Survey:
+        waiting = self._rows.filter(retry_ms=0).order_by("id").values_list("result_id", flat=True)
+        refused = self._rows.filter(retry_ms__gt=0).order_by("id").values_list(*_POSTPONED, named=True)
+        with self._connection.reading():
+            oldest = waiting.first()
+            backlog_count = 0 if oldest is None else waiting[:OUTBOX_ROWS_COUNTED_MAX].count()
+            listed = list(map(_postponed, refused[:OUTBOX_ROWS_LISTED_MAX]))
+            refused_count = refused[:OUTBOX_ROWS_COUNTED_MAX].count() if listed else 0
+        return Survey(backlog_count, as_uuid(oldest), refused_count, listed, [])
+
+    def adopt(self, foreign: Sequence[ForeignRows] | None) -> None:
+        """In this table, the rows of another application are always left to its own relays."""
 
     def is_disconnect(self, error: Exception) -> bool:
         connection = connections[self._database]

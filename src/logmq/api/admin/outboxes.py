@@ -1,0 +1,110 @@
+"""An operator's calls about the outboxes of an application, through the broker's HTTP API."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
+from datetime import timedelta
+
+import msgspec
+
+from logmq.api.admin.queues import QueueAdmin
+from logmq.api.admin.topics import Admin
+from logmq.api.arguments.values import group_name
+from logmq.api.outbox_info import OutboxInfo, RefusedRow
+from logmq.client.older_brokers import needing_outboxes
+from logmq.config.groups import is_task_queue
+from logmq.errors import LogMQError
+from logmq.records.job_headers import EXPIRES
+from logmq.values.arguments import checked
+from logmq.wire.http import outboxes as calls
+from logmq.wire.http.call import HttpRequest
+from logmq.wire.http.producing import PRODUCE_RECORDS, NewRecords
+from logmq.wire.job_records import as_uuid
+from logmq.wire.jobs import JobId
+
+_STAND_IN_LIFETIME_MS = 3_600_000
+_STAND_IN_DELAY_MS = 7 * 86_400_000
+
+
+class OutboxAdmin:
+    """The calls of `Client` about outboxes."""
+
+    def __init__(self, admin: Admin, group: str) -> None:
+        self._admin = admin
+        self._group = group_name(group)
+
+    async def outboxes(self) -> list[OutboxInfo]:
+        """The outboxes, by name."""
+        return list(map(_outbox_info, await self._lines()))
+
+    async def reason_of(self, uuid: str) -> str | None:
+        """Why a row is refused; None if the broker does not tell."""
+        with suppress(LogMQError):
+            return {row.id: row.reason for line in await self._lines() for row in line.refused_rows}.get(uuid)
+        return None
+
+    async def cancel(self, ids: Sequence[str]) -> int:
+        """Have a relay delete those of these rows that are refused."""
+        wanted = {as_uuid(id) or checked(id, str, "each id") for id in ids}
+        return await cancel_rows(
+            self._admin.caller("cancel refused rows").call_at_most_once, await self._lines(), wanted
+        )
+
+    async def forget(self, name: str) -> None:
+        """Stop expecting a relay."""
+        request = calls.FORGET_OUTBOX(group=self._group, outbox=checked(name, str, "name"))
+        with needing_outboxes():
+            await self._admin.call(f"forget outbox {name}", request)
+
+    async def _lines(self) -> list[calls.OutboxLine]:
+        with needing_outboxes():
+            found = await self._admin.call("list outboxes", calls.LIST_OUTBOXES(calls.OutboxesQuery(self._group)))
+        return found.outboxes
+
+
+async def cancel_rows(
+    call: Callable[[HttpRequest[calls.CancelledRows]], Awaitable[calls.CancelledRows]],
+    outboxes: Sequence[calls.OutboxLine],
+    ids: Collection[str],
+) -> int:
+    """Cancel the refused rows with these ids, in whichever of the outboxes they are. Returns their number."""
+    count = 0
+    for outbox in outboxes:
+        if found := [row.id for row in outbox.refused_rows if row.id in ids]:
+            request = calls.CANCEL_ROWS(calls.RowsToCancel(found), group=outbox.group, outbox=outbox.name)
+            count += (await call(request)).count
+    return count
+
+
+async def record_cancellation(admin: Admin, group: str, row: calls.RefusedRow) -> None:
+    """Give a deleted row the record of a cancelled job, for its status and its children, if its queue allows that.
+
+    A job without arguments stands in for it. That can never run, since it expires long before it is due.
+    """
+    if row.task is None or not is_task_queue(group, row.topic):
+        return
+    stand_in = NewRecords(
+        value=msgspec.Raw(msgspec.json.encode({"task": row.task, "id": row.id})),
+        headers={EXPIRES: str(admin._now_ms() + _STAND_IN_LIFETIME_MS)},
+        delay_ms=_STAND_IN_DELAY_MS,
+    )
+    with suppress(LogMQError):
+        stored = await admin.caller("record a cancellation").call_at_most_once(
+            PRODUCE_RECORDS(stand_in, topic=row.topic)
+        )
+        ids = [str(JobId(place.partition, place.offset)) for place in stored.offsets]
+        await QueueAdmin(admin, group, row.topic).change_jobs("cancel", ids)
+
+
+def _outbox_info(line: calls.OutboxLine) -> OutboxInfo:
+    return OutboxInfo(
+        name=line.name,
+        backlog=line.backlog,
+        oldest_age=None if line.oldest_age_ms is None else timedelta(milliseconds=line.oldest_age_ms),
+        unattended=timedelta(milliseconds=line.unattended_ms),
+        lacks_relay=line.lacks_relay,
+        error=line.error,
+        refused=line.refused,
+        refused_rows=[RefusedRow(row.id, row.topic, row.task, row.reason) for row in line.refused_rows],
+    )

@@ -1,0 +1,210 @@
+"""What a relay tells the broker about its table, and what it does with the answer. Decision 47 has the reasons."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from uuid import UUID
+
+from logmq.api.admin.outboxes import record_cancellation
+from logmq.client.errors import CannotConnect, ClientClosed, ServerError, TimedOut
+from logmq.diagnostics.log_relay import logger
+from logmq.errors import LogMQError, NotAuthorized
+from logmq.limits import OUTBOX_REASON_LENGTH_MAX, OUTBOX_REPORT_INTERVAL_S, OUTBOX_ROWS_LISTED_MAX
+from logmq.runtime.clock import SYSTEM_CLOCK
+from logmq.wire.http.outboxes import (
+    NAME_CHARACTERS,
+    NAME_LENGTH_MAX,
+    REPORT_OUTBOX,
+    ForeignRows,
+    RefusedRow,
+    RelayOrders,
+    RelayReport,
+)
+
+if TYPE_CHECKING:
+    from logmq.api.session.runner import SessionThread
+
+_log = logger("logmq.outbox")
+
+_REPORT_TIME_MAX_S = 3.0
+"""Rows wait meanwhile."""
+_UNAUTHORIZED_INTERVAL_S = 60.0
+"""Each try leaves a line in the broker's audit log."""
+
+
+class PostponedRow(NamedTuple):
+    """A row that has been refused."""
+
+    id: int
+    uuid: str | None
+    topic: str
+    claimed_until_ms: int
+    retry_ms: int
+
+    @property
+    def is_being_tried(self) -> bool:
+        """Whether a relay has claimed it since its refusal. If not, deleting it by its last claim cancels it."""
+        return self.claimed_until_ms >= self.retry_ms
+
+
+class Survey(NamedTuple):
+    """What a table holds."""
+
+    backlog_count: int
+    oldest_uuid: str | None
+    refused_count: int
+    refused: list[PostponedRow]
+    """The oldest of them."""
+    foreign: list[ForeignRows]
+
+
+class ReportedTable(Protocol):
+    """What reports need of an outbox table."""
+
+    @property
+    def name(self) -> str:
+        """Tells it from the application's other outboxes, and is the same in all workers."""
+
+    def survey(self) -> Survey:
+        """Count the rows. This takes several queries."""
+
+    def adopt(self, foreign: Sequence[ForeignRows] | None) -> None:
+        """From now on, treat these rows of other applications as its own; with None, all of them."""
+
+    def delete(self, ids: Sequence[int], claimed_until_ms: int) -> int:
+        """Delete those of the rows that still have this claim. After TRUNCATE, new rows may have their ids."""
+
+
+def outbox_name(*parts: str | None) -> str:
+    """A name that the broker accepts, from those of a database, a table and the like."""
+    return re.sub(f"[^{NAME_CHARACTERS}]", "_", ".".join(filter(None, parts)))[-NAME_LENGTH_MAX:]
+
+
+class Reporter:
+    """Reports for one relay, on its thread. So a relay that hangs is silent, like one that has died."""
+
+    def __init__(
+        self, group: str, table: ReportedTable, execute: Callable[..., Any], runner: Callable[[], SessionThread]
+    ) -> None:
+        self._group = group
+        self._table = table
+        self._execute = execute
+        self._runner = runner
+        self._reported_ms = 0
+        self._interval_s = OUTBOX_REPORT_INTERVAL_S
+        self._has_news = False
+        """Whether to report early, once the relay is idle."""
+        self._has_warned = False
+        self._refusals: dict[int, tuple[str | None, str]] = {}
+        """The task and the reason, by the id of the row."""
+        self._cancelled: list[str] = []
+        self._adopted: list[ForeignRows] | None = []
+
+    def note_refusal(self, row_id: int, task: str | None, reason: str) -> None:
+        """Remember why a row stays in the table, which has no column for that."""
+        self._refusals[row_id] = task, _shortened(reason)
+        self._has_news = True
+
+    def report_if_due(self, now_ms: int, failure: Exception | None, *, is_idle: bool) -> bool:
+        """`failure` is that of the last batch. Returns whether the relay has more to do now. Never raises."""
+        is_recent = 0 <= now_ms - self._reported_ms < self._interval_s * 1000
+        if is_recent and not (is_idle and self._has_news):
+            return False
+        self._reported_ms = now_ms
+        self._has_news = False
+
+        if failure is None:
+            try:
+                return self._report(is_idle)
+            except Exception as error:
+                failure = error
+        with suppress(LogMQError, TimeoutError):
+            self._send(RelayReport(error=_shortened(f"{type(failure).__name__}: {failure}")))
+        return False
+
+    def _report(self, is_idle: bool) -> bool:
+        survey: Survey = self._execute(self._table.survey)
+        self._refusals = {row.id: self._refusals[row.id] for row in survey.refused if row.id in self._refusals}
+        try:
+            orders = self._send(self._report_of(survey))
+        except (CannotConnect, ClientClosed, TimedOut, TimeoutError):
+            return False
+        except LogMQError as error:
+            self._note_rejection(error)
+            return self._adopt(None)  # nobody can tell whether those rows have another relay
+
+        self._interval_s = OUTBOX_REPORT_INTERVAL_S
+        self._cancelled = []
+        self._has_news = survey.backlog_count > 0 and not is_idle
+        self._cancel(orders.cancel, survey.refused)
+        return self._adopt(orders.adopt) or bool(self._cancelled)
+
+    def _report_of(self, survey: Survey) -> RelayReport:
+        # Those that it has adopted stay in the list while they have no rows, so that their next row need not wait.
+        foreign = list(dict.fromkeys([*survey.foreign, *(self._adopted or ())]))
+        return RelayReport(
+            backlog=survey.backlog_count,
+            oldest_age_ms=_age_ms(survey.oldest_uuid),
+            refused=survey.refused_count,
+            refused_rows=[
+                RefusedRow(_id_of(row), row.topic, *self._refusals.get(row.id, ())) for row in survey.refused
+            ],
+            foreign=foreign[:OUTBOX_ROWS_LISTED_MAX],
+            cancelled=self._cancelled,
+        )
+
+    def _send(self, report: RelayReport) -> RelayOrders:
+        runner = self._runner()
+
+        async def send() -> RelayOrders:
+            request = REPORT_OUTBOX(report, group=self._group, outbox=self._table.name)
+            async with asyncio.timeout(_REPORT_TIME_MAX_S):
+                return await runner.session.admin.caller("report an outbox").try_once(request)
+
+        return runner.call(send())
+
+    def _note_rejection(self, error: LogMQError) -> None:
+        if isinstance(error, NotAuthorized):
+            self._interval_s = _UNAUTHORIZED_INTERVAL_S
+        is_older_broker = isinstance(error, ServerError) and error.code == "NOT_FOUND"
+        if not is_older_broker and not self._has_warned:
+            _log.warning("the outbox is being relayed, but the broker's tools and alerts cannot see it: %s", error)
+            self._has_warned = True
+
+    def _adopt(self, foreign: list[ForeignRows] | None) -> bool:
+        """Returns whether that has changed anything."""
+        if foreign == self._adopted:
+            return False
+        self._adopted = foreign
+        self._table.adopt(foreign)
+        return True
+
+    def _cancel(self, wanted: list[RefusedRow], refused: list[PostponedRow]) -> None:
+        resting = {(_id_of(row), row.topic): row for row in refused if not row.is_being_tried}
+        for one in wanted:
+            row = resting.get((one.id, one.topic))
+            if row is not None and self._execute(self._table.delete, [row.id], row.claimed_until_ms):
+                self._cancelled.append(one.id)
+                self._reported_ms = 0  # a client is waiting for the confirmation
+                runner = self._runner()
+                runner.call(record_cancellation(runner.session.admin, self._group, one))
+
+
+def _id_of(row: PostponedRow) -> str:
+    return row.uuid or str(row.id)
+
+
+def _age_ms(uuid: str | None) -> int:
+    """The table has no column for the time, but a UUID of version 7 begins with it."""
+    if uuid is None or UUID(uuid).version != 7:
+        return 0
+    return max(0, SYSTEM_CLOCK.now_ms() - int.from_bytes(UUID(uuid).bytes[:6]))
+
+
+def _shortened(reason: str) -> str:
+    """The later lines of a database's error repeat the statement and its parameters."""
+    return reason.partition("\n")[0][:OUTBOX_REASON_LENGTH_MAX].encode(errors="replace").decode()

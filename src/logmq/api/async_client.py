@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overloa
 from logmq.api.arguments.positions import Position
 from logmq.api.arguments.values import Duration
 from logmq.api.async_topic import INTERRUPTIONS, AsyncBuffer, AsyncSubscription, AsyncTopic, AsyncTransaction
-from logmq.api.log import Log, Settings, add_handler, new_registry, task_admin
+from logmq.api.log import Log, Settings, add_handler, new_registry, scheduled_calls, task_admin
 from logmq.api.record import GroupInfo, TopicInfo
 from logmq.api.session.connector import ClientArguments, Connector
 from logmq.api.session.runner import Runners, SessionThread
@@ -21,11 +21,12 @@ from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.runtime.threads import shared_property
 
 if TYPE_CHECKING:
+    from datetime import tzinfo
     from uuid import UUID
 
     from logmq.api.admin.tasks import ChangeArguments, FailureArguments, SearchArguments
     from logmq.api.failure_reports import FailureGroup
-    from logmq.api.job_reports import FoundJob, QueueInfo, TaskInfo, WorkerInfo
+    from logmq.api.job_reports import FoundJob, QueueInfo, ScheduleInfo, TaskInfo, WorkerInfo
     from logmq.api.jobs.asynchronous import AsyncQueue, AsyncWorker
     from logmq.api.task_queue.definition import TaskRegistry
     from logmq.api.task_queue.enqueueing import BoundTask
@@ -306,6 +307,37 @@ class AsyncLog:
         from logmq.api.task_queue import enqueueing  # noqa: PLC0415 - most programs only send and read
 
         return enqueueing.enqueue_many(self, calls)
+
+    async def schedule(
+        self,
+        name: str,
+        call: BoundTask[Any],
+        *,
+        cron: str | None = None,
+        every: Duration | None = None,
+        timezone: str | tzinfo | None = None,
+    ) -> ScheduleInfo:
+        """Make the broker enqueue a call at regular times, and return the schedule once it is durable.
+
+            await mq.schedule(f"digest:{user.id}", send_digest.bind(user.id), cron="0 7 * * *")
+
+        - `name` identifies the schedule within the application. An existing one is replaced, in whichever queue it is.
+        - `call` comes from `bind`, and keeps the options of its task. `Middleware.enqueueing` sees it once, now.
+        - `cron`, `every`, `timezone` and the errors are those of `Topic.schedule`.
+
+        Raises `ValueError` if the call has `due`, `dedup_id`, `after`, or a time as `expires`.
+        """
+        calls = scheduled_calls(self, self._session())
+        with calls.message_of(call) as message:
+            return await calls.set(name, message, cron, every, timezone)
+
+    async def schedules(self, prefix: str = "") -> list[ScheduleInfo]:
+        """Return the application's schedules whose names begin with `prefix`, except for those that tasks declare."""
+        return await scheduled_calls(self, self._session()).all(prefix)
+
+    async def delete_schedule(self, name: str) -> None:
+        """Delete a schedule of the application. The jobs that it has enqueued stay. Raises `UnknownSchedule`."""
+        await scheduled_calls(self, self._session()).delete(name)
 
     async def work(
         self,

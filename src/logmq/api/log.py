@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, Unpack, ov
 from logmq.runtime.threads import shared_property
 
 if TYPE_CHECKING:
+    from datetime import tzinfo
     from uuid import UUID
 
     from logmq.api.admin.tasks import ChangeArguments, FailureArguments, SearchArguments, TaskAdmin
@@ -17,7 +18,7 @@ if TYPE_CHECKING:
     from logmq.api.arguments.positions import Position
     from logmq.api.arguments.values import Duration, ValueCodec
     from logmq.api.failure_reports import FailureGroup
-    from logmq.api.job_reports import FoundJob, QueueInfo, TaskInfo, WorkerInfo
+    from logmq.api.job_reports import FoundJob, QueueInfo, ScheduleInfo, TaskInfo, WorkerInfo
     from logmq.api.jobs.blocking import Queue, Worker
     from logmq.api.record import GroupInfo, TopicInfo
     from logmq.api.session.runner import SessionThread
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
     from logmq.api.task_queue.middleware import Middleware
     from logmq.api.task_queue.options import TaskArguments
+    from logmq.api.task_queue.scheduled_calls import ScheduledCalls
     from logmq.api.task_queue.task import Task
     from logmq.api.topic import Topic, Transaction
     from logmq.api.worker.options import WorkArguments
@@ -309,6 +311,37 @@ class Log(ABC):
         """The same as `enqueue_many`, for code that may be given an `AsyncLog` instead."""
         return self.enqueue_many(calls)
 
+    def schedule(
+        self,
+        name: str,
+        call: BoundTask[Any],
+        *,
+        cron: str | None = None,
+        every: Duration | None = None,
+        timezone: str | tzinfo | None = None,
+    ) -> ScheduleInfo:
+        """Make the broker enqueue a call at regular times, and return the schedule once it is durable.
+
+            mq.schedule(f"digest:{user.id}", send_digest.bind(user.id), cron="0 7 * * *")
+
+        - `name` identifies the schedule within the application. An existing one is replaced, in whichever queue it is.
+        - `call` comes from `bind`, and keeps the options of its task. `Middleware.enqueueing` sees it once, now.
+        - `cron`, `every`, `timezone` and the errors are those of `Topic.schedule`.
+
+        Raises `ValueError` if the call has `due`, `dedup_id`, `after`, or a time as `expires`.
+        """
+        calls = scheduled_calls(self, self._runner().session)
+        with calls.message_of(call) as message:
+            return self._runner().call(calls.set(name, message, cron, every, timezone))
+
+    def schedules(self, prefix: str = "") -> list[ScheduleInfo]:
+        """Return the application's schedules whose names begin with `prefix`, except for those that tasks declare."""
+        return self._runner().call(scheduled_calls(self, self._runner().session).all(prefix))
+
+    def delete_schedule(self, name: str) -> None:
+        """Delete a schedule of the application. The jobs that it has enqueued stay. Raises `UnknownSchedule`."""
+        self._runner().call(scheduled_calls(self, self._runner().session).delete(name))
+
     def work(
         self,
         handlers: Mapping[Any, Callable[[Any], object]] | None = None,
@@ -436,6 +469,13 @@ def add_handler(
     from logmq.api.task_queue.handlers import EventHandler  # noqa: PLC0415 - most programs only send and read
 
     EventHandler(log, codec, group, function, options).register()
+
+
+def scheduled_calls(log: TaskClient, session: ClientSession) -> ScheduledCalls:
+    """See `Log.schedule`."""
+    from logmq.api.task_queue.scheduled_calls import ScheduledCalls  # noqa: PLC0415 - most programs only send and read
+
+    return ScheduledCalls(log, session)
 
 
 def task_admin(log: TaskClient, admin: Admin, group: str | None, queue: str | None) -> TaskAdmin:

@@ -24,6 +24,7 @@ deployments.py   * how a task waits for a worker with other code
 Enqueueing them, and following their jobs:
 
 task.py            `Task` and `AsyncTask`, which enqueue calls
+scheduled_calls.py the schedules that a program makes at run time
 enqueueing.py      makes messages of calls, within the middleware; `enqueue_many`
 outboxes.py        the rows of an outbox for jobs and events, and their relay
 parents.py         the jobs that the running job has waited for

@@ -5,8 +5,8 @@ application's if they have stored it under the key `application` of their own qu
 A deployment can be rolled back, so a schedule stays for as long as a running worker declares it, and a worker that
 turns out to be running after all sets it again.
 
-A schedule's name alone proves nothing. If another queue has one with the same name, a namesake, the task may have moved
-from there, or another application may have such a task too. Workers only warn about namesakes.
+If another queue has a schedule with the same name, a namesake, the task has moved from there. But applications without
+a name share their group, so the namesake may be another's, and their workers only warn about it.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from logmq.api.task_queue.options import SCHEDULE_PREFIX
 from logmq.api.task_queue.schedules import QueueDeclarations, QueueKeys
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import NotAuthorized, UnknownQueue, UnknownSchedule, UnknownTopic
+from logmq.wire.http.tasks import DEFAULT_GROUP
 
 if TYPE_CHECKING:
     from logmq.api.task_queue.clients import WorkerClient
@@ -142,6 +143,8 @@ def _review(log: WorkerClient, topic: str, options: list[TaskOptions]) -> _Findi
         known_namesakes = _existing(log, {*stored.schedules, *(stored.namesakes or ())} - stored.own_schedules())
     new_namesakes = _new_namesakes(log, topic, {name for other, name in declared if other == topic})
     namesakes = {(other, name) for other, name in known_namesakes | new_namesakes if other not in used_topics}
+    if group_of(topic) != DEFAULT_GROUP:
+        abandoned |= namesakes
     namesakes -= abandoned
 
     remembered = {(other, name) for other, name in declared if other != topic} | _existing(log, abandoned)

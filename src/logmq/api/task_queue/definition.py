@@ -188,10 +188,10 @@ class TaskDefinition(Definition[P, R_co]):
             self._warn_of_replacement(replacement)
         return self._signature.call_of(args, kwargs)
 
-    def _message(self, call: Call) -> TaskMessage:
+    def _message(self, call: Call, *, for_schedule: bool = False) -> TaskMessage:
         """A new job for a call. Every way of enqueueing gets its messages from here."""
-        uuid = new_uuid(SYSTEM_CLOCK.now_ms())
-        value = encode(Call(call.task, call.args, call.kwargs, uuid, call.secrets, call.names))
+        uuid = "" if for_schedule else new_uuid(SYSTEM_CLOCK.now_ms())  # its jobs must not share one
+        value = encode(Call(call.task, call.args, call.kwargs, uuid or None, call.secrets, call.names))
         return TaskMessage(self._topic, value, self._sending.key, self._sending.headers(), uuid)
 
     def _warn_of_replacement(self, replacement: Callable[..., object]) -> None:

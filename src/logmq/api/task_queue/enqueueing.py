@@ -30,7 +30,7 @@ J = TypeVar("J", TaskJob[Any], AsyncTaskJob[Any])
 
 
 class BoundTask(Generic[J_co]):
-    """A task with the arguments of one call, for `enqueue_many`. Get one from `Task.bind`.
+    """A task with the arguments of one call, for `enqueue_many` or `schedule`. Get one from `Task.bind`.
 
     Each time that it is enqueued makes a new job. Its type parameter is the type of that job.
     """
@@ -57,12 +57,14 @@ def bound_for_later(
     return bound
 
 
-def checked_calls(log: TaskClient, calls: Iterable[BoundTask[Any]]) -> list[BoundTask[Any]]:
-    """The argument of `enqueue_many`. Raises: TypeError, ValueError."""
+def checked_calls(
+    log: TaskClient, calls: Iterable[BoundTask[Any]], method: str = "enqueue_many"
+) -> list[BoundTask[Any]]:
+    """The argument of a method. Raises: TypeError, ValueError."""
     listed = list(calls)
     for one in listed:
         if not isinstance(one, BoundTask):
-            raise TypeError(f"enqueue_many takes what task.bind(...) returns, not {type(one).__name__}")
+            raise TypeError(f"{method} takes what task.bind(...) returns, not {type(one).__name__}")
         if one._task._log is not log:
             raise ValueError(f"task {one._task.name!r} belongs to another client")
     return listed
@@ -71,9 +73,11 @@ def checked_calls(log: TaskClient, calls: Iterable[BoundTask[Any]]) -> list[Boun
 # -- middleware --------------------------------------------------------------------------------------------------------
 
 
-def enqueueing(log: TaskClient, calls: Sequence[BoundTask[Any]]) -> AbstractContextManager[list[TaskMessage]]:
-    """The block in which the messages of these calls are sent, or added to an outbox."""
-    messages = [one._task._message(one._call) for one in calls]
+def enqueueing(
+    log: TaskClient, calls: Sequence[BoundTask[Any]], *, for_schedule: bool = False
+) -> AbstractContextManager[list[TaskMessage]]:
+    """The block in which the messages of these calls are sent, added to an outbox, or given to a schedule."""
+    messages = [one._task._message(one._call, for_schedule=for_schedule) for one in calls]
     if calls and log._tasks.middleware:
         return _within_middleware(log, calls, messages)
 
@@ -110,7 +114,9 @@ def _within_middleware(
 
 def _visible_call(call: BoundTask[Any], message: TaskMessage) -> TaskCall:
     headers = dict(call._task._sending.own_headers or {})
-    return TaskCall(call._task, call._args, call._kwargs, topic=message.topic, uuid=message.uuid, headers=headers)
+    return TaskCall(
+        call._task, call._args, call._kwargs, topic=message.topic, uuid=message.uuid or None, headers=headers
+    )
 
 
 def _warn_of_changes(one: BoundTask[Any], call: TaskCall) -> None:

@@ -141,7 +141,7 @@ class Task(_TaskOfAnyClient[P, R_co]):
     @overload
     def bind(self, /, *args: P.args, **kwargs: P.kwargs) -> BoundTask[TaskJob[R_co]]: ...
     def bind(self, /, *args: Any, **kwargs: Any) -> BoundTask[TaskJob[Any]]:
-        """Return a call for `enqueue_many`. This makes no request, and raises `TypeError` as `enqueue` does."""
+        """Return a call for `enqueue_many` or `schedule`, without a request. Raises `TypeError` as `enqueue` does."""
         return bound_for_later(self, args, kwargs)
 
     @overload
@@ -194,7 +194,7 @@ class AsyncTask(_TaskOfAnyClient[P, R_co]):
     @overload
     def bind(self, /, *args: P.args, **kwargs: P.kwargs) -> BoundTask[AsyncTaskJob[R_co]]: ...
     def bind(self, /, *args: Any, **kwargs: Any) -> BoundTask[AsyncTaskJob[Any]]:
-        """Return a call for `enqueue_many`. This makes no request, and raises `TypeError` as `enqueue` does."""
+        """Return a call for `enqueue_many` or `schedule`, without a request. Raises `TypeError` as `enqueue` does."""
         return bound_for_later(self, args, kwargs)
 
     @overload

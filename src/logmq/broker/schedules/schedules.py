@@ -21,10 +21,12 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import RequestError, RetriableError, TooManySchedules, UnknownSchedule, UnknownTopic
 from logmq.limits import MIB, SCHEDULES_MAX, SCHEDULES_PER_OWNER_MAX, SCHEDULES_PER_OWNER_SIZE_MAX, SCHEDULES_SIZE_MAX
 from logmq.model import SCHEDULES_TOPIC, TopicPartition
+from logmq.records.records import BatchRecord
 from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore
 from logmq.wire.http.records import HeaderAnswer, field_of
 from logmq.wire.http.schedules import ScheduleAnswer, ScheduleMessage
+from logmq.wire.masking import masked
 
 _log = logger(__name__)
 
@@ -281,8 +283,9 @@ def _answer(entry: Entry, problem: str | None) -> ScheduleAnswer:
 
 
 def _message(definition: Definition) -> ScheduleMessage:
-    headers = [HeaderAnswer(name, field_of(value)) for name, value in definition.headers]
-    return ScheduleMessage(field_of(definition.key), field_of(definition.value), headers)
+    shown = masked(BatchRecord(0, 0, definition.key, definition.value, definition.headers), in_doubt=False)
+    headers = [HeaderAnswer(name, field_of(value)) for name, value in shown.headers]
+    return ScheduleMessage(field_of(shown.key), field_of(shown.value), headers)
 
 
 @contextmanager

@@ -1,0 +1,84 @@
+"""Schedules that a program makes at run time, and those that a named application moves."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from urllib.request import urlopen
+from uuid import UUID
+
+import pytest
+from pydantic import SecretStr
+
+import logmq
+
+DAY_S = 86_400
+LATER = datetime(2040, 1, 1, tzinfo=UTC)
+
+
+@pytest.fixture
+def mq(logmq_own_broker):
+    with logmq.Client(logmq_own_broker.address, application="shop") as client:
+        yield client
+
+
+class Tenants(logmq.Middleware):
+    def enqueueing(self, calls):
+        for call in calls:
+            assert call.uuid is None
+            call.headers["tenant"] = "acme"
+
+
+def test_the_jobs_have_the_options_of_their_task(mq, logmq_own_broker):
+    calls = []
+    mq.middleware = [Tenants()]
+
+    @mq.task(unique=True, queue="sync")
+    def sync(user: int, token: SecretStr) -> None:
+        calls.append((user, token.get_secret_value(), logmq.current_job().headers["tenant"]))
+
+    mq.schedule("sync:1", sync.bind(1, SecretStr("hunter2")), every=DAY_S)
+    mq.schedule("sync:2", sync.using(priority=5).bind(2, SecretStr("hunter2")), every=DAY_S)
+    for name in ("sync:1", "sync:1", "sync:2"):
+        mq.topic("shop.queue.sync").run_schedule(name)
+    assert [job.arguments for job in mq.search_jobs(argument=("user", 2))] == ['2, "**********"']
+    mq.work(timeout=0, raise_errors=True)
+    assert calls == [(2, "hunter2", "acme"), (1, "hunter2", "acme")]
+
+    assert [one.name for one in mq.schedules("sync:")] == ["sync:1", "sync:2"]
+    with urlopen(f"http://{logmq_own_broker.address}/schedules?messages=true") as response:
+        listed = response.read()
+    assert b"acme" in listed
+    assert b"hunter2" not in listed
+
+
+async def test_a_name_counts_for_all_queues(logmq_own_broker):
+    async with logmq.AsyncClient(logmq_own_broker.address, application="shop") as mq:
+        digest = mq.task(name="digest", other_queues=["slow"])(lambda user: None)
+        await mq.schedule("digest:1", digest.bind(1), every=DAY_S)
+        moved = await mq.schedule("digest:1", digest.using(queue="slow").bind(1), cron="0 0 29 2 *")
+        assert await mq.schedules() == await mq.topic("shop.queue.slow").schedules() == [moved]
+        assert await mq.schedules("sync:") == []
+
+        await mq.delete_schedule("digest:1")
+        with pytest.raises(logmq.UnknownSchedule, match="digest:1"):
+            await mq.delete_schedule("digest:1")
+
+
+def test_wrong_arguments_are_refused(mq):
+    digest = mq.task(name="digest")(lambda: None)
+    for options in ({"due": LATER}, {"expires": LATER}, {"dedup_id": "a"}, {"after": UUID(int=1)}):
+        with pytest.raises(ValueError, match="a schedule makes many jobs"):
+            mq.schedule("digest", digest.using(**options).bind(), every=DAY_S)
+    with pytest.raises(TypeError, match=r"schedule takes what task\.bind"):
+        mq.schedule("digest", digest, every=DAY_S)
+    with pytest.raises(ValueError, match="use another"):
+        mq.schedule("task:digest", digest.bind(), every=DAY_S)
+    assert mq.schedules() == []
+
+
+def test_the_only_periodic_task_of_a_queue_takes_its_schedule_along(mq, logmq_own_broker):
+    for queue in ("old", "new", "old"):
+        with logmq.Client(logmq_own_broker.address, application="shop") as version:
+            version.task(name="nightly", queue=queue, every=DAY_S)(lambda: None)
+            version.work(timeout=0)
+        assert [name for name in ("old", "new") if mq.topic(f"shop.queue.{name}").schedules()] == [queue]

@@ -3,6 +3,9 @@
 An error is a summary, which a Python traceback may follow (api/jobs/reasons.py). Failures have the same cause if they
 agree in the task, the exception, and the file, function and statement of the application's innermost frame. Line
 numbers and directories do not count, since they change from one release to the next.
+
+After `raise ... from error`, or an exception in an `except` block, a traceback has several exceptions. The last one is
+the cause, and the others are its *chain*, which divides the failures further.
 """
 
 from __future__ import annotations
@@ -13,6 +16,12 @@ from typing import NamedTuple
 from zlib import crc32
 
 _TEXT_LENGTH_MAX = 120
+_LINKS_MAX = 4
+_CHAINING = re.compile(
+    r"\n+(?:The above exception was the direct cause of the following exception"
+    r"|During handling of the above exception, another exception occurred):\n+"
+)
+_MESSAGE = re.compile(r"^(?:  \| )?(?!Traceback \(most)(\S.*)", re.MULTILINE)
 _TRACEBACK = re.compile(r'\n(?:[ +]*(?:Exception Group )?Traceback \(most|[ |]+File ")')
 _STACK = re.compile(
     r"[+|] (?:Exception Group )?Traceback \(most recent call last\):(?:\n +\|   .*)*"
@@ -36,6 +45,14 @@ class Cause(NamedTuple):
     """Such as `billing.py:42 in charge`; None without a traceback."""
 
 
+class Chain(NamedTuple):
+    """The exceptions that have led to a cause. `id` covers both, and differs from that of the cause."""
+
+    id: str
+    links: tuple[str, ...]
+    """Such as `KeyError at rows.py:7 in parse`. The last one was raised first."""
+
+
 def summary_of(error: str) -> str:
     """An error without its traceback."""
     if summary := _repeated_summary(error):
@@ -52,12 +69,27 @@ def _repeated_summary(error: str) -> str:
 
 def cause_of(task: str | None, error: str) -> Cause:
     """The cause of a failure with this error."""
-    first_line = error.partition("\n")[0][:_TEXT_LENGTH_MAX]
+    summary = _repeated_summary(error)
+    return _cause_in(task, error.partition("\n")[0], error.removeprefix(summary).removesuffix(summary))
+
+
+def chain_of(cause: Cause, error: str) -> Chain:
+    """The chain of an error with this cause. Of a long one, only the exceptions that were raised first count."""
+    summary = _repeated_summary(error)
+    tracebacks = error.removeprefix(summary or error.partition("\n")[0]).removesuffix(summary)
+    links: dict[str, str] = {}  # a loop that retries may repeat a link any number of times
+    for traceback in _CHAINING.split(tracebacks)[:-1]:
+        if len(links) < _LINKS_MAX and (message := _MESSAGE.search(traceback)):
+            link = _cause_in(cause.task, message[1], traceback)
+            links[link.id] = link.exception if link.place is None else f"{link.exception} at {link.place}"
+    return Chain(_id_of(cause.id, *links), tuple(reversed(links.values())))
+
+
+def _cause_in(task: str | None, message: str, traceback: str) -> Cause:
+    first_line = message[:_TEXT_LENGTH_MAX]
     named = _EXCEPTION.match(first_line)
     exception = _VARIABLE.sub("…", first_line) if named is None else named[0]
 
-    summary = _repeated_summary(error)
-    traceback = error.removeprefix(summary).removesuffix(summary)
     frames = [frame for stack in _STACK.findall(traceback) for frame in _FRAME.findall(stack)]
     if not frames:
         return Cause(_id_of(task, exception), task, exception, None)

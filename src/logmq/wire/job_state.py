@@ -94,6 +94,14 @@ def as_queue_word(state: str) -> str:
     return "dead" if state == "failed" else state
 
 
+class FailingTask(Struct, frozen=True):
+    """A task or a handler that mostly fails: the number of its latest `attempts`, and how many of them `failed`."""
+
+    task: str
+    attempts: int
+    failed: int
+
+
 class QueueCounts(Struct, frozen=True):
     """The fields with which every report of a queue begins, between brokers and over HTTP.
 

@@ -30,8 +30,8 @@ from logmq.limits import (
 )
 from logmq.records import batches
 from logmq.records.records import BatchRecord, decode, values
-from logmq.wire.job_records import JobIdentity, JobRecord, identity_of
-from logmq.wire.job_state import ENDED_STATES, QUEUE_STATES, QueueCounts
+from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, JobIdentity, JobRecord, identity_of
+from logmq.wire.job_state import ENDED_STATES, QUEUE_STATES, FailingTask, QueueCounts
 from logmq.wire.job_state import JobState as JobState  # noqa: PLC0414 - exported from here too
 
 _WORKER_NAME_RULE = f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters"
@@ -77,6 +77,9 @@ class JobReceipt(NamedTuple):
 # -- workers -----------------------------------------------------------------------------------------------------------
 
 
+_Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=TASK_NAME_LENGTH_MAX)]
+
+
 class WorkerProfile(Struct, frozen=True, array_like=True):
     """What a worker says about itself. Workers of earlier releases and of other protocols say nothing."""
 
@@ -87,6 +90,8 @@ class WorkerProfile(Struct, frozen=True, array_like=True):
     """None if it does not list them, and so is sent every job."""
     instance: int = 0
     """A random number for its refusals (job_refusals.py), since a worker with other code may have the same name."""
+    handlers: Annotated[tuple[tuple[_Name, _Name], ...], Meta(max_length=QUEUE_COUNT_MAX)] = ()
+    """The topics for which it runs event handlers, each with the name under which the attempts are counted."""
 
     def can_run(self, task: str | None) -> bool:
         """Whether it may be sent a job. One that calls no task goes to any worker, which rejects it."""
@@ -548,6 +553,7 @@ class QueueReport(QueueCounts, frozen=True, array_like=True):
     """How many of the delayed jobs have yet to pass the gate."""
     unattended_ms: int = 0
     """For how long it has had both a ready job and no worker."""
+    failing_tasks: list[FailingTask] = []  # noqa: RUF012 - msgspec copies it
 
 
 class QueueHistory(Struct, frozen=True, array_like=True):

@@ -75,12 +75,11 @@ class TaskTimes(Struct, frozen=True):
 
 
 class TaskLine(Struct, frozen=True):
-    """What has happened to the jobs of a task since its queues were loaded, and by their records in the day before.
+    """What has happened to the jobs of a task since its queues were loaded, and in the day before.
 
     `retried` counts the failed attempts that were followed by another, and `failed` the jobs that were given up.
     `per_minute` is the rate of attempts in the last five minutes, and `failures_per_minute` that of the failed ones.
     `running` is the duration of attempts, and `waiting` the time from when a job was due until it first started.
-    The rates and `waiting` start again when a broker loads the queue.
     `acknowledged` counts the jobs of Celery whose workers have not reported an outcome, such as those that still run.
     """
 
@@ -102,7 +101,7 @@ class TaskLine(Struct, frozen=True):
 class TaskList(Struct, frozen=True, omit_defaults=True):
     """Tasks by name. A task is listed once one of its attempts or jobs has ended.
 
-    With `is_counting`, the broker has not read all records from before its start. Ask again, and it goes on.
+    With `is_counting`, the broker is still counting the records of an earlier release. Ask again, and it goes on.
     """
 
     tasks: list[TaskLine]
@@ -222,10 +221,11 @@ class FoundJobs(Struct, frozen=True):
 
 
 class FailuresQuery(TaskQuery, frozen=True):
-    """Which failed jobs to group."""
+    """Which failures to group."""
 
     release: _Release | None = None
     since_ms: Annotated[int, Meta(ge=0, le=_TIME_MAX_MS, description="only those that failed from this time on")] = 0
+    attempts: Annotated[bool, Meta(description="group all failed attempts, by their chains of causes")] = False
 
 
 class ReleaseCount(Struct, frozen=True):
@@ -240,7 +240,11 @@ class FailureGroup(Struct, frozen=True):
 
     For an error that is no exception, `exception` is its first line without numbers, and `place` is null. `retryable`
     counts the jobs that their queues still hold, which Celery's are not. `example` is the job that failed last.
-    `new_in` is the oldest release that has such failed jobs, provided that an older one is known. No filter changes it.
+    `new_in` is the oldest release that has had this error, provided that an older one is known. No filter changes it.
+
+    A query for `attempts` makes a group for each chain of `causes`, the exceptions that have led to this one. It counts
+    the failed `attempts` of the last day, and the jobs that are `retrying`, which `releases` then includes. A group
+    without jobs is listed for an hour, or as far back as `since_ms`.
     """
 
     id: str
@@ -255,10 +259,13 @@ class FailureGroup(Struct, frozen=True):
     queues: list[str]
     example: FoundJob | None
     new_in: str | None
+    retrying: int = 0
+    attempts: int = 0
+    causes: list[str] = []
 
 
 class FailureList(Struct, frozen=True):
-    """The largest groups first. `total` counts all groups, and `job_count` and `releases` the jobs in them.
+    """The largest groups first. `total` counts all groups, and `job_count` and `releases` their failed jobs.
 
     `unreadable_queues` were left out, since the client may describe their topics but not read them.
     """
@@ -268,6 +275,7 @@ class FailureList(Struct, frozen=True):
     job_count: int
     releases: list[ReleaseCount]
     unreadable_queues: list[str]
+    retrying_count: int = 0
 
 
 class JobChange(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

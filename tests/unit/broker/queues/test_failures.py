@@ -10,8 +10,7 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_e
 
 from logmq.api.jobs.reasons import reason_text
 from logmq.broker.queues.operations.search import JobSearch
-from logmq.broker.queues.records import activity, failed_jobs, results, summaries
-from logmq.broker.queues.tools import admin
+from logmq.broker.queues.records import activity, failed_jobs, results
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import InvalidJobRequest, RequestError, Unavailable
 from logmq.wire.failure_causes import cause_of, summary_of
@@ -192,25 +191,9 @@ async def test_a_move_that_is_repeated_counts_once(rig: SingleRig, monkeypatch: 
     assert await counts(rig) == [("KeyError", {None: 3})]
 
 
-@on_one_broker
-async def test_counting_goes_on_with_each_question(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    await set_up(rig)
-    for _ in range(3):
-        await run(rig, 50)
-    await asyncio.sleep(1)
-    await rig.restart()
-    monkeypatch.setattr(admin, "JOB_SEARCH_TIME_S", 0)
-    monkeypatch.setattr(summaries, "READ_SIZE", 1)
-
-    histories = [await rig.broker.queues.failures.history(GROUP, [TOPIC], None) for _ in range(3)]
-    first, *_, last = [(sum(one.hour.done), one.is_counting) for one in histories]
-    assert first in {(50, True), (100, True)}  # a read may return more than was asked for
-    assert last == (150, False)
-
-
 @pytest.mark.parametrize("restarts", [False, True])
 @on_one_broker
-async def test_dead_letters_stand_in_for_expired_records(rig: Rig, restarts: bool) -> None:
+async def test_the_cause_and_the_release_of_a_failed_job_outlive_its_record(rig: Rig, restarts: bool) -> None:
     await set_up(rig, queue_result_retention_ms="60s")
     await run(rig, 2, KEY_ERROR, "v1")
     await asyncio.sleep(70)
@@ -218,7 +201,7 @@ async def test_dead_letters_stand_in_for_expired_records(rig: Rig, restarts: boo
         await rig.restart()
 
     (group,) = await groups(rig)
-    assert await counts(rig) == [("KeyError", {None if restarts else "v1": 2})]
+    assert await counts(rig) == [("KeyError", {"v1": 2})]
     assert (group.task, group.place, group.count, group.example.error) == (
         "shop.mail",
         "mail.py:7 in mail",

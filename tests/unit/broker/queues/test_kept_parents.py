@@ -276,7 +276,7 @@ async def test_a_copy_is_only_for_children_even_if_results_are_kept_longer_later
     await rig.configure(queue_result_retention_ms="1h")
 
     assert await parents_results(rig) == [b"1"]
-    assert results_of(rig).counts.report()["step"].outcomes == {"done": 1 + LONG_S // 10}
+    assert results_of(rig).summaries.activity.report()["step"].outcomes == {"done": 1 + LONG_S // 10}
     with pytest.raises(UnknownJob):
         await rig.broker.queues.locate(GROUP, [TOPIC], parent)
 

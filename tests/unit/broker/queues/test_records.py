@@ -22,7 +22,7 @@ from tests.unit.broker.queues.rig import (
 
 from logmq.broker.producing.contents import Content
 from logmq.broker.queues.lookup.parents import find_parents
-from logmq.broker.queues.records import job_index, results, task_counts
+from logmq.broker.queues.records import activity, job_index, results
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.values import RESULTS_LOG, Block
 from logmq.broker.queues.tools import changing
@@ -222,7 +222,7 @@ async def test_a_dead_job_is_found_after_its_record_has_expired_and_ends_anew(ri
 
 @on_one_broker
 async def test_attempts_are_counted_by_task_up_to_a_number_of_names(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(task_counts, "QUEUE_TASK_NAMES_MAX", 2)
+    monkeypatch.setattr(activity, "QUEUE_TASK_NAMES_MAX", 2)
     await set_up(rig)
     for task in ("a", "a", "b", "c", "d"):
         await enqueue(rig, task=task)

@@ -19,7 +19,7 @@ from tests.unit.broker.queues.rig import (
 
 from logmq.broker.queues.intake import intake
 from logmq.broker.queues.operations import search
-from logmq.broker.queues.records import results, task_counts
+from logmq.broker.queues.records import activity, results
 from logmq.broker.queues.tools import search_logs, search_records
 from logmq.broker.queues.tools.arguments import arguments_of, shown
 from logmq.broker.queues.tools.selection import JobSelection
@@ -346,7 +346,7 @@ async def test_rates_are_those_of_the_last_five_minutes(rig: Rig) -> None:
 
 @on_one_broker
 async def test_the_queues_of_a_broker_share_a_number_of_names(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(task_counts, "BROKER_TASK_NAMES_MAX", 3)
+    monkeypatch.setattr(activity, "BROKER_TASK_NAMES_MAX", 3)
     await set_up(rig)
     for task in "abc":
         await enqueue(rig, 1, task=task)

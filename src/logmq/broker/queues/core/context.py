@@ -49,4 +49,4 @@ class QueueContext(QueueServices, frozen=True):
     index_tables: IndexTables = field(default_factory=IndexTables)
     progress_budget: ProgressBudget = field(default_factory=ProgressBudget)
     task_name_counts: dict[object, int] = field(default_factory=dict)
-    """How many tasks the `TaskCounts` of each queue counts by name."""
+    """How many tasks the `Activity` of each queue counts by name."""

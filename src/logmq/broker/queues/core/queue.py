@@ -38,11 +38,13 @@ from logmq.broker.queues.state.changes import (
     Paused,
     Purged,
     Requeued,
+    ResultsMoved,
     Sought,
 )
 from logmq.broker.queues.state.job_list import NEVER, DueList, pack_run, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.summary import SummaryUpdate
 from logmq.broker.queues.state.values import JobEnd, Lock, Range
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.waiting import KeyedWaiters
@@ -219,6 +221,7 @@ class Queue:
         self.state.unmoved_results.clear()
         self.state.snooze_reasons.clear()
         self.state.blocks.clear()
+        self.state.summary.intervals.clear()
         self.gate.restart()
         self.progress.clear()
         self.job_waiters.wake(self.job_waiters.by_key)
@@ -663,11 +666,18 @@ class Queue:
         lock.request_id = id
         lock.user = request.user
         lock.release = request.profile.release
+        for topic, handler in request.profile.handlers:
+            if topic == self.state.topic and handler != self.state.summary.handler:
+                self.update_summary(SummaryUpdate(handler=handler))
         if request.workers:
             taken_count = request.count_max - credit
             lock.workers = dict(zip(attempts, request.workers[taken_count:], strict=False))
         self._start_lock(lock)
         return lock
+
+    def update_summary(self, update: SummaryUpdate) -> None:
+        """Change the summary of the queue's attempts."""
+        self.apply(ResultsMoved.updating(self.state.number, update))
 
     def _start_lock(self, lock: Lock) -> None:
         lock.expires_s = self._lock_clock.monotonic() + lock.duration_ms / 1000

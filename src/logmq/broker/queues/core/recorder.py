@@ -39,8 +39,9 @@ class Recorder:
 
     @property
     def is_on(self) -> bool:
-        """Whether new records are made."""
-        return self._is_wanted() and self._state.unmoved_size <= UNMOVED_SIZE_MAX
+        """Whether new records are made. The summary needs those of a handler, even if the queue keeps none."""
+        is_needed = self._is_wanted() or self._state.summary.handler is not None
+        return is_needed and self._state.unmoved_size <= UNMOVED_SIZE_MAX
 
     def with_results(self, lock: Lock, offsets: list[int], values: Mapping[int, bytes]) -> list[JobResult]:
         """The results of running jobs, with their records if the queue keeps those."""

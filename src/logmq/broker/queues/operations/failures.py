@@ -9,7 +9,7 @@ from logmq.broker.queues.tools.admin import bring_up_to_date, count_latest
 from logmq.broker.queues.tools.failures import list_failures, task_history
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
-from logmq.wire.http.tasks import FailureList, TaskHistory
+from logmq.wire.http.tasks import FailureList, FailuresQuery, TaskHistory
 
 
 class FailureReports:
@@ -24,15 +24,24 @@ class FailureReports:
 
     @routed("queues.failures")
     async def failures(
-        self, group: str, topics: list[str], task: str | None, release: str | None, since_ms: int
+        self,
+        group: str,
+        topics: list[str],
+        task: str | None,
+        release: str | None,
+        since_ms: int,
+        attempts: bool = False,
     ) -> FailureList:
-        """The failed jobs of a group's queues for `topics`, grouped by their causes."""
+        """The failed jobs or attempts of a group's queues for `topics`, grouped by their causes."""
         queues = existing_queues(self.coordinators.of(group), group, topics)
+        if attempts:
+            await count_latest(queues)
         for served in queues:
             await bring_up_to_date(served, reads_ahead=False)
             await served.results.update_failures()
             await served.results.summaries.count_oldest()  # for the oldest release, which may have no failures
-        found = await list_failures(queues, task, release, since_ms)
+        query = FailuresQuery(group, task=task, release=release, since_ms=since_ms, attempts=attempts)
+        found = await list_failures(queues, query, self._clock.now_ms())
 
         for served in queues:
             served.queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
@@ -40,7 +49,7 @@ class FailureReports:
 
     @routed("queues.count_stored")
     async def count_stored(self, group: str, topics: list[str]) -> bool:
-        """Count the records from before these queues were loaded, for a moment. Returns whether all are counted."""
+        """Count the records that an earlier release has stored, for a moment. Returns whether all are counted."""
         queues = existing_queues(self.coordinators.of(group), group, topics)
         await count_latest(queues)
         return not any(served.results.summaries.is_counting for served in queues)
@@ -50,4 +59,8 @@ class FailureReports:
         """How the attempts in these queues have ended in the last 24 hours."""
         queues = existing_queues(self.coordinators.of(group), group, topics)
         await count_latest(queues)
-        return await task_history(queues, task, self._clock.now_ms())
+        history = await task_history(queues, task, self._clock.now_ms())
+
+        for served in queues:
+            served.queue.topic()  # a queue that was closed meanwhile has forgotten its counts
+        return history

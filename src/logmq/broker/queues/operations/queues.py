@@ -223,7 +223,7 @@ class Queues:
     ) -> list[QueueReport]:
         """The queues of a group in the order of their topics, or only the one for `topic`; empty if there is none.
 
-        With `counts_latest`, the outcomes and durations by task are those of `Activity`, up to this moment.
+        With `counts_latest`, the outcomes and durations by task are `Activity.totals`, up to this moment.
         With `lists_tasks`, the reports have the tasks of each worker.
         """
         try:
@@ -245,7 +245,9 @@ class Queues:
                 await bring_up_to_date(one)
                 report = queue_report(one, lists_tasks=lists_tasks)
                 if counts_latest:
-                    report = replace(report, tasks=one.results.summaries.activity.report())
+                    report = replace(report, tasks=await one.results.summaries.activity.totals())
+                    if one.queue.closed is not None:  # it has forgotten its counts meanwhile
+                        raise one.queue.closed
                 reports.append(report)
         return reports
 

@@ -1,10 +1,9 @@
 """The results and records of jobs, after their attempts have ended.
 
 results.py      moves results and records to their topic, keeps them there, and finds them again
-task_counts.py  outcomes and durations by task since the queue was loaded, for metrics and rates
-summaries.py    adds the stored records to these two, so that they survive a restart:
-activity.py     outcomes and durations by task, release and time
-failed_jobs.py  why each failed job has failed
+summaries.py    adds each move to the queue's stored summary, through these two:
+activity.py     outcomes and durations by task, release, cause and time
+failed_jobs.py  why each retrying or failed job has failed
 uuids.py        finds a job by its uuid
 dead_uuids.py   the same for jobs of which only a dead letter is left
 job_index.py    finds the messages of a job in a log

@@ -1,160 +1,271 @@
-"""How the attempts of each task and release have ended in the last 24 hours, by time; and in all.
+"""Counts how the attempts of each task, release and cause have ended in the last 24 hours.
 
-Each record is counted in one cell: that of its minute during the last hour, and later that of its half hour.
+Each is counted in one cell of the queue's summary: that of its minute during the last hour, and later that of its half
+hour. Charts, rates, totals and metrics are all sums of such cells.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
+import asyncio
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Iterable
-from typing import NamedTuple
+from collections.abc import AsyncIterator, Sequence
+from copy import copy
+from itertools import islice
+from typing import TypeAlias
 
-from msgspec import Struct, field
+from msgspec import Struct
 from msgspec.structs import replace
 
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.records.task_counts import TaskCounts
-from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.summary import Cell, Durations, Slot, SummaryUpdate
 from logmq.broker.queues.storing.stored_ends import StoredEnd
-from logmq.limits import QUEUE_ACTIVITY_CELLS_MAX
+from logmq.limits import BROKER_TASK_NAMES_MAX, QUEUE_ACTIVITY_CELLS_MAX, QUEUE_TASK_NAMES_MAX
 from logmq.runtime.turns import in_turns
 from logmq.wire.job_records import is_snooze
-from logmq.wire.jobs import JOB_BUCKETS_S, OTHER_TASKS, TaskCounters
+from logmq.wire.job_state import FailingTask
+from logmq.wire.jobs import OTHER_TASKS, TaskCounters
 
 MINUTE_MS = 60_000
 HALF_HOUR_MS = 30 * MINUTE_MS
 HOUR_MS = 60 * MINUTE_MS
 DAY_MS = 24 * HOUR_MS
+
+_RECENT_MS = 5 * MINUTE_MS
+_RATE_SPAN_MIN_MS = 10_000
+_SAMPLE_COUNT = 20
+_FAILURES_MIN = 5
+"""A task is judged by as few of the recent minutes as have this sample, and fails only with so many failures."""
+_CHAINS_SHARE = 0.8
+"""Once this share of the cells is used, new ones do not tell causes apart, which leaves the rest to the tasks."""
 _CELLS_PER_TURN = 500
+_TASKS_PER_TURN = 10
+_INTERVALS_PER_TURN = 5
+
+Cells: TypeAlias = list[tuple[int, Slot, Cell]]
+"""Each with the start of its interval."""
 
 
-class Slot(NamedTuple):
-    """What a cell counts."""
+class _Minute(Struct, gc=False):
+    """The attempts of one task. Every report of a queue needs these, and whole cells take much longer to add."""
 
-    task: str
-    release: str | None
-    start_ms: int
+    first_ms: int
+    last_ms: int
+    attempt_count: int = 0
+    failure_count: int = 0
 
-
-class Cell(Struct, gc=False):
-    """The sum of some records."""
-
-    outcomes: dict[str, int] = {}
-    """A report takes back an acknowledgement, which may be in another cell. So `acknowledged` can be negative."""
-    running_counts: list[int] = field(default_factory=lambda: [0] * (len(JOB_BUCKETS_S) + 1))
-    snooze_count: int = 0
-    """The retries that a Celery task has asked for without an error, as one does that waits for a chord."""
-    running_ms: int = 0
-    running_max_ms: int = 0
-    first_ms: int = NEVER
-    last_ms: int = 0
-
-    @property
-    def retry_count(self) -> int:
-        """The attempts that have failed, and were followed by another."""
-        return self.outcomes.get("retried", 0) - self.snooze_count
-
-    def count(self, end: StoredEnd) -> None:
-        """Add a record."""
-        record = end.record
-        assert record is not None
-        outcomes = self.outcomes
-        outcomes[record.outcome] = outcomes.get(record.outcome, 0) + 1
-        if end.is_reported:
-            outcomes["acknowledged"] = outcomes.get("acknowledged", 0) - 1
-            self.snooze_count += is_snooze(record)
-        if record.started_ms is not None:
-            running_ms = max(0, record.finished_ms - record.started_ms)
-            self.running_counts[bisect_left(JOB_BUCKETS_S, running_ms / 1000)] += 1
-            self.running_ms += running_ms
-            self.running_max_ms = max(self.running_max_ms, running_ms)
-        self.first_ms = min(self.first_ms, end.time_ms)
-        self.last_ms = max(self.last_ms, end.time_ms)
-
-    def add(self, other: Cell) -> None:
-        """Add the records of another cell."""
-        for outcome, count in other.outcomes.items():
-            self.outcomes[outcome] = self.outcomes.get(outcome, 0) + count
-        self.running_counts = list(map(sum, zip(self.running_counts, other.running_counts, strict=True)))
-        self.snooze_count += other.snooze_count
-        self.running_ms += other.running_ms
-        self.running_max_ms = max(self.running_max_ms, other.running_max_ms)
-        self.first_ms = min(self.first_ms, other.first_ms)
-        self.last_ms = max(self.last_ms, other.last_ms)
+    def add(self, cell: Cell) -> None:
+        self.first_ms = min(self.first_ms, cell.first_ms)
+        self.last_ms = max(self.last_ms, cell.last_ms)
+        self.attempt_count += cell.attempt_count
+        self.failure_count += cell.failure_count
 
 
 class Activity:
     """The cells of one queue. Not thread-safe."""
 
-    def __init__(self, queue: Queue, counts: TaskCounts) -> None:
+    def __init__(self, queue: Queue) -> None:
+        self._queue = queue
+        self._summary = queue.state.summary
         self._clock = queue.context.clock
-        self._counts = counts
-        self._cells: dict[Slot, Cell] = {}
-        self._totals: defaultdict[str, Cell] = defaultdict(Cell)
-        """By task. Scripts subtract one reading from the next, so these never fall."""
-        self._reader_count = 0
+        self._loaded_ms = self._clock.now_ms()
+        self._names: set[str] = set()
+        self._name_counts = queue.context.task_name_counts
+        self._since_load: dict[str, Cell] = {}
+        self._before_load = defaultdict[str, list[Cell]](list)
+        """These two are by task. Scripts subtract one reading from the next, so their sums never fall."""
+
+        day_ago_ms = self.start_ms()
+        for cells in self._summary.intervals.values():
+            for slot, cell in cells.items():
+                if cell.last_ms > day_ago_ms:
+                    self._before_load[slot.task].append(cell)
+
+    def close(self) -> None:
+        """Leave its share of the broker's names to other queues."""
+        self._name_counts.pop(self, None)
+        self._before_load.clear()
 
     def start_ms(self) -> int:
-        """The time up to which records no longer count."""
+        """The time up to which attempts no longer count."""
         return self._clock.now_ms() - DAY_MS
 
-    def count(self, ends: Iterable[StoredEnd]) -> None:
-        """Count attempts and jobs that have ended. Those that are not calls of tasks are left out."""
+    # -- counting ------------------------------------------------------------------------------------------------------
+
+    def cells_of(self, ends: Sequence[StoredEnd], chain_ids: Sequence[str | None]) -> Cells:
+        """Sum up attempts and jobs that have ended. Those of neither a task nor a handler are left out."""
         hour_ago_ms = self._clock.now_ms() - HOUR_MS
-        sums: defaultdict[tuple[str, str | None, int], Cell] = defaultdict(Cell)
-        for end in ends:
-            if (record := end.record) is not None and record.task is not None:
+        handler = self._summary.handler
+        has_waits = self._queue.settings.keeps_records  # otherwise only the messages of failed attempts are read
+        alike = defaultdict[tuple[int, str, str | None, str | None], list[StoredEnd]](list)
+        for end, chain_id in zip(ends, chain_ids, strict=True):
+            if (record := end.record) is not None and (task := handler or record.task) is not None:
                 start_ms = end.time_ms - end.time_ms % (MINUTE_MS if end.time_ms > hour_ago_ms else HALF_HOUR_MS)
-                sums[record.task, record.release, start_ms].count(end)
+                alike[start_ms, task, record.release, chain_id].append(end)
+        return [
+            (start_ms, Slot(self._name_of(task), release, chain_id), _cell_of(some, has_waits=has_waits))
+            for (start_ms, task, release, chain_id), some in alike.items()
+        ]
 
-        for (task, release, start_ms), cell in sums.items():
-            name = self._counts.name_of(task)
-            self._cell_at(Slot(name, release, start_ms)).add(cell)
-            self._totals[name].add(cell)
+    def _name_of(self, task: str) -> str:
+        """The name under which a task is counted. Producers choose them, so those beyond a limit share one."""
+        if task in self._names:
+            return task
+        is_full = OTHER_TASKS in self._names or len(self._names) >= QUEUE_TASK_NAMES_MAX
+        name = OTHER_TASKS if is_full or sum(self._name_counts.values()) >= BROKER_TASK_NAMES_MAX else task
+        self._names.add(name)
+        self._name_counts[self] = len(self._names)
+        return name
 
-    def _cell_at(self, slot: Slot) -> Cell:
-        if (cell := self._cells.get(slot)) is not None:
-            return cell
-        if len(self._cells) >= QUEUE_ACTIVITY_CELLS_MAX:  # workers choose the names of releases
-            slot = Slot(self._counts.name_of(OTHER_TASKS), None, slot.start_ms)
-        return self._cells.setdefault(slot, Cell())
+    def add(self, cells: Cells) -> Cells:
+        """Count the latest attempts. Returns the new values for the summary, which the caller must apply at once."""
+        for _, slot, cell in cells:
+            total = cell.plus(self._since_load.get(slot.task))
+            if total.outcomes.get("acknowledged", 0) < 0:  # it was acknowledged before the queue was loaded
+                self._add_before_load(slot.task, Cell({"acknowledged": total.outcomes["acknowledged"]}))
+                total = replace(total, outcomes=total.outcomes | {"acknowledged": 0})
+            self._since_load[slot.task] = total
+        return self._merged(cells)
+
+    def add_earlier(self, cells: Cells) -> Cells:
+        """The same for attempts that had ended before the queue was loaded."""
+        for _, slot, cell in cells:
+            self._add_before_load(slot.task, cell)
+        return self._merged(cells)
+
+    def _add_before_load(self, task: str, *cells: Cell) -> None:
+        self._before_load[task] = [Cell.total([*self._before_load[task], *cells])]
+
+    def _merged(self, cells: Cells, freed_count: int = 0) -> Cells:
+        """What the cells of the summary become when these are added. Workers choose the releases and the errors."""
+        intervals = self._summary.intervals
+        count = sum(map(len, intervals.values())) - freed_count
+        merged: dict[tuple[int, Slot], Cell] = {}
+
+        def known(start_ms: int, slot: Slot) -> Cell | None:
+            return merged.get((start_ms, slot)) or intervals.get(start_ms, {}).get(slot)
+
+        for start_ms, own_slot, cell in cells:
+            slot = own_slot
+            if count >= _CHAINS_SHARE * QUEUE_ACTIVITY_CELLS_MAX and known(start_ms, slot) is None:
+                slot = slot._replace(chain_id=None)
+            if count >= QUEUE_ACTIVITY_CELLS_MAX and known(start_ms, slot) is None:
+                slot = Slot(OTHER_TASKS, None, None)
+            earlier = known(start_ms, slot)
+            count += earlier is None
+            merged[start_ms, slot] = cell.plus(earlier)
+        return [(start_ms, slot, cell) for (start_ms, slot), cell in merged.items()]
 
     async def tidy(self) -> None:
         """Drop the cells that no longer count, and merge the minutes before the last hour."""
-        start_ms = self.start_ms()
+        intervals = self._summary.intervals
+        day_ago_ms = self.start_ms()
         hour_ago_ms = self._clock.now_ms() - HOUR_MS
-        async for slot in in_turns(list(self._cells), _CELLS_PER_TURN):
-            if self._reader_count:  # it would see some records twice
-                return
-            cell = self._cells[slot]
-            if cell.last_ms <= start_ms:
-                del self._cells[slot]
-            elif slot.start_ms % HALF_HOUR_MS and slot.start_ms + MINUTE_MS < hour_ago_ms:
-                del self._cells[slot]
-                self._cell_at(slot._replace(start_ms=slot.start_ms - slot.start_ms % HALF_HOUR_MS)).add(cell)
+        for start_ms in sorted(intervals):
+            half_hour_ms = start_ms - start_ms % HALF_HOUR_MS
+            has_expired = half_hour_ms + HALF_HOUR_MS <= day_ago_ms
+            is_old_minute = start_ms != half_hour_ms and start_ms + MINUTE_MS < hour_ago_ms
+            if has_expired or is_old_minute:
+                await self._move_cells(start_ms, None if has_expired else half_hour_ms)
 
-    async def cells(self, task: str | None = None) -> AsyncIterator[tuple[Slot, Cell]]:
-        """Those of one task, or of all. The caller must read them to the end."""
-        start_ms = self.start_ms()
-        self._reader_count += 1
-        try:
-            async for slot in in_turns(list(self._cells), _CELLS_PER_TURN):
-                if task in {None, slot.task} and self._cells[slot].last_ms > start_ms:
-                    yield slot, self._cells[slot]
-        finally:
-            self._reader_count -= 1
+    async def _move_cells(self, start_ms: int, target_ms: int | None) -> None:
+        """Add the cells of one interval to another, or drop them."""
+        cells = self._summary.intervals[start_ms]
+        while some := list(islice(cells.items(), _CELLS_PER_TURN)):
+            moved = [] if target_ms is None else [(target_ms, slot, cell) for slot, cell in some]
+            deleted = [(start_ms, slot, None) for slot, _ in some]
+            self._queue.update_summary(SummaryUpdate(cells=[*deleted, *self._merged(moved, len(deleted))]))
+            await asyncio.sleep(0)
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+
+    async def intervals(self, task: str | None = None) -> AsyncIterator[tuple[int, dict[Slot, Cell]]]:
+        """The start of each interval with the cells of one task, or of all, as they were when it began to read."""
+        day_ago_ms = self.start_ms()
+        async for start_ms, cells in in_turns(copy(self._summary).intervals.items(), _INTERVALS_PER_TURN):
+            current = {slot: cell for slot, cell in cells.items() if cell.last_ms > day_ago_ms}
+            yield start_ms, {slot: cell for slot, cell in current.items() if task is None or task == slot.task}
 
     def report(self) -> dict[str, TaskCounters]:
-        """As `TaskCounts.report`, but the outcomes and the durations include the day before the queue was loaded."""
+        """By task, the counts since the queue was loaded, and the recent rates."""
+        recent = self._recent()
+        tasks = dict.fromkeys([*self._since_load, *recent])
+        return {task: self._counters(self._since_load.get(task, Cell()), recent.get(task, [])) for task in tasks}
+
+    async def totals(self) -> dict[str, TaskCounters]:
+        """The same, including the day before the queue was loaded."""
+        recent = self._recent()
         report = {}
-        for task, counters in self._counts.report().items():
-            total = self._totals[task]
-            report[task] = replace(
-                counters,
-                outcomes=dict(+Counter(total.outcomes)),
-                running_counts=list(total.running_counts),
-                running_s=total.running_ms / 1000,
-                running_max_s=total.running_max_ms / 1000,
-            )
+        async for task in in_turns(dict.fromkeys([*self._before_load, *self._since_load]), _TASKS_PER_TURN):
+            self._add_before_load(task)
+            total = self._before_load[task][0].plus(self._since_load.get(task))
+            total = replace(total, outcomes=dict(+Counter(total.outcomes)))
+            report[task] = self._counters(total, recent.get(task, []))
         return report
+
+    def failing_tasks(self) -> list[FailingTask]:
+        """The tasks most of whose latest attempts have failed."""
+        failing = []
+        for task, minutes in self._recent().items():
+            attempt_count = failure_count = 0
+            for minute in minutes:
+                if attempt_count < _SAMPLE_COUNT:
+                    attempt_count += minute.attempt_count
+                    failure_count += minute.failure_count
+            if failure_count >= _FAILURES_MIN and 2 * failure_count > attempt_count:
+                failing.append(FailingTask(task, max(attempt_count, failure_count), failure_count))
+        return failing
+
+    def _recent(self) -> dict[str, list[_Minute]]:
+        """By task, the last five minutes, the newest first."""
+        intervals = self._summary.intervals
+        now_ms = self._clock.now_ms()
+        since_ms = now_ms - _RECENT_MS
+        recent = defaultdict[str, list[_Minute]](list)
+        for start_ms in range(now_ms - now_ms % MINUTE_MS, since_ms - MINUTE_MS, -MINUTE_MS):
+            by_task: dict[str, _Minute] = {}
+            for slot, cell in intervals.get(start_ms, {}).items():
+                minute = by_task.setdefault(slot.task, _Minute(cell.first_ms, cell.last_ms))
+                minute.add(cell)
+            for task, minute in by_task.items():
+                if minute.last_ms > since_ms:
+                    recent[task].append(minute)
+        return recent
+
+    def _counters(self, total: Cell, recent: list[_Minute]) -> TaskCounters:
+        now_ms = self._clock.now_ms()
+        since_ms = min([max(self._loaded_ms, now_ms - _RECENT_MS), *[one.first_ms for one in recent]])
+        minutes = max(_RATE_SPAN_MIN_MS, now_ms - since_ms) / MINUTE_MS
+        failure_count = sum([one.failure_count for one in recent])
+        # A long run may be reported as failed when its acknowledgement is no longer recent.
+        attempt_count = max(failure_count, sum([one.attempt_count for one in recent]))
+        return TaskCounters(
+            outcomes=dict(total.outcomes),
+            running_counts=list(total.running.counts),
+            running_s=total.running.sum_ms / 1000,
+            waiting_counts=list(total.waiting.counts),
+            waiting_s=total.waiting.sum_ms / 1000,
+            per_minute=attempt_count / minutes,
+            failures_per_minute=failure_count / minutes,
+            running_max_s=total.running.max_ms / 1000,
+            waiting_max_s=total.waiting.max_ms / 1000,
+            snooze_count=total.snooze_count,
+        )
+
+
+def _cell_of(ends: list[StoredEnd], *, has_waits: bool) -> Cell:
+    records = [end.record for end in ends if end.record is not None]
+    reported = [end.record for end in ends if end.record is not None and end.is_reported]
+    outcomes = Counter[str]([record.outcome for record in records])
+    if reported:
+        outcomes["acknowledged"] -= len(reported)
+
+    running_ms = [max(0, one.finished_ms - one.started_ms) for one in records if one.started_ms is not None]
+    times_ms = [end.time_ms for end in ends]
+    return Cell(
+        outcomes=dict(outcomes),
+        snooze_count=sum(map(is_snooze, reported)),
+        running=Durations.of(running_ms),
+        waiting=Durations.of([end.waited_ms for end in ends if has_waits and end.waited_ms is not None]),
+        first_ms=min(times_ms),
+        last_ms=max(times_ms),
+    )

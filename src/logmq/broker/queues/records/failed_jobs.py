@@ -1,142 +1,188 @@
-"""The cause, the release and the time of each job that is failed now, at 18 bytes a job. This is not stored.
+"""The cause, the release and the time of each job that is retrying or failed now, at 18 bytes a job.
 
-The queue knows which jobs are dead, but not why. That comes from their records, or from their dead letters once the
-records have expired. A job can also fail without becoming dead, as Celery's do. It then counts as long as its record.
+They are stored in the queue's state, which forgets them when the job moves on. They come from the job's record, or
+else from its dead letter. A job can also fail without becoming dead, as Celery's do. It then counts as long as its
+record.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from collections.abc import AsyncIterator, Iterable
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Iterable, Sequence
+from functools import lru_cache
 from itertools import count, islice
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters, reason_in
-from logmq.broker.queues.state.changes import Failed
-from logmq.broker.queues.state.job_list import NEVER, Entry, JobList
+from logmq.broker.queues.state.job_list import NEVER, Columns, Entry, JobList
+from logmq.broker.queues.state.summary import Fate, Kind, SummaryUpdate
 from logmq.broker.queues.storing.stored_ends import StoredEnd
 from logmq.limits import QUEUE_FAILURE_KINDS_MAX, TASK_FAILURE_KINDS_MAX
 from logmq.runtime.turns import in_turns
-from logmq.wire.failure_causes import Cause, cause_of
-from logmq.wire.job_records import identity_of
+from logmq.wire.failure_causes import Cause, Chain, cause_of, chain_of
+from logmq.wire.job_records import identity_of, is_snooze
 from logmq.wire.jobs import OTHER_TASKS, JobId
 
+FAILURE_KINDS_KEPT_MS = 30 * 24 * 3_600_000
 _DESCRIBED_PER_TURN = 50
-
-
-class Kind(NamedTuple):
-    """What many failures have in common."""
-
-    cause: Cause
-    release: str | None
-
-
+_CHAINS_SHARE = 0.8
+_UNUSED_SHARE = 0.5
+"""Beyond these shares of a limit on kinds, new chains are not told apart, and the kinds that no job has are deleted."""
 _OTHER_ERRORS = "too many different errors"
 
 
+class _Failure(NamedTuple):
+    """A failed attempt. `fate` is None if its job has moved on since."""
+
+    id: JobId
+    fate: Fate | None
+    time_ms: int
+    task: str | None
+    error: str
+    release: str | None
+
+
 class Tally(NamedTuple):
-    """Some failed jobs of one kind. `last` is the one that failed last."""
+    """Some jobs of one kind. `last` is the one that failed last."""
 
     kind: Kind
     size: int
-    are_dead: bool
+    fate: Fate
     first_ms: int
     last_ms: int
     last: JobId
 
 
 class FailedJobs:
-    """The failed jobs of one queue. Not thread-safe."""
+    """The retrying and failed jobs of one queue. Not thread-safe."""
 
     def __init__(self, queue: Queue, dead_letters: DeadLetters) -> None:
         self.lock = asyncio.Lock()
-        """Held by whoever calls `add_earlier`, `match_queue` or `tidy`."""
+        """Held by whoever adds earlier records, or calls `match_queue` or `tidy`."""
         self.has_matched_queue = False
-        """Whether `match_queue` has ever come to its end."""
+        """Whether `match_queue` has come to its end since the queue was loaded."""
         self._queue = queue
         self._dead_letters = dead_letters
-        self._dead: dict[int, JobList] = {}
-        self._finished: dict[int, JobList] = {}
-        """By partition. A job's value is the time of its failure, and its attempts are the number of its kind."""
-        self._numbers: dict[Kind, int] = {}
-        self._kinds: dict[int, Kind] = {}
-        self._kind_counts = Counter[tuple[str | None, str | None]]()
-        """By task and release."""
-        queue.owner.after(Failed, self._forget_earlier_failures)
+        self._partitions = queue.state.partitions
+        self._kinds = queue.state.summary.kinds
+        self._index_kinds()
+
+    def _index_kinds(self) -> None:
+        self._numbers = {(kind.chain.id, kind.release): number for number, kind in self._kinds.items()}
+        self._kind_counts = Counter((kind.cause.task, kind.release) for kind in self._kinds.values())
+        self._free_numbers = (number for number in count() if number not in self._kinds)
 
     def get(self, id: JobId) -> tuple[Kind, int] | None:
-        """The kind and the time of a dead job's failure, if they are known yet."""
-        jobs = self._dead.get(id.partition)
-        entry = None if jobs is None else jobs.get(id.offset)
+        """The kind and the time of the last failure of a dead or retrying job, if they are known yet."""
+        jobs = self._partitions[id.partition]
+        entry = jobs.dead_kinds.get(id.offset) or jobs.retrying_kinds.get(id.offset)
         return None if entry is None else (self._kinds[entry[2]], entry[1])
 
     # -- records -------------------------------------------------------------------------------------------------------
 
-    def add(self, ends: Iterable[StoredEnd]) -> None:
-        """Note the failures among the latest records."""
-        for end in ends:
-            if (record := end.record) is not None and record.outcome == "failed":
-                is_finished = end.is_reported or self._dead_letters.topic_name() is None
-                if is_finished or self._failure_of(*end.id):  # otherwise it has been retried or cancelled since
-                    kind = Kind(cause_of(record.task, record.error or ""), record.release)
-                    self._put(self._finished if is_finished else self._dead, end.id, kind, end.time_ms)
+    def add(self, ends: Sequence[StoredEnd], *, are_earlier: bool = False) -> list[str | None]:
+        """Note the failures among records, which may be repeated. Returns the id of the chain that each has, if any.
 
-    def add_earlier(self, ends: Iterable[StoredEnd]) -> None:
-        """The same for records that later ones may have replaced."""
-        self.add(end for end in ends if (known := self.get(end.id)) is None or known[1] <= end.time_ms)
+        With `are_earlier`, later records may have replaced them.
+        """
+        failures = {}
+        for position, end in enumerate(ends):
+            record = end.record
+            if record is None or record.outcome not in {"failed", "retried"} or (end.is_reported and is_snooze(record)):
+                continue
+            is_replaced = are_earlier and (known := self.get(end.id)) is not None and known[1] > end.time_ms
+            fate = None if is_replaced else self._fate_after(end)
+            failures[position] = _Failure(end.id, fate, end.time_ms, record.task, record.error or "", record.release)
 
-    def _put(self, lists: dict[int, JobList], id: JobId, kind: Kind, time_ms: int) -> None:
-        kind = self._within_limits(kind)
-        if (number := self._numbers.get(kind)) is None:
+        chain_ids = dict(zip(failures, self._put(failures.values()), strict=True))
+        return list(map(chain_ids.get, range(len(ends))))
+
+    def _fate_after(self, end: StoredEnd) -> Fate | None:
+        index, offset = end.id
+        if end.outcome == "retried":
+            return "retrying" if self._partitions[index].is_retrying(offset) else None
+        if end.is_reported or self._dead_letters.topic_name() is None:
+            return "finished"
+        return "dead" if self._failure_of(index, offset) else None
+
+    def _put(self, failures: Iterable[_Failure]) -> list[str]:
+        """Store failures with one change, and return the ids of their chains."""
+        kinds: dict[int, Kind] = {}
+        entries = defaultdict[tuple[int, Fate], dict[int, Entry]](dict)
+        chain_ids = []
+        for failure in failures:
+            id, time_ms = failure.id, failure.time_ms
+            kind = Kind(*self._within_limits(failure), time_ms, time_ms, id)
+            number = self._number_of(kind)
+            kinds[number] = _seen_again(kinds.get(number) or self._kinds.get(number, kind), id, time_ms)
+            chain_ids.append(kind.chain.id)
+            if failure.fate is not None:
+                entries[id.partition, failure.fate][id.offset] = id.offset, time_ms, number
+
+        if kinds:
+            jobs = [(index, fate, Columns.of(sorted(some.values())).pack()) for (index, fate), some in entries.items()]
+            self._queue.update_summary(SummaryUpdate(kinds=list(kinds.items()), jobs=jobs))
+        return chain_ids
+
+    def _number_of(self, kind: Kind) -> int:
+        key = kind.chain.id, kind.release
+        if key not in self._numbers:
+            self._numbers[key] = next(self._free_numbers)
             self._kind_counts[kind.cause.task, kind.release] += 1
-            number = self._numbers[kind] = next(one for one in count() if one not in self._kinds)
-            self._kinds[number] = kind
-        if (jobs := lists.get(id.partition)) is None:
-            jobs = lists[id.partition] = JobList()
-        jobs.pop_one(id.offset)
-        jobs.put(id.offset, time_ms, number)
+        return self._numbers[key]
 
-    def _within_limits(self, kind: Kind) -> Kind:
-        """The kind under which a failure is kept. Its cause is given up first, and its release last."""
-        task, release = kind.cause.task, kind.release
-        has_own_share = self._kind_counts[task, release] < TASK_FAILURE_KINDS_MAX
-        if kind in self._numbers or (has_own_share and len(self._numbers) < QUEUE_FAILURE_KINDS_MAX):
-            return kind
+    def _within_limits(self, failure: _Failure) -> tuple[Cause, Chain, str | None]:
+        """What is kept of a failure. Its chain is given up first, then its cause, its task and its release."""
+        task, release = failure.task, failure.release
+        cause, chain = _parsed(task, failure.error)
+        if (chain.id, release) in self._numbers:
+            return cause, chain, release
+
+        used_share = self._used_share(task, release)
+        if chain.links and used_share >= _CHAINS_SHARE:
+            chain = chain_of(cause, "")
+        if used_share < 1 or (chain.id, release) in self._numbers:
+            return cause, chain, release
         for share, name in enumerate((task, OTHER_TASKS), 2):
-            broader = Kind(cause_of(name, _OTHER_ERRORS), release)
-            if broader in self._numbers or len(self._numbers) < share * QUEUE_FAILURE_KINDS_MAX:
-                return broader
-        return Kind(cause_of(OTHER_TASKS, _OTHER_ERRORS), None)
+            cause, chain = _parsed(name, _OTHER_ERRORS)
+            if (chain.id, release) in self._numbers or len(self._numbers) < share * QUEUE_FAILURE_KINDS_MAX:
+                return cause, chain, release
+        return cause, chain, None
 
-    def _forget_earlier_failures(self, change: Failed) -> None:
-        if (jobs := self._dead.get(change.partition)) is not None:
-            jobs.remove(sorted(change.failures))
+    def _used_share(self, task: str | None, release: str | None) -> float:
+        """How much is used of the limit that one more kind would reach first."""
+        of_task = self._kind_counts[task, release] / TASK_FAILURE_KINDS_MAX
+        return max(of_task, len(self._numbers) / QUEUE_FAILURE_KINDS_MAX)
 
     # -- the queue's state ---------------------------------------------------------------------------------------------
 
     async def match_queue(self) -> None:
-        """Forget the jobs that are no longer dead, and look up those that have no record. Raises: Unavailable."""
-        async for index, unknown in self._compare():
+        """Look up the dead jobs that have had no record. Raises: Unavailable."""
+        async for index, unknown in self._unexplained():
             for start in range(0, len(unknown), _DESCRIBED_PER_TURN):
                 await self._describe(index, unknown[start : start + _DESCRIBED_PER_TURN])
                 await asyncio.sleep(0)
         self.has_matched_queue = True
 
-    async def _compare(self) -> AsyncIterator[tuple[int, list[int]]]:
-        """Drop the jobs that are no longer dead, in steps, and yield the dead ones that are missing."""
-        for index, state in list(self._queue.state.partitions.items()):
-            known = self._dead.setdefault(index, JobList())
+    async def _unexplained(self) -> AsyncIterator[tuple[int, list[int]]]:
+        """The dead jobs without a kind. One whose letter was unreadable has no time, so each load tries again."""
+        time_min_ms = 0 if self.has_matched_queue else 1
+        for index, state in list(self._partitions.items()):
+            known = state.dead_kinds
+            if known.count == state.dead_count and known.lowest_value() >= time_min_ms:
+                continue
             start = 0
-            while start < NEVER and (known.count or state.dead_count):
-                lists = [known, *state.dead.values()]
-                offsets = [one.offsets_in(start, NEVER, JOBS_PER_STEP) for one in lists]
+            while start < NEVER:
+                offsets = [one.offsets_in(start, NEVER, JOBS_PER_STEP) for one in state.dead.values()]
                 end = min([some[-1] + 1 for some in offsets if len(some) == JOBS_PER_STEP], default=NEVER)
-                have, *buried = [set(one.offsets_in(start, end)) for one in lists]
+                buried = [one.offsets_in(start, end) for one in state.dead.values()]
                 dead = {offset for offset in state.failed if start <= offset < end}.union(*buried)
+                have = {offset for offset, time_ms in known.values_in(start, end).items() if time_ms >= time_min_ms}
 
-                known.remove(sorted(have - dead))
                 yield index, sorted(dead - have)
                 start = end
                 await asyncio.sleep(0)
@@ -150,16 +196,19 @@ class FailedJobs:
         async for offset, message in self._dead_letters.each_message(index, sorted({*offsets} - tasks.keys())):
             tasks[offset] = identity_of(message).task
 
+        failures = []
         for offset, failure in zip(offsets, before, strict=True):
             id = JobId(index, offset)
-            if not failure or failure != self._failure_of(index, offset) or self.get(id) is not None:
+            is_explained = (known := self.get(id)) is not None and known[1] > 0
+            if not failure or failure != self._failure_of(index, offset) or is_explained:
                 continue  # it has moved on during the reads
             error, time_ms = "", 0
             if offset in state.failed:
                 _, error, time_ms = state.failed[offset]
             elif offset in letters:
                 error, time_ms = reason_in(letters[offset]), letters[offset].timestamp_ms
-            self._put(self._dead, id, Kind(cause_of(tasks.get(offset), error), None), time_ms)
+            failures.append(_Failure(id, "dead", time_ms, tasks.get(offset), error, None))
+        self._put(failures)
 
     def _failure_of(self, index: int, offset: int) -> object:
         """Something that changes when a job fails again, and is false if it is not dead."""
@@ -167,40 +216,51 @@ class FailedJobs:
         return state.failed.get(offset) or [one for letters in state.dead.values() if (one := letters.get(offset))]
 
     async def tidy(self, expired_ms: int) -> None:
-        """Forget the jobs that no longer count, and the kinds that only they had."""
-        async for _ in self._compare():
-            pass
-        for jobs in list(self._finished.values()):
-            async for entries in _in_steps(jobs):
-                jobs.remove([offset for offset, time_ms, _ in entries if time_ms <= expired_ms])
-
+        """Forget the finished jobs that no longer count, and the old kinds that no job has."""
         used: set[int] = set()
-        for jobs in [*self._dead.values(), *self._finished.values()]:
-            async for entries in _in_steps(jobs):
-                used.update([number for _, _, number in entries])
-        for number in self._kinds.keys() - used:
-            del self._numbers[self._kinds.pop(number)]
-        self._kind_counts = Counter((kind.cause.task, kind.release) for kind in self._numbers)
+        for index, state in list(self._partitions.items()):
+            async for entries in _in_steps(state.finished_kinds):
+                if expired := [offset for offset, time_ms, _ in entries if time_ms <= expired_ms]:
+                    self._queue.update_summary(SummaryUpdate(expired=[(index, expired)]))
+            for jobs in state.failure_kinds.values():
+                async for entries in _in_steps(jobs):
+                    used.update([number for _, _, number in entries])
+        self._delete_old_kinds(self._kinds.keys() - used)
+
+    def _delete_old_kinds(self, unused: set[int]) -> None:
+        old_ms = self._queue.context.clock.now_ms() - FAILURE_KINDS_KEPT_MS
+        changed: dict[int, Kind | None] = {}
+        first_ms: dict[str, int] = {}
+        for number in sorted(unused, key=lambda number: self._kinds[number].last_ms):
+            kind = self._kinds[number]
+            if kind.last_ms <= old_ms or self._used_share(kind.cause.task, kind.release) > _UNUSED_SHARE:
+                changed[number] = None
+                first_ms[kind.chain.id] = min(kind.first_ms, first_ms.get(kind.chain.id, NEVER))
+                del self._numbers[kind.chain.id, kind.release]
+                self._kind_counts[kind.cause.task, kind.release] -= 1
+
+        for number, kind in self._kinds.items():
+            if number not in changed and kind.first_ms > first_ms.get(kind.chain.id, NEVER):
+                changed[number] = replace(kind, has_older=True)
+        if changed:
+            self._queue.update_summary(SummaryUpdate(kinds=list(changed.items())))
+            self._index_kinds()
 
     # -- counting ------------------------------------------------------------------------------------------------------
 
     async def tallies(self, since_ms: int, expired_ms: int) -> AsyncIterator[Tally]:
-        """The jobs that have failed from a time on. A kind can have several tallies."""
-        for index, jobs in list(self._dead.items()):
-            async for entries in _in_steps(jobs):
-                async for tally in in_turns(self._tallies(index, entries, since_ms, are_dead=True)):
-                    yield tally
+        """The jobs whose last attempts have failed from a time on. A kind can have several tallies."""
+        for index, state in list(self._partitions.items()):
+            for fate, jobs in state.failure_kinds.items():
+                async for entries in _in_steps(jobs):
+                    counted = entries
+                    if fate == "finished":
+                        also_dead = set(state.dead_kinds.offsets_in(entries[0][0], entries[-1][0] + 1))
+                        counted = [entry for entry in entries if entry[0] not in also_dead and entry[1] > expired_ms]
+                    async for tally in in_turns(self._tallies(index, counted, since_ms, fate)):
+                        yield tally
 
-        since_ms = max(since_ms, expired_ms + 1)
-        for index, jobs in list(self._finished.items()):
-            dead = self._dead.get(index, JobList())
-            async for entries in _in_steps(jobs):
-                also_dead = set(dead.offsets_in(entries[0][0], entries[-1][0] + 1))
-                others = [entry for entry in entries if entry[0] not in also_dead]
-                async for tally in in_turns(self._tallies(index, others, since_ms, are_dead=False)):
-                    yield tally
-
-    def _tallies(self, index: int, entries: list[Entry], since_ms: int, *, are_dead: bool) -> list[Tally]:
+    def _tallies(self, index: int, entries: list[Entry], since_ms: int, fate: Fate) -> list[Tally]:
         by_number: dict[int, list[tuple[int, int]]] = {}
         for offset, time_ms, number in entries:
             if time_ms >= since_ms:
@@ -210,8 +270,20 @@ class FailedJobs:
         for number, jobs in by_number.items():
             first_ms, _ = min(jobs)
             last_ms, last = max(jobs)
-            tallies.append(Tally(self._kinds[number], len(jobs), are_dead, first_ms, last_ms, JobId(index, last)))
+            tallies.append(Tally(self._kinds[number], len(jobs), fate, first_ms, last_ms, JobId(index, last)))
         return tallies
+
+
+@lru_cache(maxsize=100)  # during an outage, most attempts fail with the same text
+def _parsed(task: str | None, error: str) -> tuple[Cause, Chain]:
+    cause = cause_of(task, error)
+    return cause, chain_of(cause, error)
+
+
+def _seen_again(kind: Kind, id: JobId, time_ms: int) -> Kind:
+    if time_ms >= kind.last_ms:
+        return replace(kind, last_ms=time_ms, last=id)
+    return replace(kind, first_ms=min(kind.first_ms, time_ms))
 
 
 async def _in_steps(jobs: JobList) -> AsyncIterator[list[Entry]]:

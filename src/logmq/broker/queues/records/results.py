@@ -6,6 +6,8 @@
 The row has only what the queue knows without the job's message. The task and the uuid are added during the move, when
 one read serves many jobs. Only what has not been moved is in memory and in snapshots. A move that is repeated after a
 crash writes the same values under the same keys, so it needs no producer id.
+
+The attempts of an event handler take the same way. Unless its queue keeps records, the move only counts them.
 """
 
 from __future__ import annotations
@@ -25,10 +27,10 @@ from logmq.broker.queues.letters.letter_topics import name_with_hash
 from logmq.broker.queues.records.duplicate_range import DuplicateRange
 from logmq.broker.queues.records.job_index import IndexedLog, JobIndex
 from logmq.broker.queues.records.summaries import Summaries
-from logmq.broker.queues.records.task_counts import TaskCounts
 from logmq.broker.queues.state.changes import Finished, ResultsMoved
 from logmq.broker.queues.state.job_list import NEVER
-from logmq.broker.queues.state.values import RESULTS_LOG, JobEnd, JobResult
+from logmq.broker.queues.state.summary import SummaryUpdate
+from logmq.broker.queues.state.values import RESULTS_LOG, JobEnd, JobResult, Range
 from logmq.broker.queues.storing.stored_ends import (
     DUPLICATE_MARKER,
     Enqueued,
@@ -74,7 +76,6 @@ class Results:
     """The results and records of one queue. Not thread-safe."""
 
     def __init__(self, queue: Queue, dead_letters: DeadLetters) -> None:
-        self.counts = TaskCounts(queue.context)
         self.move_count = 0
         self._dead_letters = dead_letters
         self._index: JobIndex | None = None
@@ -86,7 +87,7 @@ class Results:
         self.hold = {name: one for name, one in (entry.letters if entry else {}).items() if name == self._name}
         """What retention has to leave of the topic, for jobs that run after others. See `Registration.letters`."""
         self.duplicates = DuplicateRange(queue.state.duplicates_start)
-        self.summaries = Summaries(queue, dead_letters, self.counts, self._name, self._oldest())
+        self.summaries = Summaries(queue, dead_letters, self._name, self._oldest())
         self._mover = queue.chore("moving results", self._run)
         self._moving = asyncio.Lock()
         self._has_moved = asyncio.Event()
@@ -100,7 +101,7 @@ class Results:
 
     def close(self) -> None:
         """Stop counting."""
-        self.counts.close()
+        self.summaries.activity.close()
 
     @asynccontextmanager
     async def deleting(self) -> AsyncIterator[None]:
@@ -168,7 +169,8 @@ class Results:
         messages = await self._messages(unmoved)
         stored = sorted([pair async for pair in self._stored_ends(id)], key=itemgetter(0))
 
-        ends = [end for _, end in stored] + [end for one in unmoved for end in ends_of(one, messages)]
+        ends = [end for _, end in stored]
+        ends += [end for one in unmoved for end in ends_of(one, messages) if not self._is_only_counted(end)]
         replaced = {end.replaced_key for end in ends if end.is_reported}
         ends = [end for end in ends if not (end.is_provisional and end.key in replaced)]
         records = [end.record for end in ends if end.record is not None and self.belongs_to(end, message)]
@@ -178,7 +180,7 @@ class Results:
         """How those of these jobs have ended whose records have yet to be moved. Raises: Unavailable."""
         unmoved = list(filter(None, map(self._unmoved_end, ids)))
         messages = await self._messages(unmoved)
-        return {end.id: end for one in unmoved for end in ends_of(one, messages)}
+        return {end.id: end for one in unmoved for end in ends_of(one, messages) if not self._is_only_counted(end)}
 
     async def last_ends(
         self, uuids: Collection[str], damage: list[Damaged], *, with_results: bool
@@ -246,7 +248,15 @@ class Results:
         return self.summaries.expired_ms()
 
     def _is_kept(self, end: StoredEnd, expired_ms: int) -> bool:
-        return end.time_ms > expired_ms and self._is_wanted(end)
+        return end.time_ms > expired_ms and self._is_wanted(end) and not self._is_only_counted(end)
+
+    @property
+    def _only_counts(self) -> bool:
+        """Whether the queue makes records only for its summary."""
+        return self._state.summary.handler is not None and not self._queue.settings.keeps_records
+
+    def _is_only_counted(self, end: StoredEnd) -> bool:
+        return end.result is None and self._only_counts
 
     def _is_wanted(self, end: StoredEnd) -> bool:
         is_other_message = end.record is not None and end.record.task is None and end.record.enqueued_ms is not None
@@ -278,15 +288,16 @@ class Results:
         return None if topic is None else self._index_of(topic)
 
     async def update_failures(self) -> None:
-        """Let `summaries.failed` have exactly the jobs that are failed now. Raises: Unavailable."""
+        """Let `summaries.failed` have exactly the jobs that are retrying or failed now. Raises: Unavailable."""
         failed = self.summaries.failed
         async with failed.lock:
             await self.summaries.read_failures()
-            unmoved = [one for one in self._state.unmoved_results.values() if one.end and one.end.outcome == "failed"]
+            results = self._state.unmoved_results.values()
+            unmoved = [one for one in results if one.end and one.end.outcome in {"failed", "retried"}]
             async for start in in_turns(range(0, len(unmoved), _BATCH_COUNT), 1):
                 some = unmoved[start : start + _BATCH_COUNT]
                 messages = await self._messages(some)
-                failed.add_earlier([end for one in some for end in ends_of(one, messages)])
+                failed.add([end for one in some for end in ends_of(one, messages)], are_earlier=True)
             await failed.match_queue()
 
     async def _store_table(self, key: bytes, table: bytes) -> int:
@@ -428,22 +439,28 @@ class Results:
         """Move the oldest results. Returns how long to wait before the next move."""
         chosen = self._oldest()
         has_more = len(chosen) < len(self._state.unmoved_results)
+        await self.summaries.note_gap()
         await self._queue.log.flush()  # a result that a crash could undo must not replace that of a later attempt
-        if batches := await self._batches_of(chosen):
-            await self._append(batches)
+        batches = kept = await self._batches_of(chosen)
+        if self._only_counts:
+            kept = [some for batch in batches if (some := [end for end in batch if end.result is not None])]
+        stored = await self._append(kept) if kept else None
+        counts = await self.summaries.add(batches, stored)
 
         moved = [result for result in chosen if self._state.unmoved_results.get(result.key) is result]
-        self._forget(moved)
+        self._forget(moved, counts)
         if not has_more:
             self._queue.records.copies.clear()
         self.move_count += 1
         self._has_moved.set()
+        await self.summaries.tidy()
         if self._index is not None and self._index.is_block_full:
             with suppress(LogMQError):  # the next lookup tries again
                 await self._index.catch_up()
         return max(self._charge(moved), 0 if has_more else _GATHER_S)
 
-    async def _append(self, batches: list[list[StoredEnd]]) -> None:
+    async def _append(self, batches: list[list[StoredEnd]]) -> Range:
+        """Returns their offsets."""
         topic = await self._open_topic()
         partition = TopicPartition(topic.name, 0)
         appends = [_append_of(partition, batch) async for batch in in_turns(batches, _JOBS_PER_TURN // _BATCH_COUNT)]
@@ -456,12 +473,11 @@ class Results:
             has_duplicates = DUPLICATE_MARKER in bytes(append.data)
             self.duplicates.note_batch(place.first_offset, len(batch), has_duplicates=has_duplicates)
             index.add(place.first_offset, [end.keys() for end in batch])
-            self.counts.count(batch)
 
         uuids = [end.record.uuid for batch in batches for end in batch if end.record and end.record.uuid]
         for listener in self._listeners:
             listener(uuids)
-        await self.summaries.add(batches)
+        return Range(places[0].first_offset, places[-1].first_offset + len(batches[-1]))
 
     def _oldest(self) -> list[JobResult]:
         """As many as one move takes."""
@@ -493,6 +509,8 @@ class Results:
 
     async def _messages(self, results: Sequence[JobResult]) -> Messages:
         """What the messages of their jobs say, or else their dead letters."""
+        if self._only_counts:  # the summary has the handler's name, so events that were handled need not be read again
+            results = [one for one in results if one.end is not None and one.end.outcome != "done"]
         ids = {id for result in results for id in jobs_of(result)}
         copies = self._queue.records.copies
         messages = {id: copy for id in copies.keys() & ids if (copy := copies[id]) is not None}
@@ -530,9 +548,9 @@ class Results:
                     messages[JobId(index, offset)] = Enqueued.of(original_of(letter, offset))
                 await asyncio.sleep(0)
 
-    def _forget(self, results: list[JobResult]) -> None:
+    def _forget(self, results: list[JobResult], counts: SummaryUpdate) -> None:
         keys = [result.key for result in results]
-        self._queue.apply(ResultsMoved(self._state.number, keys, self.duplicates.start))
+        self._queue.apply(ResultsMoved(self._state.number, keys, self.duplicates.start, counts))
         self._queue.wake()
 
     async def _copy_messages(self) -> None:
@@ -555,7 +573,7 @@ class Results:
                 dropped.append(result)
                 excess -= result.size
         if dropped:
-            self._forget(dropped)
+            self._forget(dropped, SummaryUpdate())
             problem = f"the records of some jobs were dropped, because they could not be stored in {self._name}"
             self._queue.report_problem("records", problem)
 

@@ -1,26 +1,28 @@
-"""Keeps a queue's activity and failed jobs in step with its results topic, also across a restart or a failover.
+"""Keeps a queue's summary in step with its records. Each move stores its counts in the row that completes it.
 
-    results topic   | earlier records, read once when somebody asks | later ones, added by their moves |
-
-So loading a queue reads nothing, and a question reads nothing twice. The earlier records are read in two passes: the
-one for failures decodes only those, and so is much quicker than the one that counts them all.
+Releases up to 0.7.0 store records without counting them, before an upgrade or after a rollback. Those are *gaps* in the
+summary's coverage, and are read when somebody first asks. That takes two passes: the one for failed jobs decodes only
+those, and so is much quicker than the one that counts them all and stores how far it has come.
 """
 
 from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing, suppress
 from math import inf
+from typing import TypeAlias
+
+from msgspec.structs import replace
 
 from logmq.broker.consuming.chunks import read
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters
 from logmq.broker.queues.records.activity import MINUTE_MS, Activity
 from logmq.broker.queues.records.failed_jobs import FailedJobs
-from logmq.broker.queues.records.task_counts import TaskCounts
-from logmq.broker.queues.state.values import JobResult
+from logmq.broker.queues.state.summary import Coverage, SummaryUpdate
+from logmq.broker.queues.state.values import JobResult, Range
 from logmq.broker.queues.storing.stored_ends import StoredEnd, jobs_of, stored_end_of
 from logmq.errors import Damaged, OffsetOutOfRange, UnknownTopic
 from logmq.limits import READ_SIZE
@@ -36,35 +38,24 @@ _RECORDS_PER_TURN = 200
 _REPEAT_DISTANCE = 10_000
 """A move that was repeated after a crash has fewer records than this."""
 
-
-class _Pass:
-    """How far the earlier records have been read."""
-
-    def __init__(self, marker: bytes, consume: Callable[[list[StoredEnd]], None]) -> None:
-        self.marker = marker
-        """Only the records with these bytes are decoded."""
-        self.consume = consume
-        self.offset = 0
-        self.is_done = False
+_Step: TypeAlias = tuple[list[StoredEnd], int]
+"""Some records, and the offset after them."""
 
 
 class Summaries:
     """What the records of one queue add up to. Not thread-safe. Its coroutines raise Unavailable."""
 
-    def __init__(
-        self, queue: Queue, dead_letters: DeadLetters, counts: TaskCounts, topic: str, next_move: list[JobResult]
-    ) -> None:
+    def __init__(self, queue: Queue, dead_letters: DeadLetters, topic: str, next_move: list[JobResult]) -> None:
         """`next_move` may be in the topic already, if a crash has interrupted it."""
-        self.activity = Activity(queue, counts)
+        self.activity = Activity(queue)
         self.failed = FailedJobs(queue, dead_letters)
         self._queue = queue
         self._logs = queue.context.logs
         self._partition = TopicPartition(topic, 0)
         self._end: int | None = None
-        """The offset after the earlier records."""
-        self._failures = _Pass(_FAILED, self.failed.add_earlier)
-        self._counting = _Pass(b"", self._count_once)
-        self._counting_lock = asyncio.Lock()
+        self._summary = queue.state.summary
+        self._failures_end = 0
+        """How far the gaps have been read for failed jobs."""
         self._next_move = {_identity(id, one.time_ms, one.key) for one in next_move for id in jobs_of(one)}
         self._seen: list[set[int]] = [set(), set()]
         """The identities of the last records that were counted, in two generations."""
@@ -73,12 +64,12 @@ class Summaries:
     @property
     def is_counting(self) -> bool:
         """Whether the activity lacks some of the earlier records."""
-        return not self._counting.is_done
+        return self._summary.coverage.is_outdated or bool(self._summary.coverage.gaps)
 
     # -- later records -------------------------------------------------------------------------------------------------
 
     async def find_end(self) -> int:
-        """Where the earlier records end. Call this before each move."""
+        """Where the topic ended when the queue was loaded. Call this before each move."""
         if self._end is None:
             try:
                 await self._logs.topics.find(self._partition.topic)
@@ -90,18 +81,35 @@ class Summaries:
                 self._end = end
         return self._end
 
-    async def add(self, moved: list[list[StoredEnd]]) -> None:
-        """Add the batches of a move."""
-        async for batch in in_turns(moved, 2):
-            self.activity.count(batch)
-            self.failed.add(batch)
+    async def note_gap(self) -> None:
+        """Note which records an earlier release has left uncounted. Store this before a move adds to the topic."""
+        if not self._summary.coverage.is_outdated:
+            return
+        end = await self.find_end()
+        if (coverage := self._summary.coverage).is_outdated:
+            gaps = [gap for gap in (*coverage.gaps, Range(coverage.end, end)) if gap.start < gap.end <= end]
+            self._queue.update_summary(SummaryUpdate(coverage=Coverage(end, tuple(gaps))))
 
+    async def add(self, moved: list[list[StoredEnd]], stored: Range | None) -> SummaryUpdate:
+        """Count the batches of a move, which has `stored` some offsets. The caller must apply the result at once."""
+        cells = []
+        async for batch in in_turns(moved, 2):
+            cells += self.activity.cells_of(batch, self.failed.add(batch))
+
+        coverage = None
+        if stored is not None:  # a gap beyond these offsets was in a topic that has been deleted
+            gaps = [gap for gap in self._summary.coverage.gaps if gap.end <= stored.start]
+            coverage = Coverage(stored.end, tuple(gaps))
+        return SummaryUpdate(cells=self.activity.add(cells), coverage=coverage)
+
+    async def tidy(self) -> None:
+        """Drop what no longer counts, once a minute. Call this between two moves."""
         now_ms = self._queue.context.clock.now_ms()
         if abs(now_ms - self._tidied_ms) >= MINUTE_MS and not self.failed.lock.locked():
             self._tidied_ms = now_ms
             async with self.failed.lock:
                 await self.failed.tidy(self.expired_ms())
-            await self.activity.tidy()
+                await self.activity.tidy()
 
     def expired_ms(self) -> int:
         """The time up to which records have expired."""
@@ -111,22 +119,38 @@ class Summaries:
 
     async def read_failures(self) -> None:
         """Add the earlier failures. The caller holds the lock of `failed`."""
-        await self._read(self._failures, self.expired_ms(), inf)
+        await self.note_gap()
+        for gap in self._summary.coverage.gaps:
+            unread = Range(max(gap.start, self._failures_end), gap.end)
+            async with aclosing(self._read(unread, _FAILED, self.expired_ms())) as steps:
+                async for ends, offset in steps:
+                    self.failed.add(ends, are_earlier=True)
+                    self._failures_end = offset
 
     async def count_oldest(self) -> None:
-        """Count the first of the earlier records, unless that has been done."""
-        if not self._counting.offset:
-            await self.count_until(-inf)
+        """Count the first of the earlier records."""
+        await self.count_until(-inf)
 
     async def count_until(self, deadline_s: float) -> None:
         """Go on counting the earlier records, until they are all counted or a monotonic time has come."""
-        async with self._counting_lock:
-            await self._read(self._counting, max(self.activity.start_ms(), self.expired_ms()), deadline_s)
-        if self._counting.is_done:
+        if self.is_counting:
+            async with self.failed.lock:
+                await self.read_failures()  # which may be older than a day, and could not be found afterwards
+                await self._count_gaps(deadline_s)
+        if not self.is_counting:
             self._next_move = set()
             self._seen = [set(), set()]
 
-    def _count_once(self, ends: list[StoredEnd]) -> None:
+    async def _count_gaps(self, deadline_s: float) -> None:
+        for gap in self._summary.coverage.gaps:
+            async with aclosing(self._read(gap, b"", max(self.activity.start_ms(), self.expired_ms()))) as steps:
+                async for ends, offset in steps:
+                    self._count_earlier(ends, offset)
+                    if self._queue.context.clock.monotonic() >= deadline_s or not self.is_counting:
+                        return
+
+    def _count_earlier(self, ends: list[StoredEnd], offset: int) -> None:
+        """Count the records of a gap before an offset. A move may have been repeated."""
         older, newer = self._seen
         new = []
         for end in ends:
@@ -134,53 +158,58 @@ class Summaries:
             if identity not in newer and identity not in older and identity not in self._next_move:
                 newer.add(identity)
                 new.append(end)
-        self.activity.count(new)
         if len(newer) > _REPEAT_DISTANCE:
             self._seen = [newer, set()]
 
-    async def _read(self, reading: _Pass, start_ms: int, deadline_s: float) -> None:
-        """Continue a pass over the records after a time. Those that are deleted or damaged are left out."""
-        if reading.is_done:
-            return
-        end = await self.find_end()
-        clock = self._queue.context.clock
-        try:
-            if end and not reading.offset:
-                with suppress(Damaged):
-                    reading.offset = await self._logs.records.find_timestamp(self._partition, start_ms)
-            while reading.offset < end and await self._read_chunk(reading, start_ms, end):
-                if reading.offset < end and clock.monotonic() >= deadline_s:
-                    return
-        except UnknownTopic:
-            pass  # somebody has deleted the records
-        reading.is_done = True
+        cells = self.activity.add_earlier(self.activity.cells_of(new, self.failed.add(new, are_earlier=True)))
+        coverage = self._summary.coverage
+        gaps = [Range(max(gap.start, offset), gap.end) for gap in coverage.gaps if gap.end > offset]
+        self._queue.update_summary(SummaryUpdate(cells=cells, coverage=replace(coverage, gaps=tuple(gaps))))
 
-    async def _read_chunk(self, reading: _Pass, start_ms: int, end: int) -> bool:
-        """Returns whether the topic had more. It may be cancelled between two batches."""
-        await asyncio.sleep(0)
-        offset = reading.offset
+    async def _read(self, offsets: Range, marker: bytes, start_ms: int) -> AsyncGenerator[_Step, None]:
+        """The records with these bytes after a time. Those that are deleted or damaged are left out."""
+        offset, end = offsets
+        if offset >= end:
+            return
+        with suppress(UnknownTopic):  # somebody has deleted the records
+            await self.find_end()  # which also finds the topic on another broker
+            with suppress(Damaged):
+                offset = max(offset, await self._logs.records.find_timestamp(self._partition, start_ms))
+            while offset < end:
+                data, next_offset = await self._read_chunk(offset)
+                if next_offset <= offset:
+                    break
+                for ends, reached in _steps_in(data, Range(offset, end), marker):
+                    yield [one for one in ends if one.time_ms > start_ms], reached
+                    await asyncio.sleep(0)
+                offset = next_offset
+        yield [], end
+
+    async def _read_chunk(self, offset: int) -> tuple[bytes, int]:
+        """Some batches, and the offset at which to continue."""
         try:
             chunk = await read(self._logs, self._partition, offset, READ_SIZE)
         except OffsetOutOfRange as error:
-            reading.offset = max(offset, error.log_start_offset)
-            return reading.offset > offset
+            return b"", error.log_start_offset
         except Damaged as error:
-            reading.offset = max(offset + 1, error.next_offset)
-            return True
+            return b"", max(offset + 1, error.next_offset)
+        return chunk.data, chunk.next_offset
 
-        decoded_count = 0
-        for position, header in batches.headers(chunk.data):
-            if header.base_offset >= end:
-                break
-            messages = messages_with(reading.marker, header, chunk.data[position : position + header.size])
-            ends = list(filter(None, map(stored_end_of, messages)))
-            reading.consume([one for one in ends if one.time_ms > start_ms])
-            reading.offset = header.next_offset
-            if (decoded_count := decoded_count + len(ends)) >= _RECORDS_PER_TURN:
-                decoded_count = 0
-                await asyncio.sleep(0)
-        reading.offset = max(reading.offset, chunk.next_offset)
-        return reading.offset > offset
+
+def _steps_in(data: bytes, offsets: Range, marker: bytes) -> Iterator[_Step]:
+    """The records with these bytes in some batches, as many at a time as one turn should decode."""
+    ends: list[StoredEnd] = []
+    reached = offsets.start
+    for position, header in batches.headers(data):
+        if header.base_offset >= offsets.end:
+            break
+        if len(ends) >= _RECORDS_PER_TURN:
+            yield ends, reached
+            ends = []
+        ends += filter(None, map(stored_end_of, messages_with(marker, header, data[position : position + header.size])))
+        reached = header.next_offset
+    if reached > offsets.start:
+        yield ends, reached
 
 
 def messages_with(marker: bytes, header: BatchHeader, batch: bytes) -> list[BatchRecord]:

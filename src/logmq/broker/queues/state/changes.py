@@ -11,6 +11,7 @@ from typing import TypeAlias
 from msgspec import Struct
 
 from logmq.broker.queues.state.stretches import Stretch
+from logmq.broker.queues.state.summary import SummaryUpdate
 from logmq.broker.queues.state.values import (
     Anchor,
     Block,
@@ -239,11 +240,18 @@ class RequestsAnswered(QueueNote, frozen=True):
 
 
 class ResultsMoved(QueueNote, frozen=True):
-    """The results with these keys are in their topic now."""
+    """The results with these keys are in their topic now. One row also counts them, so that happens exactly once."""
 
     keys: list[bytes]
     duplicates_start: int | None = None
     """For `QueueState.duplicates_start`; None in the rows of earlier releases."""
+    summary: SummaryUpdate | None = None
+    """None with `keys` means that an earlier release has moved them without counting them."""
+
+    @classmethod
+    def updating(cls, queue: int, summary: SummaryUpdate) -> ResultsMoved:
+        """The change that only updates the summary."""
+        return cls(queue, [], summary=summary)
 
 
 class Indexed(QueueNote, frozen=True):

@@ -13,6 +13,7 @@ from typing import TypeAlias
 from logmq.broker.queues.state.job_list import NEVER, DueList, JobList
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.stretches import Stretch, append_stretch, stretches_within
+from logmq.broker.queues.state.summary import Fate
 from logmq.broker.queues.state.values import Anchor, Destination, Failure, Lock, ParkingKey, Range
 from logmq.wire.jobs import JobState
 
@@ -32,16 +33,19 @@ class PartitionState:
         "cursor",
         "dead",
         "dead_conditional",
+        "dead_kinds",
         "dead_priorities",
         "deadlines",
         "delayed",
         "failed",
+        "finished_kinds",
         "gaps",
         "gated",
         "lines",
         "parked",
         "priorities",
         "ready",
+        "retrying_kinds",
         "revived",
         "running",
         "stretches",
@@ -94,6 +98,14 @@ class PartitionState:
         """Those of `cleared` that name the line of another exclusive key, each with the hash of that key."""
         self.deadlines = DueList()
         """When jobs expire, unless they have started."""
+        self.retrying_kinds = JobList()
+        self.dead_kinds = JobList()
+        self.finished_kinds = JobList()
+
+    @property
+    def failure_kinds(self) -> dict[Fate, JobList]:
+        """Why the last attempts of jobs failed: the value is the time, and the attempts are the number of a `Kind`."""
+        return {"retrying": self.retrying_kinds, "dead": self.dead_kinds, "finished": self.finished_kinds}
 
     @property
     def due(self) -> tuple[Jobs, ...]:
@@ -108,7 +120,8 @@ class PartitionState:
     @property
     def facts(self) -> tuple[JobList, ...]:
         """The lists that say more about some jobs, other than those in `dead`."""
-        return self.priorities, self.conditional, self.cleared, self.unique_keys, self.lines, self.deadlines
+        of_conditions = self.conditional, self.cleared, self.unique_keys, self.lines
+        return self.priorities, *of_conditions, self.deadlines, self.retrying_kinds
 
     @property
     def waiting_count(self) -> int:
@@ -160,6 +173,12 @@ class PartitionState:
         """Whether a job waits for its first attempt."""
         return any((entry := jobs.get(offset)) and not entry[2] for jobs in self.waiting)
 
+    def is_retrying(self, offset: int) -> bool:
+        """Whether an attempt at a job has failed, and it waits for the next one or is running that."""
+        if (lock := self.running.get(offset)) is not None:
+            return lock.attempts[offset] > 1
+        return any((entry := jobs.get(offset)) and entry[2] for jobs in self.waiting)
+
     def has_read(self, offset: int) -> bool:
         """Whether the queue has read the message at this offset."""
         return 0 <= offset < self.cursor and not any(start <= offset < end for start, end in self.gaps)
@@ -193,6 +212,8 @@ class PartitionState:
                     del lock.attempts[offset]
             offsets = others
         if offsets and (offsets := self.ready.remove(offsets)):
+            if self.dead_kinds.count:
+                self.dead_kinds.remove(offsets)
             offsets = [offset for offset in offsets if self.failed.pop(offset, None) is None]
             for jobs in (*self.waiting[1:], *self.dead.values()):  # the first is `ready`
                 offsets = jobs.remove(offsets)
@@ -209,6 +230,8 @@ class PartitionState:
         self.forget_keys(offsets)
         if self.deadlines.count:
             self.deadlines.remove(offsets)
+        if self.retrying_kinds.count:
+            self.retrying_kinds.remove(offsets)
 
     def forget_keys(self, offsets: list[int]) -> None:
         """Undo `Cleared`. A job that has failed meets all its conditions again if it is sent back."""

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections import OrderedDict, defaultdict
 from collections.abc import Container, Iterable
 
+from msgspec.structs import replace
+
 from logmq.broker.queues.state.changes import (
     AttemptsEnded,
     Buried,
@@ -41,6 +43,7 @@ from logmq.broker.queues.state.dedup_ids import DedupIds
 from logmq.broker.queues.state.job_list import NEVER, Columns, JobList
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.ranked_list import RankedList
+from logmq.broker.queues.state.summary import Summary, SummaryUpdate
 from logmq.broker.queues.state.values import Anchor, Block, Ending, JobResult, Lock, Move, Range, SettingsCopy
 from logmq.limits import JOB_ENDINGS_KEPT_MAX, JOB_ERRORS_KEPT_MAX, JOB_SNOOZE_REASONS_KEPT_MAX
 from logmq.wire.jobs import JobId
@@ -88,6 +91,7 @@ class QueueState:
         """An offset in the results topic before which no record of a duplicate has to be kept."""
         self.blocks: dict[int, list[Block]] = {}
         """By log, in ascending order."""
+        self.summary = Summary()
 
     def result_key(self, id: JobId) -> bytes:
         """The key of a job's result. With another version, the same id may be another job, or one that runs again."""
@@ -293,6 +297,17 @@ class QueueState:
             self._forget_result(key)
         if change.duplicates_start is not None:
             self.duplicates_start = change.duplicates_start
+        if change.summary is not None:
+            self._update_summary(change.summary)
+        elif change.keys:
+            self.summary.coverage = replace(self.summary.coverage, is_outdated=True)
+
+    def _update_summary(self, update: SummaryUpdate) -> None:
+        self.summary.apply(update)
+        for index, fate, packed in update.jobs:
+            _set_values(self.partitions[index].failure_kinds[fate], packed)
+        for index, offsets in update.expired:
+            self.partitions[index].finished_kinds.remove(offsets)
 
     def _forget_result(self, key: bytes) -> None:
         if (result := self.unmoved_results.pop(key, None)) is not None:
@@ -346,7 +361,9 @@ class QueueState:
         if not change.is_revived:
             priorities = Columns.of(filter(None, map(jobs.priorities.get, offsets)))
             conditional = jobs.conditional.pop(offsets)
+            kinds = jobs.dead_kinds.pop(offsets)
             jobs.forget(offsets)
+            jobs.dead_kinds.add(kinds)
             jobs.dead_priorities.add(priorities)
             jobs.dead_conditional.add(conditional)
             jobs.dead[change.destination].add(columns)
@@ -354,7 +371,7 @@ class QueueState:
             return
         jobs.revived[change.destination].add(columns)
         if change.time_ms is not None:
-            for dead in jobs.dead.values():
+            for dead in (*jobs.dead.values(), jobs.dead_kinds):
                 dead.remove(offsets)
             jobs.priorities.add(jobs.dead_priorities.pop(offsets))
             ready = Columns()
@@ -382,7 +399,7 @@ class QueueState:
             waiting.remove_range(start)
         for facts in jobs.facts:
             jobs.forget_waiting(start, NEVER, facts)
-        for dead in (*jobs.dead.values(), jobs.dead_priorities, jobs.dead_conditional):
+        for dead in (*jobs.dead.values(), jobs.dead_priorities, jobs.dead_conditional, jobs.dead_kinds):
             dead.remove_range(change.offset)
         jobs.gaps = jobs.gaps_without(start, NEVER)
         jobs.anchors = [anchor for anchor in jobs.anchors if anchor.offset < change.offset]
@@ -410,6 +427,7 @@ def _fail(jobs: PartitionState, change: Failed) -> None:
     offsets = list(change.failures)
     jobs.take_out(offsets)
     jobs.forget_keys(offsets)
+    jobs.retrying_kinds.remove(offsets)
     jobs.failed.update(change.failures)
 
 

@@ -31,6 +31,7 @@ from logmq.broker.queues.state.changes import (
     Untagged,
 )
 from logmq.broker.queues.state.stretches import Stretch
+from logmq.broker.queues.state.summary import SummaryUpdate
 from logmq.broker.queues.state.values import Anchor, Block, Ending, Failure, Range, SettingsCopy
 from logmq.wire.jobs import JobId
 
@@ -71,6 +72,7 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     unique_keys: bytes = b""
     lines: bytes = b""
     duplicates_start: int | None = None
+    summary: SummaryUpdate | None = None
 
 
 def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
@@ -126,7 +128,9 @@ def _with_queue_note(row: Scanned, change: Untagged) -> Scanned:
         case RequestsAnswered():
             row = replace(row, results=change.counts)
         case ResultsMoved():
-            row = replace(row, moved_results=change.keys, duplicates_start=change.duplicates_start)
+            row = replace(
+                row, moved_results=change.keys, duplicates_start=change.duplicates_start, summary=change.summary
+            )
         case Indexed():
             row = replace(row, blocks=change.blocks)
         case ErrorsKept():
@@ -173,8 +177,8 @@ def changes_in(row: Scanned) -> Iterator[Untagged]:
         yield SettingsCopied(queue, row.settings)
     if row.results:
         yield RequestsAnswered(queue, row.results)
-    if row.moved_results or row.duplicates_start is not None:
-        yield ResultsMoved(queue, row.moved_results, row.duplicates_start)
+    if row.moved_results or row.duplicates_start is not None or row.summary is not None:
+        yield ResultsMoved(queue, row.moved_results, row.duplicates_start, row.summary)
     if row.blocks:
         yield Indexed(queue, row.blocks)
     if row.errors:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from copy import copy
 from functools import partial
-from itertools import chain
+from itertools import chain, islice
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -32,6 +33,7 @@ from logmq.broker.queues.state.dedup_ids import unpacked
 from logmq.broker.queues.state.job_list import packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.summary import Summary, SummaryUpdate
 from logmq.broker.queues.storing.rows import Scanned, row_of
 from logmq.wire.jobs import JobId
 
@@ -42,6 +44,7 @@ _ITEMS_PER_ROW = 5_000
 _ERRORS_PER_ROW = 50
 _SNOOZE_REASONS_PER_ROW = 250
 _BLOCKS_PER_ROW = 500
+_SUMMARY_ENTRIES_PER_ROW = 200
 
 
 def snapshot_of(state: QueueState) -> Iterator[Created | Tagged | Scanned]:
@@ -52,7 +55,32 @@ def snapshot_of(state: QueueState) -> Iterator[Created | Tagged | Scanned]:
     partitions = [_rows_of_partition(number, index, jobs) for index, jobs in state.partitions.items()]
     rest = _rows_of_queue(state)
     results = [Finished.of(number, 0, [], [result]) for result in state.unmoved_results.values()]
-    return chain([first], *partitions, rest, results, [Moving(number, state.move)])
+    return chain([first], *partitions, rest, _rows_of_summary(state), results, [Moving(number, state.move)])
+
+
+def _rows_of_summary(state: QueueState) -> Iterator[Scanned]:
+    """The part of a snapshot for the summary, and for why jobs have failed."""
+    if state.summary == Summary():
+        return iter(())
+    number = state.number
+    lists = [
+        (index, fate, jobs.packed())
+        for index, partition in state.partitions.items()
+        for fate, jobs in partition.failure_kinds.items()
+    ]
+    of_jobs = (SummaryUpdate(jobs=[(index, fate, piece)]) for index, fate, pieces in lists for piece in pieces)
+    updates = chain(_updates_for(copy(state.summary)), of_jobs)
+    return _rows(state.cursor_of(0), (ResultsMoved.updating(number, update) for update in updates))
+
+
+def _updates_for(summary: Summary) -> Iterator[SummaryUpdate]:
+    yield SummaryUpdate(coverage=summary.coverage, handler=summary.handler)
+    cells = ((start_ms, *pair) for start_ms, interval in summary.intervals.items() for pair in interval.items())
+    while some_cells := list(islice(cells, _SUMMARY_ENTRIES_PER_ROW)):
+        yield SummaryUpdate(cells=some_cells)
+    kinds = iter(summary.kinds.items())
+    while some_kinds := list(islice(kinds, _SUMMARY_ENTRIES_PER_ROW)):
+        yield SummaryUpdate(kinds=some_kinds)
 
 
 def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:

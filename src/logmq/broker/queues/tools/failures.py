@@ -7,18 +7,21 @@ from collections.abc import Sequence
 from contextlib import suppress
 from heapq import nlargest
 from operator import attrgetter
+from typing import NamedTuple
 
 from logmq.broker.queues.lookup.by_id import find_job
-from logmq.broker.queues.records.activity import DAY_MS, HALF_HOUR_MS, HOUR_MS, MINUTE_MS, Cell
-from logmq.broker.queues.records.failed_jobs import Tally
+from logmq.broker.queues.records.activity import DAY_MS, HALF_HOUR_MS, HOUR_MS, MINUTE_MS
 from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.summary import Cell, Fate, Kind, Slot
 from logmq.broker.queues.tools.arguments import arguments_of, shown
 from logmq.errors import Damaged, UnknownJob
 from logmq.limits import FAILURE_GROUPS_LISTED_MAX, RELEASES_LISTED_MAX
 from logmq.runtime.turns import in_turns
+from logmq.wire.failure_causes import cause_of, chain_of
 from logmq.wire.http.tasks import (
     FailureGroup,
     FailureList,
+    FailuresQuery,
     FoundJob,
     ReleaseCount,
     ReleaseLine,
@@ -28,107 +31,163 @@ from logmq.wire.http.tasks import (
     queue_name,
 )
 from logmq.wire.job_records import JobRecord
+from logmq.wire.jobs import JobId
 
 _EXAMPLES_PER_TURN = 5
 
 
-class _Group:
-    """The failed jobs with one cause."""
+class _Latest(NamedTuple):
+    """The last failure of a group."""
 
-    def __init__(self, served: ServedQueue, tally: Tally) -> None:
-        self.count = 0
-        self.retryable = 0
-        self.first_ms = tally.first_ms
+    has_job: bool
+    """Whether its job is still retrying or failed. Such a one makes the better example."""
+    time_ms: int
+    id: JobId
+    kind: Kind
+    served: ServedQueue
+
+
+class _Group:
+    """The failures with one cause, or with one chain of causes."""
+
+    def __init__(self, id: str, latest: _Latest) -> None:
+        self.id = id
+        self.jobs = Counter[Fate]()
+        self.attempt_count = 0
+        self.first_ms = self.last_ms = latest.time_ms
         self.releases = Counter[str | None]()
         self.queues: set[str] = set()
-        self.latest = served, tally
+        self.latest = latest
 
-    def add(self, served: ServedQueue, tally: Tally) -> None:
-        self.count += tally.size
-        self.retryable += tally.size if tally.are_dead else 0
-        self.first_ms = min(self.first_ms, tally.first_ms)
-        self.releases[tally.kind.release] += tally.size
-        self.queues.add(_name_of(served))
-        if tally.last_ms >= self.latest[1].last_ms:
-            self.latest = served, tally
+    @property
+    def rank(self) -> tuple[int, int]:
+        return self.jobs.total(), self.first_ms
+
+    def add(self, latest: _Latest, first_ms: int) -> None:
+        self.first_ms = min(self.first_ms, first_ms)
+        self.last_ms = max(self.last_ms, latest.time_ms)
+        self.releases.setdefault(latest.kind.release, 0)
+        self.queues.add(_name_of(latest.served))
+        if (latest.has_job, latest.time_ms) >= (self.latest.has_job, self.latest.time_ms):
+            self.latest = latest
 
 
 class _Origins:
-    """Tells in which release a cause of failures has first appeared."""
+    """Tells in which release a cause or a chain has first appeared."""
 
     def __init__(self) -> None:
         self._first_ms: dict[str, int] = {}
-        self._releases_by_cause = defaultdict[str, set[str | None]](set)
+        self._releases_by_id = defaultdict[str, set[str | None]](set)
 
     def add_release(self, release: str | None, time_ms: int) -> None:
         if release is not None:
             self._first_ms[release] = min(time_ms, self._first_ms.get(release, time_ms))
 
-    def add_failures(self, tally: Tally) -> None:
-        self.add_release(tally.kind.release, tally.first_ms)
-        self._releases_by_cause[tally.kind.cause.id].add(tally.kind.release)
+    def add_kind(self, kind: Kind) -> None:
+        self.add_release(kind.release, kind.first_ms)
+        for id in kind.cause.id, kind.chain.id:
+            self._releases_by_id[id].add(None if kind.has_older else kind.release)
 
-    def new_in(self, cause_id: str) -> str | None:
-        """None if the cause may be as old as the oldest release."""
-        releases = self._releases_by_cause[cause_id]
-        if None in releases:
+    def new_in(self, id: str) -> str | None:
+        """None if it may be as old as the oldest release."""
+        releases = self._releases_by_id[id]
+        if None in releases or not releases:
             return None
         first_ms, release = min([(self._first_ms[one], one) for one in releases if one is not None])
         return release if first_ms > min(self._first_ms.values()) else None
 
 
-async def list_failures(
-    queues: Sequence[ServedQueue], task: str | None, release: str | None, since_ms: int
-) -> FailureList:
-    """The largest groups of failed jobs. Call `Results.update_failures` first. Raises: Unavailable."""
-    groups: dict[str, _Group] = {}
-    releases = Counter[str | None]()
-    origins = await _origins(queues, since_ms)
-    for served in queues:
+class _Grouping:
+    """Collects the groups that a query asks for."""
+
+    def __init__(self, query: FailuresQuery) -> None:
+        self.groups: dict[str, _Group] = {}
+        self.failed_by_release = Counter[str | None]()
+        self.origins = _Origins()
+        self._query = query
+
+    async def add_jobs(self, served: ServedQueue) -> None:
+        """Add the jobs of a queue that are retrying or failed."""
         summaries = served.results.summaries
-        async for tally in summaries.failed.tallies(since_ms, summaries.expired_ms()):
-            cause = tally.kind.cause
-            origins.add_failures(tally)
-            if task in {None, cause.task} and release in {None, tally.kind.release}:
-                if cause.id not in groups:
-                    groups[cause.id] = _Group(served, tally)
-                groups[cause.id].add(served, tally)
-                releases[tally.kind.release] += tally.size
+        async for tally in summaries.failed.tallies(self._query.since_ms, summaries.expired_ms()):
+            is_failed = tally.fate != "retrying"
+            if self._matches(served, tally.kind) and (is_failed or self._query.attempts):
+                group = self._add(_Latest(True, tally.last_ms, tally.last, tally.kind, served), tally.first_ms)
+                group.jobs[tally.fate] += tally.size
+                group.releases[tally.kind.release] += tally.size
+                if is_failed:
+                    self.failed_by_release[tally.kind.release] += tally.size
 
-    largest = nlargest(FAILURE_GROUPS_LISTED_MAX, groups.values(), key=attrgetter("count", "first_ms"))
-    described = [await _described(group, origins) async for group in in_turns(largest, _EXAMPLES_PER_TURN)]
-    return FailureList(described, len(groups), releases.total(), _most_common(releases), [])
+    async def add_attempts(self, served: ServedQueue) -> None:
+        """Add the attempts of a queue, whatever has become of their jobs."""
+        since_ms = self._query.since_ms
+        failed = defaultdict[tuple[str, str | None], list[Cell]](list)
+        async for _, cells in served.results.summaries.activity.intervals():
+            for slot, cell in cells.items():
+                self.origins.add_release(slot.release, cell.first_ms)
+                if slot.chain_id is not None and cell.last_ms >= since_ms:
+                    failed[slot.chain_id, slot.release].append(cell)
+
+        async for kind in in_turns(list(served.queue.state.summary.kinds.values())):
+            self.origins.add_kind(kind)
+            its_cells = failed[kind.chain.id, kind.release]
+            if its_cells and self._query.attempts and self._matches(served, kind):
+                first_ms = max(since_ms, min([cell.first_ms for cell in its_cells]))
+                group = self._add(_Latest(False, kind.last_ms, kind.last, kind, served), first_ms)
+                group.attempt_count += sum([cell.failure_count for cell in its_cells])
+
+    def _matches(self, served: ServedQueue, kind: Kind) -> bool:
+        has_task = self._query.task in {None, kind.cause.task, served.queue.state.summary.handler}
+        return has_task and self._query.release in {None, kind.release}
+
+    def _add(self, latest: _Latest, first_ms: int) -> _Group:
+        id = latest.kind.chain.id if self._query.attempts else latest.kind.cause.id
+        if id not in self.groups:
+            self.groups[id] = _Group(id, latest)
+        self.groups[id].add(latest, first_ms)
+        return self.groups[id]
+
+    async def described(self, group: _Group) -> FailureGroup:
+        """A group as clients get it."""
+        latest = group.latest
+        cause = latest.kind.cause
+        handler = latest.served.queue.state.summary.handler if self._query.attempts else None
+        return FailureGroup(
+            id=group.id,
+            task=handler or cause.task,
+            exception=cause.exception,
+            place=cause.place,
+            count=group.jobs["dead"] + group.jobs["finished"],
+            retryable=group.jobs["dead"],
+            first_ms=group.first_ms,
+            last_ms=group.last_ms,
+            releases=_most_common(group.releases),
+            queues=sorted(group.queues),
+            example=await _example(latest),
+            new_in=self.origins.new_in(group.id),
+            retrying=group.jobs["retrying"],
+            attempts=group.attempt_count,
+            causes=list(latest.kind.chain.links) if self._query.attempts else [],
+        )
 
 
-async def _origins(queues: Sequence[ServedQueue], since_ms: int) -> _Origins:
-    """With the releases of all attempts, and the failures that a list from `since_ms` on would lack."""
-    origins = _Origins()
+async def list_failures(queues: Sequence[ServedQueue], query: FailuresQuery, now_ms: int) -> FailureList:
+    """The largest groups of failures. Call `Results.update_failures` first. Raises: Unavailable."""
+    grouping = _Grouping(query)
     for served in queues:
-        summaries = served.results.summaries
-        async for slot, cell in summaries.activity.cells():
-            origins.add_release(slot.release, cell.first_ms)
-        if since_ms:
-            async for tally in summaries.failed.tallies(0, summaries.expired_ms()):
-                origins.add_failures(tally)
-    return origins
+        await grouping.add_jobs(served)
+        await grouping.add_attempts(served)
 
-
-async def _described(group: _Group, origins: _Origins) -> FailureGroup:
-    served, latest = group.latest
-    cause = latest.kind.cause
-    return FailureGroup(
-        id=cause.id,
-        task=cause.task,
-        exception=cause.exception,
-        place=cause.place,
-        count=group.count,
-        retryable=group.retryable,
-        first_ms=group.first_ms,
-        last_ms=latest.last_ms,
-        releases=_most_common(group.releases),
-        queues=sorted(group.queues),
-        example=await _example(served, latest),
-        new_in=origins.new_in(cause.id),
+    recent_ms = query.since_ms or now_ms - HOUR_MS
+    groups = [group for group in grouping.groups.values() if group.jobs or group.last_ms >= recent_ms]
+    largest = nlargest(FAILURE_GROUPS_LISTED_MAX, groups, key=attrgetter("rank"))
+    return FailureList(
+        groups=[await grouping.described(group) async for group in in_turns(largest, _EXAMPLES_PER_TURN)],
+        total=len(groups),
+        job_count=grouping.failed_by_release.total(),
+        releases=_most_common(grouping.failed_by_release),
+        unreadable_queues=[],
+        retrying_count=sum([group.jobs["retrying"] for group in groups]),
     )
 
 
@@ -136,12 +195,20 @@ def _most_common(releases: Counter[str | None]) -> list[ReleaseCount]:
     return [ReleaseCount(*pair) for pair in releases.most_common(RELEASES_LISTED_MAX)]
 
 
-async def _example(served: ServedQueue, tally: Tally) -> FoundJob | None:
-    """The job that failed last, if it can be read."""
+async def _example(latest: _Latest) -> FoundJob | None:
+    """The job that failed last, with the error of that attempt, if it can be read."""
+    served = latest.served
     with suppress(UnknownJob, Damaged):
-        job = await find_job(served, tally.last)
+        job = await find_job(served, latest.id)
+        record = job.ended or JobRecord(str(job.id), "failed", latest.time_ms, attempts=job.attempts, error=job.error)
+        if not (latest.has_job and record.error):
+            history = [*await served.results.history(latest.id, job.record), record]
+            if alike := [one for one in history if _has_kind(one, latest.kind)]:
+                record = alike[-1]
+            elif not latest.has_job:
+                return None
+
         task, uuid = job.identity()
-        record = job.ended or JobRecord(str(job.id), "failed", tally.last_ms, attempts=job.attempts, error=job.error)
         return FoundJob(
             id=str(job.id),
             uuid=uuid,
@@ -149,7 +216,7 @@ async def _example(served: ServedQueue, tally: Tally) -> FoundJob | None:
             queue=_name_of(served),
             topic=served.queue.state.topic,
             state=found_state(served.queue.state.group, job),
-            time_ms=tally.last_ms,
+            time_ms=latest.time_ms,
             arguments=None if job.record is None else shown(arguments_of(job.record)),
             attempts=record.attempts,
             worker=record.worker,
@@ -157,6 +224,11 @@ async def _example(served: ServedQueue, tally: Tally) -> FoundJob | None:
             ended=job.ended,
         )
     return None
+
+
+def _has_kind(record: JobRecord, kind: Kind) -> bool:
+    error = record.error or ""
+    return chain_of(cause_of(kind.cause.task, error), error).id == kind.chain.id
 
 
 def _name_of(served: ServedQueue) -> str:
@@ -172,14 +244,14 @@ class _Series:
     def __init__(self, now_ms: int, span_ms: int, interval_ms: int) -> None:
         self._start_ms = now_ms - now_ms % interval_ms + interval_ms - span_ms
         self._interval_ms = interval_ms
-        self._cells = [Cell() for _ in range(span_ms // interval_ms)]
+        self._cells: list[list[Cell]] = [[] for _ in range(span_ms // interval_ms)]
 
     def add(self, start_ms: int, cell: Cell) -> None:
         if 0 <= (number := (start_ms - self._start_ms) // self._interval_ms) < len(self._cells):
-            self._cells[number].add(cell)
+            self._cells[number].append(cell)
 
     def report(self) -> TaskSeries:
-        cells = self._cells
+        cells = list(map(Cell.total, self._cells))
         return TaskSeries(
             start_ms=self._start_ms,
             interval_ms=self._interval_ms,
@@ -187,7 +259,7 @@ class _Series:
             retried=[cell.retry_count for cell in cells],
             failed=[cell.outcomes.get("failed", 0) for cell in cells],
             mean_ms=list(map(_mean_ms, cells)),
-            max_ms=[cell.running_max_ms if any(cell.running_counts) else None for cell in cells],
+            max_ms=[cell.running.max_ms if any(cell.running.counts) else None for cell in cells],
         )
 
 
@@ -195,18 +267,26 @@ async def task_history(queues: Sequence[ServedQueue], task: str | None, now_ms: 
     """The attempts of one task, or of all, by time and by release."""
     hour = _Series(now_ms, HOUR_MS, MINUTE_MS)
     day = _Series(now_ms, DAY_MS, HALF_HOUR_MS)
-    by_release = defaultdict[str, Cell](Cell)
+    by_release = defaultdict[str, list[Cell]](list)
     is_counting = any(served.results.summaries.is_counting for served in queues)
     for served in queues:
-        async for slot, cell in served.results.summaries.activity.cells(task):
-            hour.add(slot.start_ms, cell)
-            day.add(slot.start_ms, cell)
-            if slot.release is not None:
-                by_release[slot.release].add(cell)
+        async for start_ms, cells in served.results.summaries.activity.intervals(task):
+            for release, cell in _by_release(cells).items():
+                hour.add(start_ms, cell)
+                day.add(start_ms, cell)
+                if release is not None:
+                    by_release[release].append(cell)
 
-    newest = nlargest(RELEASES_LISTED_MAX, by_release, key=lambda release: by_release[release].first_ms)
-    releases = [_release_line(release, by_release[release]) for release in newest]
+    lines = [_release_line(release, Cell.total(cells)) async for release, cells in in_turns(by_release.items())]
+    releases = nlargest(RELEASES_LISTED_MAX, lines, key=attrgetter("first_ms"))
     return TaskHistory(hour.report(), day.report(), releases, is_counting)
+
+
+def _by_release(cells: dict[Slot, Cell]) -> dict[str | None, Cell]:
+    alike = defaultdict[str | None, list[Cell]](list)
+    for slot, cell in cells.items():
+        alike[slot.release].append(cell)
+    return {release: Cell.total(some) for release, some in alike.items()}
 
 
 def _release_line(release: str, cell: Cell) -> ReleaseLine:
@@ -215,5 +295,5 @@ def _release_line(release: str, cell: Cell) -> ReleaseLine:
 
 
 def _mean_ms(cell: Cell) -> float | None:
-    count = sum(cell.running_counts)
-    return round(cell.running_ms / count, 1) if count else None
+    count = sum(cell.running.counts)
+    return round(cell.running.sum_ms / count, 1) if count else None

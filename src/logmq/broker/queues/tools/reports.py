@@ -57,7 +57,8 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
         priorities=_ready_by_priority(served, partitions),
         unattended_ms=served.attendance.unattended_ms(oldest_ms),
         put_off=served.unknown_tasks.put_off_count(),
-        tasks=served.results.counts.report(),
+        tasks=served.results.summaries.activity.report(),
+        failing_tasks=served.results.summaries.activity.failing_tasks(),
         waiting=sum([jobs.gated.count for jobs in partitions]) - sum([one.count for one in early]),
     )
 

@@ -119,7 +119,7 @@ async def describe_history(request: Request) -> Response:
 
 
 async def list_failures(request: Request) -> Response:
-    """List the failed jobs of an application, grouped by task, type of exception and place in the code."""
+    """List the failed jobs or attempts of an application, by task, type of exception and place in the code."""
     query = query_of(request, FailuresQuery)
     topics = await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.READ)
     described = await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.DESCRIBE)
@@ -131,7 +131,7 @@ async def list_failures(request: Request) -> Response:
         return answer_json(FailureList([], 0, 0, [], []))
 
     reports = context_of(request).broker.queues.failures
-    found = await reports.failures(query.group, topics, query.task, query.release, query.since_ms)
+    found = await reports.failures(query.group, topics, query.task, query.release, query.since_ms, query.attempts)
     return answer_json(replace(found, unreadable_queues=[queue_name(query.group, topic) for topic in unreadable]))
 
 

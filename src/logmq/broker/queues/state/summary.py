@@ -1,0 +1,177 @@
+"""What the attempts of a queue add up to. It is part of the queue's state, so a restart has nothing to count.
+
+    intervals   start of a minute -> (task, release, chain of causes) -> `Cell`: outcomes and durations
+    kinds       number -> `Kind`: a chain of causes in one release, and when it was seen
+    coverage    which records of the results topic the cells include
+
+The partitions have the number of a kind for each retrying or failed job. An update sets or deletes entries, so a
+snapshot consists of updates too. These are MessagePack arrays: a new field goes at the end and has a default.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from typing import Literal, NamedTuple, TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from logmq.broker.queues.state.values import Range
+from logmq.wire.failure_causes import Cause, Chain
+from logmq.wire.jobs import JOB_BUCKETS_S, JobId
+
+Fate: TypeAlias = Literal["retrying", "dead", "finished"]
+"""What has become of a job whose last attempt failed. One that fails without a dead letter is finished."""
+
+_BUCKETS_MS = [1000 * seconds for seconds in JOB_BUCKETS_S]
+
+
+class Durations(Struct, frozen=True, array_like=True, gc=False):
+    """A histogram with the buckets of `JOB_BUCKETS_S`, and one for everything above."""
+
+    counts: tuple[int, ...] = (0,) * (len(_BUCKETS_MS) + 1)
+    sum_ms: int = 0
+    max_ms: int = 0
+
+    @classmethod
+    def of(cls, durations_ms: Sequence[int]) -> Durations:
+        """The histogram of these durations."""
+        counts = list(cls().counts)
+        for duration_ms in durations_ms:
+            counts[bisect_left(_BUCKETS_MS, duration_ms)] += 1
+        return cls(tuple(counts), sum(durations_ms), max(durations_ms, default=0))
+
+    @classmethod
+    def total(cls, parts: Sequence[Durations]) -> Durations:
+        """The sum of one or more histograms."""
+        buckets = zip(*[one.counts for one in parts], strict=True)
+        return cls(tuple(map(sum, buckets)), sum([one.sum_ms for one in parts]), max([one.max_ms for one in parts]))
+
+
+class Cell(Struct, frozen=True, array_like=True, gc=False):
+    """The sum of some attempts, and of jobs that have ended without one."""
+
+    outcomes: dict[str, int] = {}
+    """A report takes back an acknowledgement, which may be in another cell. So `acknowledged` can be negative."""
+    snooze_count: int = 0
+    """The retries that a Celery task has asked for without an error, as one does that waits for a chord."""
+    running: Durations = Durations()
+    waiting: Durations = Durations()
+    first_ms: int = 0
+    last_ms: int = 0
+
+    @classmethod
+    def total(cls, cells: Sequence[Cell]) -> Cell:
+        """The sum of any number of cells."""
+        if len(cells) <= 1:
+            return cells[0] if cells else cls()
+        outcomes: dict[str, int] = {}
+        for cell in cells:
+            for outcome, count in cell.outcomes.items():
+                outcomes[outcome] = outcomes.get(outcome, 0) + count
+        return cls(
+            outcomes=outcomes,
+            snooze_count=sum([cell.snooze_count for cell in cells]),
+            running=Durations.total([cell.running for cell in cells]),
+            waiting=Durations.total([cell.waiting for cell in cells]),
+            first_ms=min([cell.first_ms for cell in cells]),
+            last_ms=max([cell.last_ms for cell in cells]),
+        )
+
+    def plus(self, other: Cell | None) -> Cell:
+        """The sum of two cells, or this one."""
+        return self if other is None else Cell.total([self, other])
+
+    @property
+    def retry_count(self) -> int:
+        """The attempts that have failed, and were followed by another."""
+        return self.outcomes.get("retried", 0) - self.snooze_count
+
+    @property
+    def failure_count(self) -> int:
+        """All attempts that have failed."""
+        return self.retry_count + self.outcomes.get("failed", 0)
+
+    @property
+    def attempt_count(self) -> int:
+        """All attempts. One of Celery counts when it is acknowledged."""
+        return sum([self.outcomes.get(outcome, 0) for outcome in ("done", "retried", "failed", "acknowledged")])
+
+
+class Slot(NamedTuple):
+    """What a cell counts."""
+
+    task: str
+    release: str | None
+    chain_id: str | None
+    """That of failed attempts."""
+
+
+class Kind(Struct, frozen=True, array_like=True, gc=False):
+    """What many failures have in common. It outlives their jobs, so that an old error is not taken for a new one."""
+
+    cause: Cause
+    chain: Chain
+    release: str | None
+    first_ms: int
+    last_ms: int
+    last: JobId
+    has_older: bool = False
+    """Whether the same chain was seen before, in a release whose kind has been deleted."""
+
+
+class Coverage(Struct, frozen=True, array_like=True, gc=False):
+    """The cells include the records before the offset `end`, except for those in `gaps`."""
+
+    end: int = 0
+    gaps: tuple[Range, ...] = ()
+    is_outdated: bool = False
+    """Whether a release that keeps no summaries may have stored records after `end`."""
+
+
+class SummaryUpdate(Struct, frozen=True, array_like=True, gc=False):
+    """New values for a summary. None deletes a cell or a kind, and leaves the other fields as they are."""
+
+    cells: Sequence[tuple[int, Slot, Cell | None]] = ()
+    kinds: Sequence[tuple[int, Kind | None]] = ()
+    jobs: Sequence[tuple[int, Fate, bytes]] = ()
+    """Partitions, and packed `Columns` for their `failure_kinds`."""
+    expired: Sequence[tuple[int, list[int]]] = ()
+    """Partitions, and the offsets of finished jobs that no longer count."""
+    coverage: Coverage | None = None
+    handler: str | None = None
+
+
+class Summary(Struct):
+    """The summary of one queue."""
+
+    intervals: dict[int, dict[Slot, Cell]] = {}
+    kinds: dict[int, Kind] = {}
+    coverage: Coverage = Coverage(is_outdated=True)
+    handler: str | None = None
+    """The name of the event handler that has last taken jobs of the queue."""
+
+    def __copy__(self) -> Summary:
+        """A copy that later updates do not change."""
+        intervals = {start_ms: cells.copy() for start_ms, cells in self.intervals.items()}
+        return replace(self, intervals=intervals, kinds=self.kinds.copy())
+
+    def apply(self, update: SummaryUpdate) -> None:
+        """Make the part of an update that is not about single jobs."""
+        for start_ms, slot, cell in update.cells:
+            cells = self.intervals.setdefault(start_ms, {})
+            if cell is not None:
+                cells[slot] = cell
+                continue
+            cells.pop(slot, None)
+            if not cells:
+                del self.intervals[start_ms]
+
+        for number, kind in update.kinds:
+            if kind is None:
+                self.kinds.pop(number, None)
+            else:
+                self.kinds[number] = kind
+        self.coverage = update.coverage or self.coverage
+        self.handler = update.handler or self.handler

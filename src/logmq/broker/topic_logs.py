@@ -39,6 +39,8 @@ class TopicLogs:
         """The records of partitions that this broker leads; for any other the result is NotLeader."""
         self.store: Inspectable = store
         """Statistics and health of this broker's own store."""
+        self.key_storage = store.key_storage
+        """For the indexes of the partitions that this broker leads."""
         self.epochs = store.epochs
         """The current epoch, and where the earlier ones ended."""
 

@@ -23,6 +23,7 @@ from logmq.model import Bounds, Format, Octets, SettingValue, TopicMetadata, Top
 from logmq.records.batches import CONTROL, TRANSACTIONAL, BatchHeader
 from logmq.records.markers import is_commit
 from logmq.storage.epochs import Epochs
+from logmq.storage.key_storage import KeyStorage
 from logmq.storage.moved_keys import FindMovedKeys
 from logmq.storage.overview import Overview
 from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
@@ -436,6 +437,11 @@ class LogStore(LedRecords, Inspectable, Protocol):
 
     epochs: Epochs
     """The current epoch, and where the earlier ones ended."""
+
+    @property
+    def key_storage(self) -> KeyStorage:
+        """Where the indexes of keys are kept."""
+        ...
 
     def before_next_commit(self, callback: Callable[[], None]) -> None:
         """Call `callback` once, so that what it appends shares a commit that is made anyway. That may be never."""

@@ -7,6 +7,7 @@ moves.py, placement.py            decide which, as pure functions
 suspicion.py, outage.py           evict a crashed broker, and leave when only this one has lost the object store
                                   (decision 21)
 reader.py, cache.py               serve committed records
+key_objects.py                    stores the index of keys, and reads single batches for it (decision 45)
 maintenance.py                    combines small objects into segments, writes checkpoints
 compaction.py                     replaces records of compacted topics
 erasure.py                        moves live records out of objects that may also have deleted ones

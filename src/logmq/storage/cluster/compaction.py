@@ -23,7 +23,7 @@ from logmq.limits import CLUSTER_EXTENT_SIZE_MAX, MIB
 from logmq.model import Format, TopicPartition, TopicSettings
 from logmq.records.checksum import crc32c
 from logmq.runtime.clock import Clock
-from logmq.storage.cluster.formats import SEGMENTS, Entry, Extent, Page
+from logmq.storage.cluster.formats import SEGMENTS, Entry, Extent, Page, lane_of
 from logmq.storage.cluster.lane import LaneLog
 from logmq.storage.cluster.names import ObjectWriter
 from logmq.storage.cluster.paging import Paging
@@ -78,6 +78,8 @@ class ClusterCompaction:
         self._objects = objects
         self._pages = checkpoints.paging.pages
         self._checkpoints = checkpoints
+        self._unsettled: set[int] = set()
+        """The lanes in which records were removed since `make_durable`."""
         self._clock = clock
         self._stable_offset = stable_offset
         self._pace = Pace(metrics)
@@ -107,6 +109,16 @@ class ClusterCompaction:
             self._forget_failure(log_id)
         if specs := [spec for spec in led if now_s >= self._retry_s.get(spec.log_id, 0.0)]:
             self.task = asyncio.get_running_loop().create_task(self._run(specs))
+
+    async def make_durable(self, log_id: int) -> None:
+        """Make sure that no failover brings back what was removed from a log. Raises: NotLeader, Unavailable."""
+        lane = lane_of(log_id)
+        if lane not in self._unsettled:
+            return
+        await self._checkpoints.write()
+        if lane not in self._partitions.lanes:
+            raise NotLeader(f"lane {lane}")
+        self._unsettled.discard(lane)
 
     async def close(self) -> None:
         """Stop soon. What was not finished has no effect."""
@@ -229,6 +241,7 @@ class ClusterCompaction:
                 return True
             made += joined(run[count:], pieces[count:], name, size)
             await self._checkpoints.writer.put(name, b"".join([data for _, data in made]))
+            self._unsettled.add(lane_of(spec.log_id))
             if not await self._checkpoints.paging.replace(spec.log_id, log, run, [extent for extent, _ in made]):
                 return False
             self._partitions.cache.move(run, made)

@@ -26,6 +26,7 @@ In the object store:
     cluster                            the cluster that the objects belong to, see identity.py
     acknowledged/<incarnation>/<number>    what the keys must know, see acknowledged.py
     catalog/...                        a copy of the metadata, see catalog.py
+    keys/<log id>/...                  the index of a log's keys, see key_objects.py
     probe/<name>                       exists for a moment, to test whether the store can be written
 
 An incarnation is one start of a broker. It numbers its objects, so no name is used twice. The objects of `wal/` and

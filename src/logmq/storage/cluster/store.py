@@ -28,6 +28,7 @@ from logmq.storage.cluster.compaction import CheckpointState, ClusterCompaction
 from logmq.storage.cluster.erasure import ClusterErasure
 from logmq.storage.cluster.formats import FORMAT, ProducerMark, decode_head, lane_of
 from logmq.storage.cluster.history import History
+from logmq.storage.cluster.key_objects import KeyObjects
 from logmq.storage.cluster.leadership import Leadership
 from logmq.storage.cluster.maintenance import ClusterMaintenance
 from logmq.storage.cluster.missing import missing_ranges
@@ -100,6 +101,7 @@ class ClusterStore:
             partitions, objects, checkpoints, clock, self.metrics, self._compactable_end
         )
         self.erasure = ClusterErasure(partitions, objects, checkpoints, clock, config.checkpoint_interval_ms)
+        self.key_storage = KeyObjects(partitions, objects, self.pages, self.compaction.make_durable)
         self.epochs = Epochs()
         self.history = History()
         self.notes = Notes(partitions, leadership, objects, clock)

@@ -242,6 +242,11 @@ class PartitionLog:
         segments = self.segments
         return segments[bisect_right(segments, segment.base_offset, key=_base_offset) - 1] is segment
 
+    def segment_at(self, offset: int) -> Segment:
+        """The segment that has an offset; the first one if it was deleted. Safe in any thread."""
+        segments = self.segments
+        return segments[max(0, bisect_right(segments, offset, key=_base_offset) - 1)]
+
     def segments_before(self, offset: int) -> tuple[Segment, ...]:
         """The segments that hold nothing from `offset` on."""
         return self.segments[: max(0, bisect_right(self.segments, offset, key=_base_offset) - 1)]

@@ -177,6 +177,12 @@ class Reserve:
         self._limit_segments()
         return DiskFull(_REFUSAL)
 
+    def admits(self, size: int) -> bool:
+        """Whether a file of this size, which is about to be written, leaves the reserve alone."""
+        self._measure_space()
+        self._unmeasured_size -= size
+        return not self.size or size <= self.room
+
     # -- measuring -----------------------------------------------------------------------------------------------------
 
     def check(self) -> None:

@@ -47,6 +47,7 @@ from logmq.storage.local.committer import Committer, Item, fail
 from logmq.storage.local.compaction import gaps
 from logmq.storage.local.files import Files
 from logmq.storage.local.index import IndexDamaged, WrongEntry
+from logmq.storage.local.key_files import KeyFiles
 from logmq.storage.local.log import LogState, PartitionLog, create_segment
 from logmq.storage.local.maintenance import LocalMaintenance
 from logmq.storage.local.meta import SqliteMeta
@@ -122,6 +123,7 @@ class LocalStore:
         self._committer = Committer(self._commits, config.sync, self)
         self.before_next_commit = self._committer.before_next_commit
         self._maintenance = LocalMaintenance(files, recovered, self._commits, config, clock, executor, self._job)
+        self.key_storage = KeyFiles(files, self._opened, self._find, self._maintenance)
 
     @classmethod
     def open(

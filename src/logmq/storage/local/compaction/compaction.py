@@ -120,6 +120,10 @@ class LocalCompaction:
         if self.task is not None:
             await asyncio.wait([self.task])
 
+    def state_of(self, log: PartitionLog) -> Compacted:
+        """How far a log is compacted."""
+        return self._compacted.get(log.spec.log_id, _NOTHING)
+
     def follow_date(self, change_ms: int) -> None:
         """Move the times of past compactions by what the clock was moved."""
         self._compacted = {log_id: one.moved(change_ms) for log_id, one in self._compacted.items()}

@@ -196,4 +196,4 @@ def test_celery_waits_for_a_chord_without_an_alert(mq, tmp_path):
         result.get(WAIT_S, interval=0.02)
 
         project.task("keep_failing").delay()
-        assert fired_while("keep_failing") == {"LogMQTaskFails"}
+        assert fired_while("keep_failing") == {"LogMQTaskFails", "LogMQTaskMostlyFails"}

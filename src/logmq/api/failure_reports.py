@@ -6,13 +6,16 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from logmq.api.job_reports import FoundJob
+from logmq.values.pickles import loads_older_pickles
 
 
+@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class FailureGroup:
     """The failed jobs of a task that have the same type of exception and the same place in the code.
 
     Pass `id` as `failure` to `search_jobs`, `retry_jobs` or `cancel_jobs`. It stays the same across releases.
+    The last three fields are filled in only by `list_failures(attempts=True)`.
     """
 
     id: str
@@ -28,9 +31,15 @@ class FailureGroup:
     last: datetime
     """When the first and the last of them failed."""
     releases: dict[str | None, int]
-    """The number of jobs by the release of their worker; `None` if it had none, or their records have expired."""
+    """The number of jobs by the release of their worker; `None` if that is unknown."""
     queues: list[str]
     example: FoundJob | None
     """The job that failed last, with its traceback. The others may have different messages."""
     new_in: str | None
-    """The oldest release that has such failed jobs; `None` unless an older one is known, which has none."""
+    """The oldest release that has had this error; `None` unless an older one is known, which has not."""
+    retrying: int = 0
+    """The jobs whose last attempt has failed in this way, and that run again. They are in `releases`, not `count`."""
+    attempts: int = 0
+    """The attempts that have failed in this way in the last 24 hours."""
+    causes: tuple[str, ...] = ()
+    """The exceptions that have led to this one, such as `KeyError at rows.py:7 in parse`; the original one is last."""

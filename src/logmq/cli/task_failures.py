@@ -1,4 +1,4 @@
-"""How `logmq task failures` prints groups of failed jobs, their releases and the next steps, in 80 columns."""
+"""How `logmq task failures` prints groups of failures, their releases and the next steps, in 80 columns."""
 
 from __future__ import annotations
 
@@ -42,11 +42,16 @@ def print_groups(groups: list[FailureGroup]) -> None:
 
 
 def _print_group(group: FailureGroup) -> None:
-    jobs = f"{counted_jobs(group.count)} of {group.task or 'no task'}"
+    jobs = f"{counted_jobs(group.count + group.retrying)} of {group.task or 'no task'}"
     novelty = "" if group.new_in is None else f", new in {one_line(group.new_in, _WIDTH // 2)}"
     click.secho(f"{group.id}  {one_line(jobs, _WIDTH - _LABEL_WIDTH - len(novelty))}{novelty}", bold=True)
 
     _print_fact("error", group.exception if group.place is None else f"{group.exception} at {group.place}")
+    for cause in group.causes:
+        _print_fact("cause", cause)
+    if group.attempts or group.retrying:
+        attempts = f"failed attempts: {group.attempts:,}"
+        _print_fact("jobs", f"{group.retrying:,} retrying, {group.count:,} failed; {attempts}")
     times = f"{_short_time(group.first_ms)} to {_short_time(group.last_ms)}"
     has_releases = any(one.release is not None for one in group.releases)
     _print_fact("failed", f"{times} in {_named(group.releases)}" if has_releases else times)
@@ -97,8 +102,9 @@ def _release_row(release: ReleaseLine, failed_count: int) -> list[Cell]:
 def print_total(query: FailuresQuery, failures: FailureList) -> None:
     """Print the number of the failed jobs that match, and where they were looked for."""
     application = f"application {visible_line(query.group)}"
-    if failures.job_count:
-        click.echo(f"{counted_jobs(failures.job_count)} failed in {application}")
+    if failures.job_count or failures.retrying_count:
+        retrying = f", and {failures.retrying_count:,} retrying" if failures.retrying_count else ""
+        click.echo(f"{counted_jobs(failures.job_count)} failed in {application}{retrying}")
     elif query.task or query.release or query.since_ms or query.queue or failures.unreadable_queues:
         click.echo(f"no failed job of {application} matches", err=True)
     else:
@@ -125,16 +131,18 @@ def advise_on_failed(query: FailuresQuery, failures: FailureList) -> None:
         suggest(query, "retry", *narrowed, "--failure", "ID,ID")
 
 
-def advise_on_unfinished(query: ApplicationQuery, history: TaskHistory, queues: Sequence[QueueLine]) -> None:
+def advise_on_unfinished(
+    query: ApplicationQuery, failures: FailureList, history: TaskHistory, queues: Sequence[QueueLine]
+) -> None:
     """Report the trouble that has not made jobs fail yet."""
     day = history.day
     if retried_count := sum(day.retried):
         attempt_count = sum(day.done) + retried_count + sum(day.failed)
         click.echo(f"attempts that were retried in the last 24 hours: {retried_count:,} of {attempt_count:,}")
-        if any(queue.delayed > queue.waiting for queue in queues):
-            click.echo("to see the jobs that have attempts left, and run those with some error now:", err=True)
-            suggest(query, "jobs", "--state", "delayed")
-            suggest(query, "retry", "--state", "delayed", "--search", "ERROR")
+    if retrying := [group for group in failures.groups if group.retrying]:
+        click.echo("to see the jobs that are retrying, and to run the largest group of them now:", err=True)
+        suggest(query, "jobs", "--retrying")
+        suggest(query, "retry", "--retrying", "--failure", max(retrying, key=lambda group: group.retrying).id)
     if put_off_count := sum([queue.put_off for queue in queues]):
         click.echo(f"waiting for a worker that has their task, or other code: {counted_jobs(put_off_count)}")
 

@@ -40,6 +40,7 @@ class JobFilters(TypedDict, total=False):
     release: str | None
     failure: str | Sequence[str] | None
     schedule: str | None
+    retrying: bool | None
     argument: tuple[str | int, object] | None
 
 
@@ -64,6 +65,7 @@ class FailureArguments(TypedDict, total=False):
     task: str | None
     release: str | None
     since: datetime | timedelta | None
+    attempts: bool
 
 
 async def found_jobs(
@@ -80,7 +82,7 @@ async def found_jobs(
 
 
 async def fully_counted(call: Callable[[HttpRequest[C]], Awaitable[C]], request: HttpRequest[C]) -> C:
-    """Repeat a request until the broker has counted the records from before its start. Each time it counts more."""
+    """Repeat a request until the broker has counted the records of an earlier release. Each time it counts more."""
     while (answer := await call(request)).is_counting:
         pass
     return answer
@@ -111,11 +113,12 @@ class TaskAdmin:
         return []
 
     async def failures(self, given: FailureArguments) -> list[FailureGroup]:
-        """The groups of failed jobs, the largest first."""
+        """The groups of failed jobs or attempts, the largest first."""
         _check_names(given, FailureArguments, "list_failures")
         task, release = _text(given, "task"), _text(given, "release")
         since_ms = self._time_ms(given.get("since"), "since") or 0
-        request = calls.LIST_FAILURES(calls.FailuresQuery(self._group, self._queue, task, release, since_ms))
+        attempts = checked(given.get("attempts", False), bool, "attempts")
+        request = calls.LIST_FAILURES(calls.FailuresQuery(self._group, self._queue, task, release, since_ms, attempts))
         return list(map(_failure_group, (await self._call("list failures", request)).groups))
 
     async def search(self, words: str, given: SearchArguments) -> list[FoundJob]:
@@ -153,9 +156,15 @@ class TaskAdmin:
 
     def _filters(self, given: JobFilters) -> dict[str, Any]:
         """As the fields of a request."""
+        if (retrying := given.get("retrying")) is not None:
+            checked(retrying, bool, "retrying")
         times = {f"{name}_ms": self._time_ms(given.get(name), name) for name in ("since", "until")}
         names = {name: _text(given, name) for name in ("release", "schedule")}
-        others = {"failure": _failure_ids(given.get("failure")), "argument": _argument_text(given.get("argument"))}
+        others = {
+            "failure": _failure_ids(given.get("failure")),
+            "retrying": retrying,
+            "argument": _argument_text(given.get("argument")),
+        }
         return times | names | others
 
     def _time_ms(self, time: object, name: str) -> int | None:
@@ -238,6 +247,9 @@ def _failure_group(group: calls.FailureGroup) -> FailureGroup:
         queues=group.queues,
         example=None if group.example is None else _found_job(group.example),
         new_in=group.new_in,
+        retrying=group.retrying,
+        attempts=group.attempts,
+        causes=tuple(group.causes),
     )
 
 

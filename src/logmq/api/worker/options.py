@@ -110,15 +110,22 @@ class WorkOptions(NamedTuple):
     """For some groups, see `WorkerTopics.on_reconnect`."""
     other_groups: Sequence[tuple[str, Sequence[str]]] = ()
     """The groups besides that of `plan` whose jobs share the slots, each with its topics."""
+    handlers: Sequence[tuple[str, str, str]] = ()
+    """The group, the topic and the name of each event handler."""
 
     @property
     def plans(self) -> list[WorkPlan]:
         """One for each group."""
         if not self.other_groups:
-            return [self.plan]
+            return [self._naming_handlers(self.plan)]
         first = self.plan._replace(lets_jobs_wait=True)
         other = first._replace(profile=replace(first.profile, tasks=None))  # only the first group can have tasks
-        return [first, *[other._replace(group=group, topics=topics) for group, topics in self.other_groups]]
+        others = [other._replace(group=group, topics=topics) for group, topics in self.other_groups]
+        return list(map(self._naming_handlers, [first, *others]))
+
+    def _naming_handlers(self, plan: WorkPlan) -> WorkPlan:
+        handlers = [(topic, name) for group, topic, name in self.handlers if group == plan.group]
+        return plan._replace(profile=replace(plan.profile, handlers=tuple(handlers)))
 
 
 def work_options(

@@ -114,8 +114,10 @@ def _filter_options(command: F) -> F:
     """What searches and changes have in common, apart from the times. `_filters` takes these arguments."""
     failure_help = "Only the jobs in this group of `logmq task failures`. Repeatable."
     argument_help = "Only the jobs with exactly this argument, such as user_id=37. The value is JSON, or else a string."
+    retrying_help = "Only the unfinished jobs whose last attempt has failed, or only the others."
     options = [
         _release_option,
+        click.option("--retrying/--not-retrying", default=None, help=retrying_help),
         click.option("failures", "--failure", metavar="ID", multiple=True, help=failure_help),
         _single_option("--schedule", metavar="NAME", help="Only the jobs that this schedule has sent."),
         _single_option("--argument", metavar="NAME=VALUE", help=argument_help),
@@ -158,7 +160,7 @@ def task() -> None:
 def list_tasks(group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
     """List the tasks with their outcomes, rates and times.
 
-    The counts begin up to a day before the broker started, as far as it has records.
+    The counts begin up to a day before the broker started.
     """
     with needing_records(), needing_http():
         request = calls.LIST_TASKS(calls.ApplicationQuery(group, queue))
@@ -197,6 +199,11 @@ def _duration(duration_ms: float) -> str:
 @_release_option
 @_since_option
 @click.option("--limit", type=CountParameter(min=1), default=10, help="Maximum number of groups.")
+@click.option(
+    "--attempts/--no-attempts",
+    default=None,
+    help="Group all failed attempts, or only the failed jobs. The default is attempts, except in the JSON format.",
+)
 @_group_option
 @_queue_option
 @server_option
@@ -206,17 +213,20 @@ def failures(
     release: str | None,
     since: str | None,
     limit: int,
+    attempts: bool | None,
     group: str,
     queue: str | None,
     server: Address,
     output: OutputFormat,
 ) -> None:
-    """List the failed jobs by their causes, and compare releases.
+    """List failures by their causes, and compare releases.
 
-    A group has the jobs of one task that raised the same type of exception at the same place. The largest comes first,
-    or on a terminal last, where it stays in view.
+    A group has the attempts of one task that raised the same chain of exceptions at the same places, and counts the
+    jobs that are retrying or have failed. The largest comes first, or on a terminal last, where it stays in view.
     """
-    query = calls.FailuresQuery(group, queue, name, release, _time_ms(since) or 0)
+    if attempts is None:
+        attempts = output is not OutputFormat.JSON
+    query = calls.FailuresQuery(group, queue, name, release, _time_ms(since) or 0, attempts)
     if output is OutputFormat.JSON:
         found = _call(server, calls.LIST_FAILURES(query))
         print_json(msgspec.to_builtins(found.groups[:limit]))
@@ -236,7 +246,12 @@ def _print_failures(server: Address, query: calls.FailuresQuery, limit: int) -> 
     with needing_records(), needing_http():
         request = calls.TASK_HISTORY(calls.TaskQuery(query.group, query.queue, query.task))
         history = over_http(server, lambda link: fully_counted(link.call, request))
-    found = _call(server, calls.LIST_FAILURES(query))
+    try:
+        found = _call(server, calls.LIST_FAILURES(query))
+    except RequestRefused as error:
+        if error.field != "attempts":
+            raise
+        return _print_failures(server, replace(query, attempts=False), limit)  # an older broker
     whole = replace(query, release=None, since_ms=0)
     everything = found if query == whole else _call(server, calls.LIST_FAILURES(whole))
     queues = _queues_of(server, query)
@@ -245,7 +260,7 @@ def _print_failures(server: Address, query: calls.FailuresQuery, limit: int) -> 
     task_failures.print_releases(everything, history)
     task_failures.print_total(query, found)
     task_failures.advise_on_failed(query, found)
-    task_failures.advise_on_unfinished(query, history, queues)
+    task_failures.advise_on_unfinished(query, found, history, queues)
     if not everything.job_count and not any(history.day.retried):
         _name_other_applications(server, query.group)
     return found
@@ -324,9 +339,9 @@ def jobs(
         _print(output, found, headers, rows, "no job matches")
     if page.next is not None:
         click.echo(f"stopped after {counted_jobs(limit)}; there may be more, so raise --limit to see them", err=True)
-    if query.release is not None and state is None:
+    if query.release is not None and state is None and query.retrying is None:
         click.echo("--release finds only the jobs that have ended; for those with attempts left:", err=True)
-        task_failures.suggest(query, "jobs", "--state", "delayed")
+        task_failures.suggest(query, "jobs", "--retrying", "--release", query.release)
 
 
 def _time_ms(position: str | None) -> int | None:
@@ -488,6 +503,7 @@ def retry(server: Address, yes: bool, **options: Any) -> None:
 
     \b
         logmq task retry --release v42
+        logmq task retry --retrying --failure 5d1c07e2
     """
     change = calls.TaskToRetry(**_change_fields(**options))
     count = _change(server, change, yes)
@@ -515,7 +531,8 @@ def retry(server: Address, yes: bool, **options: Any) -> None:
 def cancel(server: Address, yes: bool, **options: Any) -> None:
     """Drop jobs that have yet to run, by task, filter or uuid.
 
-    It says how many jobs match and asks first. With --release or --failure, it drops failed jobs.
+    It says how many jobs match and asks first. With --release or --failure, it drops failed jobs, unless you add
+    --retrying.
     """
     count = _change(server, calls.TaskToCancel(**_change_fields(**options)), yes)
     if count is not None:
@@ -579,7 +596,10 @@ def _described(change: _Change) -> str:
     if change.queue is not None:
         parts.append(f"queue {change.queue}")
     for name, value in change.filters().items():
-        parts.append(f"{name.removesuffix('_ms')} {local_time(value) if isinstance(value, int) else value}")
+        if name == "retrying":
+            parts.append("retrying" if value else "not retrying")
+        else:
+            parts.append(f"{name.removesuffix('_ms')} {local_time(value) if isinstance(value, int) else value}")
     return visible_line("; ".join(parts))
 
 

@@ -10,7 +10,7 @@ from logmq.limits import HTTP_PAGE_GROUPS_MAX, HTTP_READ_TIME_MAX_MS, JOB_PARENT
 from logmq.wire.http.call import Call, Query
 from logmq.wire.http.records import DecodingQuery, RecordAnswer, Values
 from logmq.wire.job_records import JobRecord
-from logmq.wire.job_state import JobState, QueueCounts
+from logmq.wire.job_state import FailingTask, JobState, QueueCounts
 
 _Secrets = Annotated[bool, Meta(description="true unmasks `record`; false also masks Celery's pickled bodies")]
 
@@ -41,6 +41,7 @@ class QueueLine(QueueCounts, frozen=True):
     put_off: int
     waiting: int
     unattended_ms: Annotated[int, Meta(description="for how long it has had ready jobs and no worker; 0 if paused")]
+    failing_tasks: list[FailingTask]
 
 
 class QueuePage(Struct, frozen=True):

@@ -50,6 +50,9 @@ _Failure = Annotated[
         description="the `id` of a group of failed jobs, or several with commas between them",
     ),
 ]
+_Retrying = Annotated[
+    bool, Meta(description="only the unfinished jobs whose last attempt has failed; with false, only the others")
+]
 _Schedule = Annotated[str, Meta(min_length=1, max_length=249, description="only the jobs that this schedule sent")]
 _Argument = Annotated[
     str,
@@ -183,6 +186,7 @@ class JobSearchQuery(ApplicationQuery, frozen=True):
     failure: _Failure | None = None
     schedule: _Schedule | None = None
     argument: _Argument | None = None
+    retrying: _Retrying | None = None
 
 
 class FoundJob(Struct, frozen=True):
@@ -298,35 +302,38 @@ class JobChange(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     dry_run: bool = False
     preview: str | None = None
     argument: _Argument | None = None
+    retrying: _Retrying | None = None
 
     def filters(self) -> dict[str, str | int]:
         """Those that are set, by name, other than the queues and the states."""
-        names = "task", "release", "failure", "schedule", "argument", "since_ms", "until_ms"
+        names = "task", "release", "failure", "schedule", "argument", "since_ms", "until_ms", "retrying"
         filters = {name: getattr(self, name) for name in names} | {"search": self.search.strip()}
         return {name: value for name, value in filters.items() if value not in {None, ""}}
 
 
 class TaskToRetry(JobChange, frozen=True):
-    """The jobs that match and are in `states`, by default the failed ones."""
+    """The jobs that match and are in `states`, by default the failed ones, or with `retrying` the delayed."""
 
     states: Annotated[list[RetriedState], Meta(min_length=1)] | None = None
 
     def chosen_states(self) -> list[str]:
         """`states` or their default, in the words of tasks."""
-        return sorted(set(map(as_task_word, self.states or RETRIED_BY_DEFAULT)))
+        default = ("delayed",) if self.retrying else RETRIED_BY_DEFAULT
+        return sorted(set(map(as_task_word, self.states or default)))
 
 
 class TaskToCancel(JobChange, frozen=True):
     """The jobs that match and are in `states`.
 
-    By default those are the ready, delayed and waiting ones, or with `release` or `failure` the failed ones.
+    By default those are the ready, delayed and waiting ones. With `release` or `failure` they are the failed ones,
+    unless `retrying` is true.
     """
 
     states: Annotated[list[CancelledState], Meta(min_length=1)] | None = None
 
     def chosen_states(self) -> list[str]:
         """`states` or their default, in the words of tasks."""
-        default = ("failed",) if self.release or self.failure else CANCELLED_BY_DEFAULT
+        default = ("failed",) if (self.release or self.failure) and not self.retrying else CANCELLED_BY_DEFAULT
         return sorted(set(map(as_task_word, self.states or default)))
 
 

@@ -316,6 +316,9 @@ async def _open_logs(
 
 
 def _logs_of(served: ServedQueue, wanted: JobSelection) -> list[SearchedLog]:
+    if wanted.task == served.queue.state.summary.handler:  # all jobs of its queue are the handler's
+        wanted = replace(wanted, task=None)
+
     logs: list[SearchedLog] = []
     if wanted.job_states():
         logs += [Unfinished(served, index, wanted) for index in range(served.queue.topic().partition_count)]

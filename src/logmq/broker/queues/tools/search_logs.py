@@ -231,14 +231,17 @@ class Unfinished(SearchedLog):
 
     def _has_wanted_failure(self, offset: int) -> bool:
         """A job that has failed since the search began has no known failure yet, and is left out."""
+        jobs = self.served.queue.state.partitions[self.number]
+        if self._wanted.retrying is not None and self._wanted.retrying != jobs.is_retrying(offset):
+            return False
         if not self._wanted.needs_failures:
             return True
-        if self.served.queue.state.partitions[self.number].state_of(offset) is not JobState.DEAD:
+        if not self._wanted.retrying and jobs.state_of(offset) is not JobState.DEAD:
             return self._wanted.job_states() != {JobState.DEAD}
         if (failure := self.served.results.summaries.failed.get(JobId(self.number, offset))) is None:
             return False
         kind, time_ms = failure
-        return self._wanted.has_failure(kind.cause.id, kind.release, time_ms)
+        return self._wanted.has_failure((kind.cause.id, kind.chain.id), kind.release, time_ms)
 
     async def _errors_of_dead(self, offsets: list[int]) -> dict[int, str]:
         """What the dead letters of those of these jobs say that have one."""
@@ -254,7 +257,7 @@ class Unfinished(SearchedLog):
 
     def _last_unread(self, topic: TopicMetadata, count: int) -> Range | None:
         """The next offsets that the queue has not read, if jobs among them can match."""
-        if self._wanted.job_states().isdisjoint({JobState.READY, JobState.DELAYED}):
+        if self._wanted.retrying or self._wanted.job_states().isdisjoint({JobState.READY, JobState.DELAYED}):
             return None
         jobs = self.served.queue.state.partitions[self.number]
         bounds = self._logs.records.bounds(TopicPartition(topic.name, self.number))

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from msgspec.structs import astuple
 
 from logmq.broker.queues.tools.argument_filter import ArgumentFilter
 from logmq.records.records import BatchRecord
-from logmq.wire.failure_causes import cause_of
+from logmq.wire.failure_causes import cause_of, chain_of
 from logmq.wire.http.schedules import NAME_HEADER
 from logmq.wire.job_records import JobRecord
 from logmq.wire.jobs import JobFilter, JobState
@@ -18,12 +20,14 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     release: str | None = None
     """That of the worker that made the last attempt of a job that has ended."""
     failures: frozenset[str] | None = None
-    """One of these is the `Cause.id` of a failed job."""
+    """One of these is the id of the `Cause` or the `Chain` of a failed or retrying job."""
     schedule: str | None = None
     failed_by_ms: int | None = None
     """Leaves out the jobs that have failed after this time."""
     argument: str | None = None
     """The text of an `ArgumentFilter`."""
+    retrying: bool | None = None
+    """Whether a job must be unfinished after a failed attempt, or must not. `release` is then that of the attempt."""
 
     @classmethod
     def of(cls, wanted: JobFilter) -> JobSelection:
@@ -39,11 +43,13 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     @property
     def needs_second_version(self) -> bool:
         """Whether it has criteria that a broker before 0.8.0 would ignore."""
-        return self.argument is not None
+        return self.argument is not None or self.retrying is not None
 
     @property
     def needs_failures(self) -> bool:
-        """Whether it depends on why or when dead jobs have failed."""
+        """Whether it depends on why or when dead or retrying jobs have failed."""
+        if self.retrying:
+            return self._needs_end
         return JobState.DEAD in self.job_states() and (self._needs_end or self.failed_by_ms is not None)
 
     @property
@@ -53,26 +59,33 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     def job_states(self) -> set[JobState]:
         """See `JobFilter.job_states`."""
         states = super().job_states()
+        if self.retrying:
+            return states - {JobState.DEAD}
         return states & {JobState.DEAD} if self._needs_end else states
 
     def outcomes(self) -> set[str]:
         """See `JobFilter.outcomes`. A dead job that was enqueued before `since_ms` is found by its record."""
+        if self.retrying:
+            return set()
         if self.skips_records:
             return {"failed"} if self.since_ms and self.has_state("failed") else set()
         return super().outcomes() if self.failures is None else super().outcomes() & {"failed"}
 
-    def has_failure(self, cause_id: str, release: str | None, time_ms: int) -> bool:
-        """Whether it finds a job that has failed in this way."""
-        is_in_time = self.failed_by_ms is None or time_ms <= self.failed_by_ms
-        has_cause = self.failures is None or cause_id in self.failures
+    def has_failure(self, ids: Collection[str], release: str | None, time_ms: int) -> bool:
+        """Whether it finds a job that has failed in this way. `ids` are those of its cause and its chain."""
+        is_in_time = self.retrying or self.failed_by_ms is None or time_ms <= self.failed_by_ms
+        has_cause = self.failures is None or not self.failures.isdisjoint(ids)
         return is_in_time and has_cause and self.release in {None, release}
 
     def has_record(self, record: JobRecord) -> bool:
         """Whether it finds a job that has ended with this record."""
         if self.task not in {None, record.task} or self.release not in {None, record.release}:
             return False
-        cause_id = "" if self.failures is None else cause_of(record.task, record.error or "").id
-        return self.has_failure(cause_id, record.release, record.finished_ms)
+        ids = []
+        if self.failures is not None:
+            cause = cause_of(record.task, record.error or "")
+            ids = [cause.id, chain_of(cause, record.error or "").id]
+        return self.has_failure(ids, record.release, record.finished_ms)
 
     def has_message(self, message: BatchRecord | None) -> bool:
         """Whether it finds a job with this message."""

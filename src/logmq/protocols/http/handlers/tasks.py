@@ -173,10 +173,11 @@ async def search_jobs(request: Request) -> Response:
 
 def _selection(given: JobSearchQuery | TaskToRetry | TaskToCancel, states: list[str]) -> JobSelection:
     """Raises: InvalidJobRequest."""
-    if (given.release or given.failure) and (unended := [state for state in states if state in _UNENDED_STATES]):
+    needs_end = (given.release or given.failure) and not given.retrying
+    if needs_end and (unended := [state for state in states if state in _UNENDED_STATES]):
         raise InvalidJobRequest(
-            f"a {unended[0]} job has no release or failure group yet; instead, search for a word of its last error,"
-            f" as in: logmq task retry --state delayed --search KeyError"
+            f"a {unended[0]} job has a release and a failure group only if it is retrying; add the filter retrying, or"
+            f" search for a word of its last error, as in: logmq task retry --state delayed --search KeyError"
         )
     return JobSelection(
         given.task,
@@ -187,6 +188,7 @@ def _selection(given: JobSearchQuery | TaskToRetry | TaskToCancel, states: list[
         release=given.release,
         failures=None if given.failure is None else frozenset(given.failure.split(",")),
         schedule=given.schedule,
+        retrying=given.retrying,
         argument=given.argument,
     )
 

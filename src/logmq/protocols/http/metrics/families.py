@@ -246,6 +246,9 @@ TASK_FAMILIES: Mapping[str, Family] = {
     "logmq_task_acknowledged_jobs": Family(
         "gauge", "Jobs that Celery has acknowledged without reporting an outcome so far", (*_QUEUE, "task")
     ),
+    "logmq_task_mostly_fails": Family(
+        "gauge", "1 if most of the latest attempts of a task or a handler have failed", (*_QUEUE, "task")
+    ),
     "logmq_task_attempt_seconds": Family("histogram", "Duration of a task's attempts", (*_QUEUE, "task")),
     "logmq_task_wait_seconds": Family(
         "histogram", "Time from when a job was due until its first attempt started", (*_QUEUE, "task")

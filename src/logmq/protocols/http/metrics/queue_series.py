@@ -28,6 +28,7 @@ _WAITING = "logmq_queue_waiting_jobs"
 _PUT_OFF = "logmq_queue_put_off_jobs"
 _TASK_OUTCOMES = "logmq_task_outcomes_total"
 _TASK_ACKNOWLEDGED = "logmq_task_acknowledged_jobs"
+_TASK_FAILS = "logmq_task_mostly_fails"
 _TASK_DURATIONS = "logmq_task_attempt_seconds"
 _TASK_WAITS = "logmq_task_wait_seconds"
 _COUNTERS = {
@@ -55,9 +56,10 @@ async def queue_series(context: HttpContext, *, open_metrics: bool) -> str:
     async for report in turns.over(reports):
         labels = f'consumergroup="{escape(report.group)}",topic="{report.topic}"'
         _add_queue(lines, labels, report, now_ms)
+        failing = {one.task for one in report.failing_tasks}
         for task, counters in report.tasks.items():
             await turns.next()
-            _add_task(lines, f'{labels},task="{escape(task)}"', counters)
+            _add_task(lines, f'{labels},task="{escape(task)}"', counters, mostly_fails=task in failing)
     return lines.text()
 
 
@@ -84,7 +86,7 @@ def _add_queue(lines: Lines, labels: str, report: QueueReport, now_ms: int) -> N
         _add_histogram(lines, _DURATIONS, labels, report.counters.running_counts, report.counters.running_s)
 
 
-def _add_task(lines: Lines, labels: str, counters: TaskCounters) -> None:
+def _add_task(lines: Lines, labels: str, counters: TaskCounters, *, mostly_fails: bool) -> None:
     """All outcomes are there from the start, since Prometheus sees no increase in the first value of a series."""
     for outcome in get_args(RecordOutcome):
         count = counters.outcomes.get(outcome, 0) - (counters.snooze_count if outcome == "retried" else 0)
@@ -92,6 +94,7 @@ def _add_task(lines: Lines, labels: str, counters: TaskCounters) -> None:
             lines.of(_TASK_ACKNOWLEDGED).append(f"{_TASK_ACKNOWLEDGED}{{{labels}}} {count}\n")
         else:
             lines.of(_TASK_OUTCOMES).append(f'{_TASK_OUTCOMES}{{{labels},outcome="{outcome}"}} {count}\n')
+    lines.of(_TASK_FAILS).append(f"{_TASK_FAILS}{{{labels}}} {mostly_fails:d}\n")
     _add_histogram(lines, _TASK_DURATIONS, labels, counters.running_counts, counters.running_s)
     _add_histogram(lines, _TASK_WAITS, labels, counters.waiting_counts, counters.waiting_s)
 

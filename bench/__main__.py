@@ -39,7 +39,7 @@ SCENARIOS = {
     "key-lookup": Scenario("key_lookup", 1, "lookups in a compacted topic"),
     "events": Scenario("events", 3, "conditional appends, a key's history and tables, against NATS JetStream"),
     "job-records": Scenario("job_records", 1, "lookups and searches among the records of jobs"),
-    "failures": Scenario("failures", 1, "the view of failures and the list of tasks, among a million records"),
+    "failures": Scenario("failures", 1, "the views of tasks and a search among a million records, after a restart"),
     "registry": Scenario("registry", 3, "the schema registry with 100,000 schemas"),
     "text-workers": Scenario("queues", 3, "64 workers, against Redis, NATS JetStream and RabbitMQ"),
     "share-consumers": Scenario("queues", 1, "share consumers, against Apache Kafka"),

@@ -379,6 +379,7 @@ export interface components {
             rate_limit: number | null;
             put_off: number;
             waiting: number;
+            unattended_ms: number;
         };
         QueuesAnswer: {
             queues: components["schemas"]["QueueAnswer"][];
@@ -399,6 +400,7 @@ export interface components {
             rate_limit: number | null;
             put_off: number;
             waiting: number;
+            unattended_ms: number;
             partitions: components["schemas"]["QueuePartition"][];
             workers: components["schemas"]["WorkerAnswer"][];
             counters: components["schemas"]["CountersAnswer"];
@@ -551,6 +553,7 @@ export interface components {
             job_count: number;
             releases: components["schemas"]["ReleaseCount"][];
             unreadable_queues: string[];
+            retrying_count?: number;
         };
         FailureGroup: {
             id: string;
@@ -565,6 +568,9 @@ export interface components {
             queues: string[];
             example: components["schemas"]["FoundJob"] | null;
             new_in: string | null;
+            retrying?: number;
+            attempts?: number;
+            causes?: string[];
         };
         ReleaseCount: {
             release: string | null;
@@ -636,6 +642,49 @@ export interface components {
             dry_run?: boolean;
             preview?: string | null;
             argument?: string | null;
+        };
+        OutboxList: {
+            outboxes: components["schemas"]["OutboxLine"][];
+        };
+        OutboxLine: {
+            group: string;
+            name: string;
+            backlog: number | null;
+            oldest_age_ms: number | null;
+            unattended_ms: number;
+            lacks_relay: boolean;
+            error: string | null;
+            refused: number;
+            refused_rows: components["schemas"]["RefusedRow"][];
+        };
+        RefusedRow: {
+            id: string;
+            topic: string;
+            task?: string | null;
+            reason?: string | null;
+        };
+        RelayReport: {
+            backlog?: number;
+            oldest_age_ms?: number;
+            refused?: number;
+            refused_rows?: components["schemas"]["RefusedRow"][];
+            foreign?: components["schemas"]["ForeignRows"][];
+            cancelled?: string[];
+            error?: string | null;
+        };
+        ForeignRows: {
+            group: string;
+            topic: string;
+        };
+        RelayOrders: {
+            cancel: components["schemas"]["RefusedRow"][];
+            adopt: components["schemas"]["ForeignRows"][];
+        };
+        RowsToCancel: {
+            ids: string[];
+        };
+        CancelledRows: {
+            count: number;
         };
         TakenJobs: {
             jobs: components["schemas"]["TakenJob"][];

@@ -1,5 +1,6 @@
-/** What an operator should look into: failed jobs, stalled queues, lagging groups and schedules that are held up. */
+/** What an operator should look into: failed jobs, stalled outboxes and queues, lagging groups and schedules that are held up. */
 
+import type { Outbox } from "../api/outboxes";
 import type { Schedule } from "../api/schedules";
 import type { GroupRow, QueueRow } from "../api/types";
 import { duration, plural } from "./format";
@@ -18,7 +19,7 @@ const KINDS = ["problem", "dead", "put-off", "unattended", "paused", "backlog", 
 export interface Concern {
   kind: (typeof KINDS)[number];
   title: string;
-  /** The queue, group or schedule. */
+  /** The outbox, queue, group or schedule. */
   place: string;
   detail: string;
   /** The path of the screen that shows more. */
@@ -28,8 +29,8 @@ export interface Concern {
   size: number;
 }
 
-export function concernsOf(queues: readonly QueueRow[], groups: readonly GroupRow[], schedules: readonly Schedule[], now_ms: number): Concern[] {
-  const concerns = [...queues.flatMap((queue) => ofQueue(queue, now_ms)), ...groups.flatMap(ofGroup), ...schedules.flatMap(ofSchedule)];
+export function concernsOf(queues: readonly QueueRow[], groups: readonly GroupRow[], schedules: readonly Schedule[], now_ms: number, outboxes: readonly Outbox[] = []): Concern[] {
+  const concerns = [...outboxes.flatMap(ofOutbox), ...queues.flatMap((queue) => ofQueue(queue, now_ms)), ...groups.flatMap(ofGroup), ...schedules.flatMap(ofSchedule)];
   return concerns.sort((one, other) => KINDS.indexOf(one.kind) - KINDS.indexOf(other.kind) || other.size - one.size);
 }
 
@@ -57,6 +58,22 @@ function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
   if (queue.paused) add("paused", "Paused", waiting, queue.ready);
   else if (isUnattended(queue, now_ms)) add("unattended", "No worker", waiting, queue.ready);
   else if (wait_ms >= LONG_WAIT_MS) add("backlog", "Backlog", waiting, queue.ready);
+  return concerns;
+}
+
+function ofOutbox(outbox: Outbox): Concern[] {
+  const concerns: Concern[] = [];
+  const place = `outbox ${outbox.name} of ${outbox.group}`;
+  const add = (kind: Concern["kind"], title: string, detail: string, size: number) =>
+    concerns.push({ kind, title, detail, size, place, path: ["tasks", "workers"], query: { group: outbox.group } });
+
+  const silence = `no worker has moved its jobs out of the database for ${duration(outbox.unattended_ms)}`;
+  if (outbox.lacks_relay) add("problem", "Outbox not relayed", outbox.error ?? silence, outbox.unattended_ms);
+  if (outbox.refused > 0) add("dead", plural(outbox.refused, "refused row"), outbox.refused_rows[0]?.reason ?? "tried again every 30 seconds", outbox.refused);
+
+  const backlog = outbox.backlog ?? 0;
+  const wait_ms = outbox.oldest_age_ms ?? 0;
+  if (wait_ms >= LONG_WAIT_MS) add("backlog", "Backlog", `${plural(backlog, "row")} waiting for up to ${duration(wait_ms)}`, backlog);
   return concerns;
 }
 

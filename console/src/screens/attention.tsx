@@ -4,6 +4,7 @@ import { useSignal } from "@preact/signals";
 import { getGroups } from "../api/broker";
 import { query, Refusal } from "../api/client";
 import { brokerNow } from "../api/clock";
+import { getOutboxes } from "../api/outboxes";
 import { getQueues } from "../api/queues";
 import { getSchedules } from "../api/schedules";
 import { concernsOf, type Concern } from "../logic/attention";
@@ -34,10 +35,11 @@ export function Attention() {
   const queues = useResource("queues", (signal) => getQueues(signal), REFRESH_MS);
   const groups = useResource("groups", (signal) => getGroups(signal), REFRESH_MS);
   const schedules = useResource("schedules", (signal) => getSchedules(signal), SCHEDULES_REFRESH_MS);
-  const sources = [queues, groups, schedules];
+  const outboxes = useResource("outboxes", (signal) => getOutboxes("", signal), REFRESH_MS);
+  const sources = [queues, groups, schedules, outboxes];
   const refused = sources.find(({ error }) => error.value instanceof Refusal);
   const isComplete = sources.every(({ data, error }) => data.value !== null && error.value === null);
-  const concerns = concernsOf(queues.data.value ?? [], groups.data.value ?? [], schedules.data.value ?? [], brokerNow());
+  const concerns = concernsOf(queues.data.value ?? [], groups.data.value ?? [], schedules.data.value ?? [], brokerNow(), outboxes.data.value ?? []);
   return (
     <>
       {refused && <Problem error={refused.error.value} onRetry={refused.reload} />}

@@ -6,11 +6,13 @@ import threading
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import cache, cached_property
+from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from django.apps import apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
-from django.utils.module_loading import import_string
+from django.utils.module_loading import import_string, module_has_submodule
 
 from logmq.api.client import Client
 from logmq.api.session.runner import SessionThread
@@ -27,7 +29,7 @@ if TYPE_CHECKING:
     from logmq.testing import Broker
 
 _CONNECTION_KEYS = ("SERVER", "USER", "PASSWORD", "TIMEOUT", "CONNECT_TIMEOUT", "COMPRESSION")
-_KEYS = (*_CONNECTION_KEYS, "APPLICATION", "TASK_DEFAULTS", "MIDDLEWARE", "LIFESPAN", "OUTBOX")
+_KEYS = (*_CONNECTION_KEYS, "APPLICATION", "TASK_DEFAULTS", "MIDDLEWARE", "LIFESPAN", "OUTBOX", "SKIP_APPS")
 
 
 class _ProjectTasks(Registry[Any]):
@@ -55,6 +57,8 @@ class ProjectClient(Client):
         super().__init__(**{key.lower(): setting[key] for key in _CONNECTION_KEYS if key in setting})
         self._tasks = _ProjectTasks(setting)
         self._lifespan_path = _optional_text(setting, "LIFESPAN")
+        check_several(skipped := setting.get("SKIP_APPS", ()), "SKIP_APPS")
+        self._skipped_apps = {checked(name, str, "each name in SKIP_APPS") for name in skipped}
         self._outbox = None
         if (database := _optional_text(setting, "OUTBOX")) is not None:
             self._outbox = ClientOutbox(self, database)
@@ -92,6 +96,19 @@ def _project_client() -> ProjectClient:
         return ProjectClient(getattr(settings, "LOGMQ", {}))
     except (TypeError, ValueError, RequestError) as error:
         raise ImproperlyConfigured(f"LOGMQ: {error}") from None
+
+
+def import_tasks() -> None:
+    """Import the `tasks.py` of each installed application that is not in SKIP_APPS. Raises: what they raise."""
+    for app in apps.get_app_configs():
+        if app.name in mq._skipped_apps or not module_has_submodule(app.module, "tasks"):
+            continue
+        try:
+            import_module(f"{app.name}.tasks")
+        except Exception as error:
+            remedy = f'add "SKIP_APPS": ["{app.name}"] to the setting LOGMQ'
+            error.add_note(f"logmq_worker cannot import {app.name}.tasks. If that has no tasks for LogMQ, {remedy}.")
+            raise
 
 
 def check_project() -> None:

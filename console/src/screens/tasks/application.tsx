@@ -1,5 +1,6 @@
 /** The tasks, failures, jobs and workers of one application, across its queues. */
 
+import { getOutboxes, type Outbox } from "../../api/outboxes";
 import { getQueues } from "../../api/queues";
 import type { Scope } from "../../api/tasks";
 import type { QueueRow } from "../../api/types";
@@ -12,6 +13,7 @@ import { Page, Problem, Tabs, Waiting } from "../../ui/page";
 import { JOB_STATES } from "../queue/queue-table";
 import { JobSearch } from "./job-search";
 import { tasksLink } from "./links";
+import { outboxCount, OutboxSection } from "./outboxes";
 import { TaskOverview } from "./task-overview";
 import { WorkerTable } from "./worker-table";
 import "../../styles/tasks.css";
@@ -21,6 +23,7 @@ const TABS = { "": "Tasks", jobs: "Jobs", workers: "Workers" };
 
 export function ApplicationScreen({ tab, query }: { tab: string | undefined; query: URLSearchParams }) {
   const { data, error, reload } = useResource("queues", (signal) => getQueues(signal), REFRESH_MS);
+  const allOutboxes = useResource("outboxes", (signal) => getOutboxes("", signal), REFRESH_MS);
   const shown = tab === "jobs" || tab === "workers" ? tab : "";
   if (data.value === null) return <Page title={TABS[shown]}>{error.value === null ? <Waiting /> : <Problem error={error.value} onRetry={reload} />}</Page>;
 
@@ -29,7 +32,9 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
   const scope: Scope = { group: query.get("group") ?? usual, queue: query.get("queue") ?? "" };
   const queues = data.value.filter((row) => row.group === scope.group);
   const chosen = queues.filter((row) => scope.queue === "" || queueName(row) === scope.queue);
-  const groups = [...new Set([...applications, scope.group])];
+  const known = allOutboxes.data.value ?? [];
+  const outboxes = known.filter(({ group }) => group === scope.group);
+  const groups = [...new Set([...applications, ...known.map(({ group }) => group), scope.group])];
   const names = [...new Set([...queues.map(queueName), scope.queue])].filter(Boolean);
 
   // The address has the filters of the search, which stay when another queue is chosen.
@@ -48,19 +53,21 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
   const task = shown === "" ? (query.get("task") ?? "") : "";
   const above = task === "" ? {} : { above: { title: "Tasks", href: tasksLink("", scope) } };
   return (
-    <Page title={task || TABS[shown]} {...above} facts={queues.length > 0 && task === "" && <Counts scope={scope} queues={chosen} />} actions={choices}>
+    <Page title={task || TABS[shown]} {...above} facts={queues.length > 0 && task === "" && <Counts scope={scope} queues={chosen} outboxes={outboxes} />} actions={choices}>
       <Tabs label="Parts of the application" tabs={Object.entries(TABS).map(([each, title]) => ({ href: tasksLink(each, scope, each === "jobs" ? { task } : {}), title, current: each === shown }))} />
       {shown === "" && <TaskOverview key={`${key} ${task}`} scope={scope} task={task} release={query.get("release") ?? ""} hasDelayed={chosen.some((row) => row.delayed > row.waiting)} />}
       {shown === "jobs" && <JobSearch key={key} scope={scope} query={query} />}
+      {shown === "workers" && outboxes.map((outbox) => <OutboxSection key={`${key} ${outbox.name}`} outbox={outbox} onChange={allOutboxes.reload} />)}
       {shown === "workers" && <WorkerTable key={key} scope={scope} />}
     </Page>
   );
 }
 
 /** The unfinished jobs in each state, as links to them. */
-function Counts({ scope, queues }: { scope: Scope; queues: QueueRow[] }) {
+function Counts({ scope, queues, outboxes }: { scope: Scope; queues: QueueRow[]; outboxes: Outbox[] }) {
   return (
     <>
+      {outboxes.length > 0 && <a href={tasksLink("workers", scope)}>{outboxCount(outboxes)}</a>}
       {JOB_STATES.map((state) => (
         <a key={state} href={tasksLink("jobs", scope, { state: stateWord(state) })}>
           {compact(queues.reduce((sum, row) => sum + row[state], 0))} {stateWord(state)}

@@ -16,7 +16,6 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.db import connections
 from django.utils.autoreload import get_child_arguments
-from django.utils.module_loading import autodiscover_modules
 
 from logmq.api.task_queue.applications import queue_of
 from logmq.api.task_queue.command import FLAGS, LOG_FLAGS, flag_name, run_command, work_arguments
@@ -33,7 +32,7 @@ if TYPE_CHECKING:
 
 _DEFAULT_BACKEND = "default"
 _HAS_TASKS_FRAMEWORK = find_spec("django.tasks") is not None
-_CHECK_CODE = "from django.utils.module_loading import autodiscover_modules; autodiscover_modules('tasks')"
+_CHECK_CODE = "from logmq.django.client import import_tasks; import_tasks()"
 
 
 def seconds(text: str) -> float:
@@ -102,11 +101,11 @@ class Command(BaseCommand):
             raise CommandError(str(error)) from error
 
     def _run_client(self, flags: dict[str, Any]) -> None:
-        from logmq.django.client import check_project, mq  # noqa: PLC0415 - it reads the setting
+        from logmq.django.client import check_project, import_tasks, mq  # noqa: PLC0415 - it reads the setting
 
         if flags["event_loop"] == "own":
             raise CommandError("--event-loop own is only for a backend in TASKS")
-        autodiscover_modules("tasks")
+        import_tasks()
         if not (mq._tasks.by_name or mq._tasks.handlers or mq._tasks.outboxes):
             remedy = "define them with @mq.task in the tasks.py of an installed application"
             raise CommandError(f"there are no tasks; {remedy}, or put logmq.django.TaskBackend into TASKS")

@@ -292,8 +292,8 @@ class KeyInSeveralPartitions(RequestError):
 
     def __init__(self, one: object, other: object) -> None:
         super().__init__(
-            f"the key has messages in both {one} and {other}, so none of them is its newest; this happens if it is sent"
-            " without a condition after partitions were added. Name a partition to check only that one"
+            f"the key has messages in both {one} and {other}, so none of them is its newest; this happens if producers"
+            " place it differently. Name a partition to check only that one"
         )
 
 

@@ -605,6 +605,16 @@ HTTP_SLICE_SIZE = 256 * KIB
 """Bytes of a streamed body that are processed at a time, in some milliseconds, and become one append. The next ones are
 read meanwhile, so that a client takes up twice as much."""
 
+BOUNDARY_ENDS_MAX = 20_000
+"""The ends of partitions that a topic remembers of its growths, so that it fits into one value of etcd. Beyond that,
+its oldest generations are joined."""
+
+KEY_PAUSE_MAX_S = 8.0
+"""How long keys wait for a change of their layout. After that, the broker that began it counts as gone."""
+
+PLACED_KEYS_MAX = 1_000
+"""Keys whose partitions one request may ask for. Each takes several lookups."""
+
 PARTITIONER_TOPICS_MAX = 10_000
 """Topics for which the broker remembers which partition is next for records without a key; a forgotten one starts
 over."""

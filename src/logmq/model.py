@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from enum import StrEnum
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple, TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -88,6 +88,9 @@ def plain_compression_warning(topic: str) -> str:
     )
 
 
+KeyHash = Literal["murmur2", "crc32"]
+
+
 class TopicSettings(Struct, frozen=True):
     """What may be set for one topic. `None` means without limit. Sizes in bytes, times in milliseconds."""
 
@@ -119,6 +122,8 @@ class TopicSettings(Struct, frozen=True):
     compression_gzip_level: int = -1
     compression_lz4_level: int = 9
     compression_zstd_level: int = 3
+    key_hash: Literal["auto"] | KeyHash = "auto"
+    """The hash that places keys, or `auto` to follow the topic's other producers."""
 
     @property
     def compression_level(self) -> int | None:
@@ -173,6 +178,33 @@ class Growth(NamedTuple):
     """Too early if the store did not take its log ids from the clock."""
 
 
+class Boundary(Struct, frozen=True):
+    """A moment at which keys moved to other partitions. It ends a *generation* of the topic's records."""
+
+    ends: tuple[int, ...]
+    """Where each partition that the topic had then ended."""
+    key_hash: KeyHash | None
+    """That of the generation before it."""
+    epoch: int
+
+
+class KeyLayout(Struct, frozen=True, omit_defaults=True):
+    """How LogMQ's own producers place the keys of a topic, and when keys have moved (decision 44)."""
+
+    key_hash: KeyHash | None = None
+    """None until they first need one."""
+    is_fixed: bool = False
+    """Whether the setting `key.hash` has chosen it."""
+    own_setting: str | None = None
+    """The topic's own `key.hash` that this layout has adopted."""
+    has_strays: bool = False
+    """Whether some keys must stay where that hash would not put them, so that each has to be looked up."""
+    boundaries: tuple[Boundary, ...] = ()
+    change_count: int = 0
+    pause_id: int = 0
+    """While this is not 0, the layout is being changed, and no key is placed."""
+
+
 class TopicMetadata(Struct, frozen=True):
     """A topic as it is stored in Meta.
 
@@ -197,6 +229,17 @@ class TopicMetadata(Struct, frozen=True):
     """Whether it had messages when it was converted. They kept their offsets, which count bytes."""
     is_found: bool = False
     """Whether Meta learned of it from its files. It has then had another id before, which other files may still use."""
+    key_layout: KeyLayout = KeyLayout()
+
+    @property
+    def layout_version(self) -> int:
+        """Grows whenever keys are placed differently. It is 1 for as long as the topic has one partition."""
+        return len(self.log_ids) + self.key_layout.change_count
+
+    @property
+    def has_new_key_hash(self) -> bool:
+        """Whether its layout has yet to adopt the topic's own `key.hash`."""
+        return len(self.log_ids) > 1 and self.overrides.get("key.hash") != self.key_layout.own_setting
 
     @property
     def id(self) -> int:

@@ -14,6 +14,7 @@ groups/            consumer groups and their committed offsets
 producing/         checks, encodes and places new records
 consuming/         reads, decodes and searches records
 topic_logs.py      `TopicLogs`: topics, records and leaders, which is all that most parts use
+key_layouts.py     keeps writes in order while keys move to other partitions
 compressor.py      applies `compression.type` to appends
 applied_codecs.py  the topics whose `compression.type` is applied
 cluster.py         the other brokers

@@ -135,6 +135,7 @@ class BrokerCore(TopicLogs):
                 router.serve(feature)
             router.serve(self.conditional_appends)
             router.serve(self.outboxes)
+            router.serve(self.key_layouts)
 
     @classmethod
     async def start(
@@ -213,6 +214,7 @@ class BrokerCore(TopicLogs):
         if self._hanging is not None:
             self._hanging.close()
         await self.transactions.coordinators.close()
+        await self.key_layouts.close()
         await self.compressor.flush()
 
     # -- other brokers -----------------------------------------------------------------------------------------------

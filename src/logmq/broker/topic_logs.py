@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from logmq.broker.cluster import ClusterAccess
 from logmq.broker.compressor import CompressingStore, Compressor
+from logmq.broker.key_layouts import KeyLayouts
 from logmq.broker.topics import Topics
 from logmq.errors import InternalTopic, KeyMissing, NotLeader, OffsetOutOfRange
 from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE
@@ -33,6 +34,8 @@ class TopicLogs:
         """Their names and settings. To drop one with all that depends on it, call `BrokerCore.drop_topic`."""
         self.compressor = Compressor(cluster.routed or store, topics)
         """Applies `compression.type` to all that is appended to `records`."""
+        self.key_layouts = KeyLayouts(store, topics, cluster, self.compressor)
+        """Keeps writes in order while keys move to other partitions."""
         self.records: RecordStore = CompressingStore(cluster.routed or store, self.compressor)
         """The records of all partitions. Call `check_producible` before appending a client's records."""
         self.led: LedRecords = store

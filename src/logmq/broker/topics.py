@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
 
 from logmq.broker.applied_codecs import AppliedCodecs
 from logmq.broker.conversions import Conversions
@@ -38,7 +40,7 @@ from logmq.model import (
 )
 from logmq.runtime.turns import in_turns
 from logmq.storage.conversion import copy_specs
-from logmq.storage.engine import LogStore, Meta, specs_of
+from logmq.storage.engine import LogStore, Meta, ReviseLayout, specs_of
 
 if TYPE_CHECKING:
     from logmq.peers.routed_store import RoutedStore
@@ -85,6 +87,7 @@ class Topics:
         self._refreshes_begun = 0
         """How many refreshes have begun."""
         self._gone_listeners: list[Callable[[set[str]], None]] = []
+        self._grow: Callable[[str, int], Awaitable[TopicMetadata]] = self.add_partitions
         self.codecs = AppliedCodecs(meta)
         self.conversions = Conversions(self, meta, store, routed)
         self.conversions.resume(self.by_name.values())
@@ -290,8 +293,9 @@ class Topics:
                 async for start in in_turns(range(0, len(specs), _TURN_PARTITION_COUNT), 1):
                     await self._store.configure(specs[start : start + _TURN_PARTITION_COUNT])
                 self.by_name[name] = topic
-            if partition_count is not None:
-                topic = await self._add_partitions(topic, partition_count)
+                self.version += 1
+        if partition_count is not None:
+            topic = await self._grow(name, partition_count)
         if asks_for_compression(values) and not topic.new_log_ids:
             with suppress(LogMQError):  # the settings are stored, even if the topic has to stay plain
                 topic = await self.conversions.prepare_for_keys(name)
@@ -319,15 +323,34 @@ class Topics:
             raise InvalidPartitionCount(partition_count, f"cannot reduce topic {topic.name!r} from {before} partitions")
         self._check_limits(partition_count - before, topic_count=0)
 
-    async def _add_partitions(self, topic: TopicMetadata, partition_count: int) -> TopicMetadata:
-        self._check_more(topic, partition_count)  # again: another broker may have added some
-        before = topic.partition_count
-        topic = await self._meta.add_partitions(topic.name, partition_count)
-        await self._store.create(specs_of(topic, first=before))
-        self.by_name[topic.name] = topic
-        self._partition_count += partition_count - before
-        self.version += 1
+    def grow_with(self, grow: Callable[[str, int], Awaitable[TopicMetadata]]) -> None:
+        """Let `alter` leave it to `grow` to call `add_partitions`."""
+        self._grow = grow
+
+    async def add_partitions(
+        self, name: str, partition_count: int, revise: ReviseLayout | None = None
+    ) -> TopicMetadata:
+        """The last step of a growth, which begins with `alter`. Raises: as `alter`."""
+        async with self.changing:
+            topic = self.get(name)
+            self._check_more(topic, partition_count)  # again: another request may have added some
+            before = topic.partition_count
+            topic = await self._meta.add_partitions(name, partition_count, revise)
+            await self._store.create(specs_of(topic, first=before))
+            self.by_name[name] = topic
+            self._partition_count += partition_count - before
+            self.version += 1
         return topic
+
+    async def revise_layout(self, name: str, revise: ReviseLayout) -> TopicMetadata:
+        """See `Meta.revise_layout`. Raises: UnknownTopic, DiskFull, Unavailable."""
+        async with self.changing:
+            topic = await self._meta.revise_layout(name, revise)
+            if self._alone:
+                self.adopt(replace(self.get(name), key_layout=topic.key_layout))
+        if not self._alone:
+            await self.refresh()  # other brokers may have changed more of it
+        return self.get(name)
 
     async def drop(self, name: str) -> None:
         """Delete a topic and its records. Durability: it stays deleted after a power cut once this returns.

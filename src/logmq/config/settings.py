@@ -158,6 +158,11 @@ class Config(Struct, frozen=True):
     compression_zstd_level: int = _setting(
         3, kinds.level(-131072, 22), "level at which the broker compresses with zstd"
     )
+    key_hash: str = _setting(
+        "auto",
+        kinds.KEY_HASH,
+        "hash that chooses a key's partition: murmur2 (Java), crc32 (librdkafka), or auto to follow other producers",
+    )
     key_encoding: str = _setting("auto", kinds.ENCODING, "how keys are decoded for display; see docs/events/schemas.md")
     value_encoding: str = _setting(
         "auto", kinds.ENCODING, "how values are decoded for display; see docs/events/schemas.md"

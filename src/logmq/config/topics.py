@@ -42,6 +42,7 @@ _BROKER_NAMES = {
     "compression.gzip.level": "compression_gzip_level",
     "compression.lz4.level": "compression_lz4_level",
     "compression.zstd.level": "compression_zstd_level",
+    "key.hash": "key_hash",
 }
 """The broker setting behind each topic setting. It supplies the default, the kind and the meaning."""
 

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Coroutine, Sequence
+from contextlib import ExitStack, suppress
 from typing import Any, Protocol, TypeVar
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.producing import contents, values
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
-from logmq.errors import UnknownTopic
+from logmq.errors import LogMQError, UnknownTopic
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.storage.calls import all_stored
@@ -56,18 +57,23 @@ class Appends:
     def message(self, topic_name: str, content: Content, partition: int | None) -> int:
         """Store a message with a key or headers. Without a `partition` it goes to that of its key, or to the first."""
         topic = self._topic(topic_name, Format.BATCH)
-        if partition is None:
-            partition = self._partition_of(topic, content.key)
-        return self._contents(topic, partition, [content])[0]
+        if partition is not None or content.key is None:
+            return self._contents(topic, partition or 0, [content])[0]
 
-    def _partition_of(self, topic: TopicMetadata, key: bytes | None) -> int:
-        if key is None or topic.partition_count == 1:
-            return 0
+        until_stored = ExitStack()
+        try:
+            topic, partition = self._thread.call(self._place(topic_name, content.key, until_stored))
+            return self._contents(topic, partition, [content])[0]
+        finally:
+            with suppress(LogMQError):  # the broker has stopped, but the message may be stored
+                self._thread.call_soon(until_stored.close)
 
-        async def place() -> int:
-            return (await self._broker.key_placement.for_keys(topic, [key]))(key)
-
-        return self._thread.call(place())
+    async def _place(self, topic_name: str, key: bytes, until_stored: ExitStack) -> tuple[TopicMetadata, int]:
+        placement = self._broker.key_placement
+        until_stored.enter_context(await placement.hold(topic_name))
+        topic = self._broker.topics.get(topic_name)
+        place = await placement.for_keys(topic, [key])
+        return topic, place(key)
 
     def payloads(self, topic_name: str, payloads: Sequence[bytes], partition: int) -> list[int]:
         """Store messages without keys and headers, at least one, in one commit: all or none."""

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeAlias
 
@@ -184,7 +184,20 @@ class TopicWriter:
         broker = self._origin.broker
         topic = await open_topic(self._origin, self._name, Format.BATCH)
         await wait_for_capacity(broker.records)
-        encoded = await self._encode(topic, records)
+        if not self._has_keys_to_place(records):
+            return self._append(await self._encode(topic, records))
+
+        with await broker.key_placement.hold(self._name) as held:
+            encoded, appending = self._append(await self._encode(broker.topics.get(self._name), records))
+            until_stored = held.pop_all()
+        appending.add_done_callback(lambda _: until_stored.close())
+        return encoded, appending
+
+    def _has_keys_to_place(self, records: Sequence[Content]) -> bool:
+        return self._partition is None and any(one.key is not None and one.partition is None for one in records)
+
+    def _append(self, encoded: list[EncodedRecords]) -> tuple[list[EncodedRecords], Appending]:
+        broker = self._origin.broker
         appends = [each.append for each in encoded]
         atomic = len(appends) > 1 and broker.has_one_leader([append.partition for append in appends])
         return encoded, broker.records.append(appends, atomic=atomic)
@@ -203,9 +216,13 @@ class TopicWriter:
         batch = encode() if len(records) <= HTTP_RECORDS_AT_ONCE_MAX else await asyncio.to_thread(encode)
         return await append_if(origin, ConditionalAppend(self._name, self._partition, condition, batch))
 
-    async def prepare(self, records: Sequence[Content]) -> list[EncodedRecords]:
+    async def prepare(self, records: Sequence[Content], until_stored: ExitStack) -> list[EncodedRecords]:
         """Check and encode records, at least one, which a transaction will append. Raises: as `produce`."""
-        return await self._encode(await open_topic(self._origin, self._name, Format.BATCH), records)
+        broker = self._origin.broker
+        await open_topic(self._origin, self._name, Format.BATCH)
+        if self._has_keys_to_place(records):
+            until_stored.enter_context(await broker.key_placement.hold(self._name))
+        return await self._encode(broker.topics.get(self._name), records)
 
     async def _encode(self, topic: TopicMetadata, records: Sequence[Content]) -> list[EncodedRecords]:
         broker = self._origin.broker
@@ -226,6 +243,7 @@ class TopicWriter:
         if self._choice is None:
             self._choice = Choice(self._partitioner, topic.name, topic.partition_count, self._partition)
         choice = self._choice
+        choice.follow(topic.partition_count)
         if choice.default is not None and {each.partition for each in records} == {None}:
             return {choice.default: range(len(records))}
         unplaced = records if choice.default is None else ()

@@ -19,7 +19,7 @@ from msgspec.structs import force_setattr
 
 from logmq.diagnostics.metrics import StorageMetrics
 from logmq.errors import LogMQError
-from logmq.model import Bounds, Format, Octets, SettingValue, TopicMetadata, TopicPartition, TopicSettings
+from logmq.model import Bounds, Format, KeyLayout, Octets, SettingValue, TopicMetadata, TopicPartition, TopicSettings
 from logmq.records.batches import CONTROL, TRANSACTIONAL, BatchHeader
 from logmq.records.markers import is_commit
 from logmq.storage.epochs import Epochs
@@ -555,6 +555,10 @@ ENTRY_KINDS = ("acl", "codec", "group", "outbox", "queue", "quota", "registry", 
 """The kinds of entries in `Meta` that are copied with a store as they are. The only other one is in epochs.py."""
 
 
+ReviseLayout = Callable[[TopicMetadata], KeyLayout]
+"""Returns the next key layout of a topic. It may be called several times. If it raises, nothing is changed."""
+
+
 class Meta(Protocol):
     """Names and settings of topics, and everything else that must be known before a log can be opened.
 
@@ -583,8 +587,14 @@ class Meta(Protocol):
         """
         ...
 
-    async def add_partitions(self, name: str, partition_count: int) -> TopicMetadata:
-        """Increase the topic's partitions to `partition_count`. Raises: UnknownTopic."""
+    async def add_partitions(
+        self, name: str, partition_count: int, revise: ReviseLayout | None = None
+    ) -> TopicMetadata:
+        """Increase the topic's partitions to `partition_count`, in one step with `revise`. Raises: UnknownTopic."""
+        ...
+
+    async def revise_layout(self, name: str, revise: ReviseLayout) -> TopicMetadata:
+        """Replace a topic's key layout. No other change comes between reading and writing it. Raises: UnknownTopic."""
         ...
 
     async def alter_topic(

@@ -24,7 +24,7 @@ import msgspec
 from msgspec import Struct
 
 from logmq.limits import EPOCH_ENDS_MAX
-from logmq.model import TopicMetadata
+from logmq.model import Boundary, TopicMetadata
 
 ENTRY_KIND = "epoch"
 CURRENT, HISTORY = "current", "history"
@@ -79,6 +79,17 @@ class Epochs(Struct, frozen=True):
         """The epoch in which a partition reached `offset`."""
         ends = (EpochEnd(0, 0), *self._ends_of(topic, index))
         return next((end.epoch for end in ends if end.offset >= offset), self.current)
+
+    def boundaries_of(self, topic: TopicMetadata) -> tuple[Boundary, ...]:
+        """A topic's boundaries in this epoch. Records that have taken the offsets of lost ones come after them."""
+        boundaries = []
+        for boundary in topic.key_layout.boundaries:
+            ends = boundary.ends
+            if self.is_before_loss(boundary.epoch):
+                kept = [self.end_of(boundary.epoch, topic, index) for index in range(len(ends))]
+                ends = tuple([min(end, one.offset) if one else end for end, one in zip(ends, kept, strict=True)])
+            boundaries.append(Boundary(ends, boundary.key_hash, self.current))
+        return tuple(boundaries)
 
     def _ends_of(self, topic: TopicMetadata, index: int) -> Sequence[EpochEnd]:
         of_topic = (self.ends or {}).get(topic.id, ())

@@ -7,19 +7,23 @@ The broker judges a condition by durable records alone. What remains is to show 
 a log has had a guard with a key, the keys of its appends are noted. If in doubt the answer is `Overtaken`, which is
 always safe: the broker then looks at the log again.
 
-This module does no I/O and reads no clock.
+`Guards` does no I/O and reads no clock.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from logmq.errors import LogMQError, Throttled
 from logmq.limits import GUARD_SEARCH_SIZE_MAX, GUARDS_SIZE_MAX
+from logmq.model import TopicPartition
 from logmq.records import batches
 from logmq.records.batches import CONTROL, HEADER_SIZE, Compression
 from logmq.records.compacting import keys_in
 from logmq.records.compression import decompress, with_codec
-from logmq.storage.engine import Append, Guard
+from logmq.storage.engine import Append, Guard, LedRecords
 
+_NO_LOG = -1
 _DECODED_COUNT_MAX = 1_000
 """A batch with more records is not decoded, but searched for the bytes of the key."""
 _ENTRY_SIZE = 150
@@ -29,8 +33,30 @@ _ENTRY_SIZE = 150
 class Overtaken(Throttled):
     """A write that the broker has not seen yet may concern the condition. Nothing was stored."""
 
-    def __init__(self) -> None:
+    def __init__(self, end: int = 0) -> None:
         super().__init__("the condition depends on writes that are not visible yet")
+        self.end = end
+        """Where the log ends, including those writes."""
+
+
+def refusing(error: LogMQError | None = None) -> Guard:
+    """A guard that lets only the repetition of a stored batch pass. All else gets `error`, or else `Overtaken`."""
+    return Guard(_NO_LOG, None, 0, error)
+
+
+async def wait_for_commits(led: LedRecords, partitions: Iterable[TopicPartition]) -> list[int]:
+    """Return where logs end once all earlier appends are committed. Raises: NotLeader, and as any append.
+
+    It passes appends through the engine that are always refused. In a cluster, only the true leader answers them.
+    """
+    barriers = [Append(partition, b"", (), (), 0, timestamp_ms=0, guard=refusing()) for partition in partitions]
+    ends = []
+    for result in await led.append(barriers):
+        assert isinstance(result, LogMQError)
+        if not isinstance(result, Overtaken):
+            raise result
+        ends.append(result.end)
+    return ends
 
 
 class _Tail:
@@ -114,13 +140,15 @@ class Guards:
 
     def refusal(self, guard: Guard, log_id: int, end: int) -> LogMQError | None:
         """Why a guarded append must not be stored at `end`, the log's next offset; None if it may be."""
+        if guard.log_id == _NO_LOG and guard.refusal is not None:
+            return guard.refusal
         if guard.log_id != log_id or guard.checked_offset > end:
-            return Overtaken()
+            return Overtaken(end)
         if guard.key is None:
             is_overtaken = guard.checked_offset < end
         else:
             is_overtaken = self._may_have(log_id, guard.key, guard.checked_offset, end)
-        return Overtaken() if is_overtaken else guard.refusal
+        return Overtaken(end) if is_overtaken else guard.refusal
 
     def note(self, append: Append, log_id: int, offset: int) -> None:
         """Note an append that is being stored at `offset`, if its log is watched."""

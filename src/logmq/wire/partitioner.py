@@ -11,7 +11,8 @@ from __future__ import annotations
 import struct
 import zlib
 from collections.abc import Callable, Iterable, Mapping
-from typing import Literal
+
+from logmq.model import KeyHash
 
 _SEED = 0x9747B28C
 _MULTIPLIER = 0x5BD1E995
@@ -29,9 +30,12 @@ def crc32_partition_of(key: bytes, partition_count: int) -> int:
     return zlib.crc32(key) % partition_count
 
 
-KeyHash = Literal["murmur2", "crc32"]
-
 PARTITIONERS: Mapping[KeyHash, Callable[[bytes, int], int]] = {"murmur2": partition_of, "crc32": crc32_partition_of}
+
+
+def homes_of(key: bytes, partition_counts: Iterable[int]) -> set[int]:
+    """The partitions into which either hash puts a key with any of these numbers of partitions."""
+    return {place(key, count) for count in partition_counts for place in PARTITIONERS.values()}
 
 
 def has_placed(key_hash: KeyHash, key: bytes, partition: int, partition_counts: Iterable[int]) -> bool:

@@ -20,6 +20,8 @@ class RefusalCause(IntEnum):
     """The topic's format is at fault, rather than a message."""
     REPLACED = 3
     """See `BrokerReplaced`. Nothing was stored."""
+    KEYS_MOVED = 4
+    """See `KeysMoved`."""
 
 
 class BrokerReplaced(RetriableError):

@@ -12,7 +12,8 @@ from array import array
 from collections import defaultdict
 from collections.abc import Sequence
 
-from logmq.wire.partitioner import PARTITIONERS, KeyHash
+from logmq.model import KeyHash
+from logmq.wire.partitioner import PARTITIONERS
 
 _SEED = 0x9747B28C
 _MULTIPLIER = 0x5BD1E995

@@ -20,6 +20,7 @@ from logmq.records.batches import CHOSEN_TIMES_TAG, ORIGINAL_SIZE_TAG
 from logmq.wire.fencing import TOKENS_TAG
 from logmq.wire.follow_ups import FOLLOW_UP_TAG
 from logmq.wire.kafka_writer import uvarint
+from logmq.wire.key_layouts import layout_field
 from logmq.wire.refusal_causes import CAUSE_TAG
 
 PRODUCE_KEY = 0
@@ -31,8 +32,8 @@ _INDEX = struct.Struct(">i")
 _RESULT = struct.Struct(">ihq8xq")
 _OFFSETS = struct.Struct(">q8xq")
 _AFTER_LAST_BATCH = b"\x00\x00\x00"
-_ORIGINAL_SIZE = b"\x01" + uvarint(ORIGINAL_SIZE_TAG) + b"\x04"
-"""One tagged field of four bytes."""
+_ORIGINAL_SIZE = uvarint(ORIGINAL_SIZE_TAG) + b"\x04"
+"""A tagged field of four bytes."""
 _CHOSEN_TIMES = b"\x01" + uvarint(CHOSEN_TIMES_TAG) + b"\x00"
 """One empty tagged field."""
 _FOLLOW_UP = b"\x01" + uvarint(FOLLOW_UP_TAG) + b"\x00"
@@ -65,18 +66,21 @@ def produce_request(
     fencing_tokens: Mapping[int, bytes] | None = None,
     *,
     is_follow_up: bool = False,
+    layout_versions: Mapping[tuple[str, int], int] | None = None,
 ) -> bytes:
     """The request for some topics, each with index, batch and size before compression of some partitions.
 
     The topics in `with_chosen_times` get the `CHOSEN_TIMES_TAG`. `fencing_tokens` are those of one topic, by partition.
     A request with tokens comes from the relay of an outbox, and so is never a follow-up.
+    `layout_versions` are those by which keys were placed, by topic and partition.
     """
     limits = _LIMITS.pack(_ALL_REPLICAS, int(timeout_s * 1000))
     parts = [b"\x00", _string(transactional_id), limits, uvarint(len(batches) + 1)]
     for topic, partitions in batches.items():
         parts += _string(topic), uvarint(len(partitions) + 1)
         for index, batch, original_size in partitions:
-            parts += _INDEX.pack(index), uvarint(len(batch) + 1), batch, _tags(batch, original_size)
+            version = layout_versions.get((topic, index), 0) if layout_versions else 0
+            parts += _INDEX.pack(index), uvarint(len(batch) + 1), batch, _tags(batch, original_size, version)
         parts.append(_CHOSEN_TIMES if topic in with_chosen_times else b"\x00")
 
     if fencing_tokens is None:
@@ -88,9 +92,12 @@ def produce_request(
     return b"".join(parts)
 
 
-def _tags(batch: bytes, original_size: int) -> bytes:
+def _tags(batch: bytes, original_size: int, layout_version: int) -> bytes:
     """The tagged fields of a partition."""
-    return b"\x00" if original_size <= len(batch) else _ORIGINAL_SIZE + original_size.to_bytes(4)
+    if original_size <= len(batch):
+        return b"\x01" + layout_field(layout_version) if layout_version else b"\x00"
+    size = _ORIGINAL_SIZE + original_size.to_bytes(4)
+    return b"\x02" + size + layout_field(layout_version) if layout_version else b"\x01" + size
 
 
 class PreparedProduce:
@@ -103,11 +110,14 @@ class PreparedProduce:
         self._stored = b"\x00\x02%b\x02%b\x00\x00" % (_string(topic), _INDEX.pack(partition))
         """How a response begins if it has one topic and one partition, whose code is 0."""
 
-    def request(self, batch: bytes, original_size: int, *, is_follow_up: bool = False) -> bytes:
+    def request(
+        self, batch: bytes, original_size: int, layout_version: int = 0, *, is_follow_up: bool = False
+    ) -> bytes:
         """The request for a batch that had this size before compression."""
-        if is_follow_up or original_size > len(batch):
+        if is_follow_up or layout_version or original_size > len(batch):
             tags = _FOLLOW_UP if is_follow_up else b"\x00"
-            return b"".join((self._head, uvarint(len(batch) + 1), batch, _tags(batch, original_size), b"\x00", tags))
+            own_tags = _tags(batch, original_size, layout_version)
+            return b"".join((self._head, uvarint(len(batch) + 1), batch, own_tags, b"\x00", tags))
         return b"".join((self._head, uvarint(len(batch) + 1), batch, _AFTER_LAST_BATCH))
 
     def stored_offset(self, response: bytes) -> int | None:

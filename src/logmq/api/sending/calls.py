@@ -41,6 +41,8 @@ class DirectAttempt(Struct, eq=False):
     began_s: float = 0.0
     partition: int | None = None
     """Set before the partition's `Numbering` is claimed."""
+    layout_version: int = 0
+    """That by which its key was placed; 0 if it was not."""
     sequence: int | None = None
     """Set before the message is written to the connection."""
     failure: ProduceResult | LogMQError | None = None

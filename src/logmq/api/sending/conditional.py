@@ -88,7 +88,7 @@ class ConditionalSender:
     async def _send(self, topic: str, messages: list[Outgoing], condition: Condition, retry: Retry) -> Stored:
         producer = self._idle_producers.pop() if self._idle_producers else await retry.run(self._new_producer)
         if topic not in self._routes:
-            self._routes[topic] = Route(self._cluster, topic), asyncio.Lock()
+            self._routes[topic] = Route(self._cluster, topic, is_guess=True), asyncio.Lock()
         route, refreshing = self._routes[topic]
 
         async def attempt(timeout_s: float) -> Stored:

@@ -45,6 +45,8 @@ class DirectSender:
         attempt.thread = get_ident()
         if (current := self._current) is not None and current.thread == attempt.thread:
             current.is_suspended = True
+        if attempt.message.key is not None:  # first, since a version that is too old is only refused
+            attempt.layout_version = route.layout_version
         if not self._sender.is_idle or (partition := route.partition_of(attempt.message)) is None:
             return None
         if (link := self.links.acquire(self._cluster.links.open(route.leader(partition)))) is None:
@@ -91,7 +93,7 @@ class DirectSender:
         original_size = len(batch)
         if self._sender.codec:
             batch = compress_batch(batch, self._sender.codec)
-        request = prepared.request(batch, original_size, is_follow_up=message.is_follow_up)
+        request = prepared.request(batch, original_size, attempt.layout_version, is_follow_up=message.is_follow_up)
 
         try:
             link.connected(self._timeout_s)

@@ -8,6 +8,9 @@ Calls with different deadlines share these queues. So attempts go on for as long
 removes each message when its own time is up: when the timeout has passed both since its call began and since its queue
 or the bytes ahead of it last moved. The messages of an interrupted call are removed in the same way.
 
+When a topic's keys move to other partitions, the broker refuses what was placed before. Those messages are placed
+again, ahead of later ones, which wait until no queue has such messages left.
+
 A blocking caller may send a partition's one batch in flight itself (direct.py). Other messages wait behind it as usual.
 If that attempt fails, is interrupted or keeps them waiting, the sender takes it over as if it had been its own.
 """
@@ -46,6 +49,7 @@ from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import PROXY_BYTES_PER_S, Wait
 from logmq.wire.fencing import TokenRevoked
 from logmq.wire.kafka_reader import MalformedMessage
+from logmq.wire.refusal_causes import RefusalCause
 
 _BATCH_SIZE_MAX = 768 * KIB
 _BATCH_COUNT_MAX = 8_000
@@ -61,6 +65,8 @@ _TAKE_OVER_S = 0.25
 _TIMER_MIN_S = 0.02
 """Deadlines are checked no more often than this, since a check looks at every waiting message."""
 _CAUSED_BY_A_MESSAGE = frozenset({Code.MESSAGE_TOO_LARGE, Code.INVALID_RECORD, Code.INVALID_TIMESTAMP})
+_MOVE_PAUSE_S = 0.01
+"""How often messages look whether those that were placed by an earlier layout are out of their way."""
 _STALL_S = 0.1
 """A timer that is later than this shows that the event loop was blocked."""
 _OWNER = attrgetter("owner")
@@ -114,6 +120,8 @@ class _Lane:
         self.queue: list[Outgoing] = []
         self.batch: list[Outgoing] = []
         """The messages in flight, or waiting to be sent again."""
+        self.layout_version = 0
+        """That by which the keys in the queue and the batch were placed; 0 if there are none."""
         self.sent_s: float | None = None
         """When the batch was sent, while it waits for the answer."""
         self.wait: Wait | None = None
@@ -377,6 +385,7 @@ class Sender:
         awaited = attempt.awaited = attempt.message.owner = AwaitedSend(loop=self._loop)
         awaited.waiting_since_s = retry.began_s
         awaited.add_done_callback(_ignore_outcome)  # the caller may get an answer of its own, or be gone
+        lane.layout_version = attempt.layout_version or lane.layout_version
         lane.queue.insert(0, attempt.message)
         lane.seal(lent.producer, size_max=0, transactional=False)  # the same batch, with just this message
 
@@ -489,7 +498,8 @@ class Sender:
         if self._is_closed:
             return
         route = self._routes.get(topic) or self._routes.setdefault(topic, Route(self._cluster, topic))
-        if route.can_place(self._unrouted[topic]) and not self._held_by:
+        can_place = route.can_place(self._unrouted[topic]) and not self._held_by
+        if can_place and not (route.layout_version and self._has_outdated_lanes(route)):
             self._enqueue(route)
         else:
             self._routing.setdefault(topic, self._cluster.retry(f"send to {topic}"))
@@ -498,20 +508,25 @@ class Sender:
     async def _route_later(self, route: Route) -> None:
         try:
             await self._held_by.wait()
+            while self._has_outdated_lanes(route):  # noqa: ASYNC110 - it is rare, and they end in many ways
+                await asyncio.sleep(_MOVE_PAUSE_S)
             await self._look_up(route)
             if not route.can_place(self._unrouted[route.topic]):  # messages that came meanwhile may need more
                 await self._look_up(route)
         except Exception as error:
             _fail(self._take_unrouted(route.topic), error)
-        else:
-            self._enqueue(route)
+            return
+
+        # Those that are prepared go ahead, or a steady stream of new keys would hold them up for ever.
+        count = 0 if self._has_outdated_lanes(route) else route.prepared_count(self._unrouted[route.topic])
+        self._enqueue(route, count)
 
     async def _look_up(self, route: Route) -> None:
         """Refresh a route, unless its messages expire first. Raises: errors that retrying cannot cure."""
         retry = self._routing[route.topic]
         while self._unrouted[route.topic]:
             try:
-                await route.refresh(self._attempt_s)
+                await route.prepare(self._unrouted[route.topic], self._attempt_s)
                 return
             except LogMQError as error:
                 if not is_transient(error):
@@ -520,25 +535,52 @@ class Sender:
             self._expire()
             await asyncio.sleep(pause_s if self._unrouted[route.topic] else 0)
 
+    def _has_outdated_lanes(self, route: Route) -> bool:
+        current = (0, route.layout_version)
+        return any(lane.route is route and lane.layout_version not in current for lane in self._busy)
+
+    def _place_again(self, lane: _Lane) -> None:
+        """Take back all messages of a lane, none of which is stored."""
+        route = lane.route
+        route.note_refused(lane.layout_version)
+        messages = [one for one in lane.take() + _emptied(lane.queue) if one.owner is not _NOBODY]
+        if route.topic in self._unrouted:
+            self._unrouted[route.topic][:0] = messages
+        else:
+            self.submit(route.topic, messages)
+
     def _take_unrouted(self, topic: str) -> list[Outgoing]:
         self._routing.pop(topic, None)
         return self._unrouted.pop(topic)
 
-    def _enqueue(self, route: Route) -> None:
-        if not (messages := self._unrouted[route.topic]):
-            self._take_unrouted(route.topic)
-            return
+    def _enqueue(self, route: Route, count: int | None = None) -> None:
+        """Place a topic's first `count` messages, or all. The rest is routed again."""
+        messages = self._unrouted[route.topic]
+        later: list[Outgoing] = []
+        if count is not None:
+            later = messages[count:]
+            messages = messages[:count]
+
         misplaced = []
-        for partition, placed in route.place(messages).items():
+        for partition, placed in route.place(messages).items() if messages else ():
             if partition >= route.partition_count:
                 misplaced.append((placed, UnknownPartition(route.topic, partition, route.partition_count)))
                 continue
             key = (route.topic, partition)
             lane = self._lanes.get(key) or self._lanes.setdefault(key, _Lane(route, partition))
             lane.queue += placed
+            lane.layout_version = route.layout_version
             if lane not in self._busy:
                 self._schedule(lane)
-        self._take_unrouted(route.topic)  # only now, or another thread could find the sender idle in between
+
+        if later:
+            if messages:
+                self._routing.pop(route.topic, None)  # the queue has moved, so its time begins again
+            self._unrouted[route.topic] = later
+            self._new_topics.append(route.topic)
+            self._flush_soon()
+        else:
+            self._take_unrouted(route.topic)  # only now, or another thread could find the sender idle in between
         for placed, error in misplaced:  # last, so that their owners can withdraw the others
             _fail(placed, error)
 
@@ -547,6 +589,7 @@ class Sender:
         for lane in lanes:
             if not (lane.queue or lane.batch):
                 lane.retry = None
+                lane.layout_version = 0
                 if lane.numbering.user is self:
                     lane.numbering.release()
                 self._busy.discard(lane)
@@ -601,6 +644,7 @@ class Sender:
         now_s = self._loop.time()
         batches: dict[str, list[tuple[int, bytes, int]]] = {}
         with_chosen_times: set[str] = set()
+        versions: dict[tuple[str, int], int] = {}
         is_follow_up = False
         try:
             if self.codec and not self._compress(producer, lanes, size_max):
@@ -612,6 +656,8 @@ class Sender:
                     batches.setdefault(lane.route.topic, []).append((lane.partition, batch, lane.original_size))
                     request.sent[lane.route.topic, lane.partition] = lane
                     is_follow_up |= lane.holds_up_job
+                    if lane.layout_version:
+                        versions[lane.route.topic, lane.partition] = lane.layout_version
                     if lane.may_lose_times:
                         with_chosen_times.add(lane.route.topic)
             body = produce_request(
@@ -621,6 +667,7 @@ class Sender:
                 with_chosen_times,
                 self.fencing_tokens,
                 is_follow_up=is_follow_up,
+                layout_versions=versions,
             )
             partition = next(iter(request.sent), None)
             wait = link.post(PRODUCE_KEY, PRODUCE_VERSION, body, self._attempt_s, partition, request)
@@ -691,6 +738,9 @@ class Sender:
         """Act on the broker's answer for a batch; returns an error that concerns the whole lane."""
         if not answer.code:
             _report_stored(lane, answer)
+            return None
+        if answer.cause == RefusalCause.KEYS_MOVED:
+            self._place_again(lane)
             return None
         error = refusal(answer.code, f"partition {lane}", answer.reason, answer.cause)
         retry = _retry_of(lane)

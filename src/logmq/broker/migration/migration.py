@@ -108,7 +108,9 @@ class Migration:
         goes: the target must neither delete nor compact records while they are being copied."""
         overrides = {**topic.overrides, **(_KEEPING if _loses(topic) else {})}
         if held is None:
-            made = await self._target.meta.import_topic(replace(topic, overrides=overrides))
+            boundaries = self._source.store.epochs.boundaries_of(topic)  # the target will not know earlier epochs
+            layout = replace(topic.key_layout, boundaries=boundaries)
+            made = await self._target.meta.import_topic(replace(topic, overrides=overrides, key_layout=layout))
             await self._target.store.create(specs_of(made))
         elif held.overrides != overrides:
             await self._alter(topic.name, overrides)

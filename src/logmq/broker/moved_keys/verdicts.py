@@ -12,9 +12,9 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from logmq.limits import MOVED_KEYS_GRACE_MS
-from logmq.model import TopicMetadata
+from logmq.model import KeyHash, TopicMetadata
 from logmq.storage.moved_keys import MovedKeys
-from logmq.wire.partitioner import PARTITIONERS, KeyHash, has_placed, recency
+from logmq.wire.partitioner import PARTITIONERS, has_placed, recency
 
 _WITNESS_COUNT = 20
 """Keys in added partitions that must lie where a hash puts them. Each does so by chance at most every second time."""

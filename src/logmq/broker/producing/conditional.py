@@ -1,7 +1,7 @@
 """Conditional appends: records that are stored only if a key, or a partition, is still as their sender saw it.
 
-    any broker    finds the partition: the one that has the key, or else the one to which its hash leads
-    its leader    checks that no other partition has the key, and judges the condition (verdicts.py)
+    any broker    finds the partition: the one that has the key's newest record, or the one to which its hash leads
+    its leader    looks for newer records in other partitions, and judges the condition (verdicts.py)
     its engine    recognizes a repetition, and otherwise stores or refuses unless a later write concerns the condition
 
 Refusals pass through the engine too. Only there is it known whether an earlier attempt was stored, and whether this
@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -20,12 +20,14 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from logmq.broker.consuming.history import Place
 from logmq.broker.consuming.key_index import KeyIndexes
+from logmq.broker.consuming.key_path import KeyPaths
 from logmq.broker.consuming.newest import KeyLookup, record_at
 from logmq.broker.producing import batches
 from logmq.broker.producing.allowance import Allowance, TakesLong
-from logmq.broker.producing.placement import KeyPlacement
-from logmq.broker.producing.verdicts import Judge, conflict_with
+from logmq.broker.producing.placement import KeyPlacement, home_of, lacks_setting
+from logmq.broker.producing.verdicts import Judge, conflict_with, holds
 from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.tables.routing import served
 from logmq.broker.topic_logs import TopicLogs
@@ -46,7 +48,7 @@ from logmq.records.records import BatchRecord, decode
 from logmq.runtime.clock import Clock
 from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.engine import Append, Appended, Guard, Node, ProducerBatch
-from logmq.storage.guards import Overtaken
+from logmq.storage.guards import Overtaken, refusing
 from logmq.wire.conditions import ConditionalAppend, EndsAt, HasValue, KeyCondition, LastIs, Stored
 
 K = TypeVar("K")
@@ -55,7 +57,8 @@ V = TypeVar("V")
 _RECHECK_S = 0.05
 """How long to wait for a write that has overtaken a guard. It never shows if its commit has failed."""
 
-Found = tuple[TopicPartition, BatchRecord]
+Lasts = dict[int, BatchRecord]
+"""The last record of a key in each partition that has it."""
 
 
 class ConditionalAppends:
@@ -91,73 +94,141 @@ class ConditionalAppends:
         if not cluster.membership.checks_conditions:
             raise RequestError("conditional appends need LogMQ 0.4 or later on all brokers of the cluster")
         topic = self._logs.topics.get(request.topic)
-        index = await self._partition_for(topic, request)
-
-        if (router := cluster.router) is None:
-            return await self.append_here(request, index)
-        partition = TopicPartition(topic.name, index)
-        await self._logs.topics.find_partition(partition)
-        return await router.at_leader(
-            partition,
-            partial(self.append_here, request, index),
-            lambda node: router.call(node, self.append_here, request, index),
-            once=True,
-        )
-
-    async def _partition_for(self, topic: TopicMetadata, request: ConditionalAppend) -> int:
         condition = request.condition
         if topic.format is Format.PLAIN and not isinstance(condition, EndsAt):
             raise ValuesOnly(topic.name, "keys", "key")
-        if isinstance(condition, LastIs):
-            if request.partition not in {None, condition.partition}:
-                raise RequestError(
-                    f"the expected message is in partition {condition.partition}, not {request.partition}"
-                )
-            return condition.partition
-        if request.partition is not None:
-            return request.partition
-        if topic.partition_count == 1:
-            return 0
-        if isinstance(condition, EndsAt):
-            raise RequestError(
-                f"each of the {topic.partition_count} partitions of {topic.name} has its own end: name one"
-            )
+        if isinstance(condition, EndsAt) or request.partition is not None:
+            return await self._at_leader(self.append_here, request, _named_partition(topic, request))
 
-        if (found := await self._find(self._lookup(topic, condition.key), topic.partitions())) is not None:
-            return found[0].index
-        place = await self._placement.for_keys(topic, [condition.key])
-        return place(condition.key)
+        topic = await self._logs.key_layouts.resumed(topic.name)
+        if lacks_setting(topic) or topic.key_layout.key_hash is None:
+            topic = await self._placement.settle(topic.name)
+        topic, index = await self._partition_for(topic, condition)
 
-    @served("conditions.append")
-    async def append_here(self, request: ConditionalAppend, index: int) -> Stored:
-        """As `append`, in a partition that this broker leads."""
+        # An earlier attempt may be where the key was then. It makes `LastIs` fail, but `HasValue` can hold again.
+        if isinstance(condition, HasValue) and (stored := await self._stored_before(topic, request, condition, index)):
+            return stored
+        try:
+            return await self._at_leader(self.append_here, request, index, topic.layout_version)
+        except Conflict:
+            if isinstance(condition, LastIs) and (
+                stored := await self._stored_before(topic, request, condition, index)
+            ):
+                return stored
+            raise
+
+    async def _at_leader(
+        self, method: Callable[..., Awaitable[V]], request: ConditionalAppend, index: int, *more: int
+    ) -> V:
+        if (router := self._logs.cluster.router) is None:
+            return await method(request, index, *more)
         partition = TopicPartition(request.topic, index)
         await self._logs.topics.find_partition(partition)
+        return await router.at_leader(
+            partition,
+            partial(method, request, index, *more),
+            lambda node: router.call(node, method, request, index, *more),
+            once=True,
+        )
+
+    async def _partition_for(self, topic: TopicMetadata, condition: KeyCondition) -> tuple[TopicMetadata, int]:
+        """The partition for the key, and the topic with the layout by which it was chosen."""
+        if topic.partition_count == 1:
+            return topic, condition.partition if isinstance(condition, LastIs) else 0
+
+        key = condition.key
+        paths = KeyPaths(topic, self._logs.epochs)
+        if isinstance(condition, LastIs):
+            newest = Place(condition.partition, condition.offset)
+        elif lasts := await self._find(self._lookup(topic, key), topic.partitions()):
+            newest = max([Place(index, one.offset) for index, one in lasts.items()], key=partial(paths.position, key))
+        else:
+            topic = await self._placement.settle(topic.name)
+            place = await self._placement.for_keys(topic, [key])
+            return topic, place(key)
+
+        layout = topic.key_layout
+        if layout.is_fixed:
+            return topic, newest.partition if paths.is_current(newest) else home_of(topic, key)
+        if layout.has_strays or paths.is_current(newest) or newest.partition == home_of(topic, key):
+            return topic, newest.partition
+
+        # The key stays behind, so sends without a condition have to look for it from now on.
+        await self._logs.key_layouts.change(topic, lambda old, _: replace(old, has_strays=True))
+        return await self._partition_for(await self._logs.key_layouts.resumed(topic.name), condition)
+
+    # -- repetitions of appends whose key has moved --------------------------------------------------------------------
+
+    async def _stored_before(
+        self, topic: TopicMetadata, request: ConditionalAppend, condition: KeyCondition, index: int
+    ) -> Stored | None:
+        """Look for an earlier attempt in the partitions other than `index`."""
+        if not topic.key_layout.boundaries:
+            return None
+        others = _others(topic, TopicPartition(topic.name, index))
+        for other in await self._find(self._lookup(topic, condition.key), others):
+            with suppress(RequestError):  # a broker before 0.8 cannot tell
+                if stored := await self._at_leader(self.find_attempt, request, other):
+                    return stored
+        return None
+
+    @served("conditions.find_attempt")
+    async def find_attempt(self, request: ConditionalAppend, index: int) -> Stored | None:
+        """Where an append was stored in a partition that this broker leads; None if it was not."""
+        partition = TopicPartition(request.topic, index)
+        topic = await self._logs.topics.find_partition(partition)
+        append = await self._encode(topic, partition, request.batch)
+        (result,) = await self._logs.led.append([replace(append, guard=refusing())])
+        if isinstance(result, Appended):
+            return await self._stored(topic, append, result.first_offset, is_as_sent=True)
+        if not isinstance(result, Overtaken):
+            raise result
+        return await self._with_dedup_id(topic, request, append)
+
+    async def _with_dedup_id(self, topic: TopicMetadata, request: ConditionalAppend, append: Append) -> Stored | None:
+        """The earlier attempt in the partition of `append`, as told by its dedup id."""
+        condition = request.condition
+        if isinstance(condition, LastIs) and condition.partition != append.partition.index:
+            condition = HasValue(condition.key, expected=True)  # the offset says nothing here
+        first = next(decode(request.batch, DECOMPRESSED_SIZE_MAX))
+        judge = Judge(self._logs, self._indexes, topic, append.partition, self._times)
+        offset = await judge.earlier_attempt(condition, first)
+        return None if offset is None else await self._stored(topic, append, offset, is_as_sent=False)
+
+    # -- keys that may have no partition yet ---------------------------------------------------------------------------
+
+    @served("conditions.append")
+    async def append_here(self, request: ConditionalAppend, index: int, version: int = 0) -> Stored:
+        """As `append`, in a partition that this broker leads. `version` is that of the layout that chose it, if any."""
+        partition = TopicPartition(request.topic, index)
+        topic = await self._logs.topics.find_partition(partition)
+        if version > topic.layout_version:
+            await self._logs.key_layouts.refresh()
         self._logs.check_leader(partition)
 
         condition = request.condition
         if isinstance(condition, EndsAt) or request.partition is not None:
-            return await self._append(request, partition)
+            return await self._append(request, partition, version)
         if isinstance(condition, HasValue) and not condition.expected:
-            return await uninterrupted(self._append_announced(request, partition, condition.key, is_new=True))
-        return await self._append_announced(request, partition, condition.key, is_new=False)
-
-    # -- keys that may have no partition yet ---------------------------------------------------------------------------
+            return await uninterrupted(self._append_announced(request, partition, condition.key, version, is_new=True))
+        return await self._append_announced(request, partition, condition.key, version, is_new=False)
 
     async def _append_announced(
-        self, request: ConditionalAppend, partition: TopicPartition, key: bytes, *, is_new: bool
+        self, request: ConditionalAppend, partition: TopicPartition, key: bytes, version: int, *, is_new: bool
     ) -> Stored:
         place = partition, key
         self._announced[place] = self._announced.get(place, 0) + 1
         try:
             if is_new:
-                return await self._append_new_key(request, partition, key)
-            return await self._append(request, partition)
+                return await self._append_new_key(request, partition, key, version)
+            return await self._append(request, partition, version)
         finally:
             if count := self._announced.pop(place) - 1:
                 self._announced[place] = count
 
-    async def _append_new_key(self, request: ConditionalAppend, partition: TopicPartition, key: bytes) -> Stored:
+    async def _append_new_key(
+        self, request: ConditionalAppend, partition: TopicPartition, key: bytes, version: int
+    ) -> Stored:
         """Two requests may have placed one key differently: by other partition counts, or by other hashes.
 
         So each announces itself first, and then looks for others. Of two that overlap, at least one sees the other.
@@ -166,7 +237,7 @@ class ConditionalAppends:
             await self._logs.topics.refresh()
         if await self._has_rival(partition, key):
             raise Throttled("the key is being stored in another partition")
-        stored = await self._append(request, partition)
+        stored = await self._append(request, partition, version)
 
         with suppress(LogMQError):  # with a sync interval, others see it only later
             await self._logs.led.wait_any({partition: stored.offsets[-1]}, None, uncommitted=True)
@@ -198,7 +269,7 @@ class ConditionalAppends:
 
     # -- at the leader -------------------------------------------------------------------------------------------------
 
-    async def _append(self, request: ConditionalAppend, partition: TopicPartition) -> Stored:
+    async def _append(self, request: ConditionalAppend, partition: TopicPartition, version: int) -> Stored:
         topic = self._logs.check_producible(partition, keyed=True)
         append = await self._encode(topic, partition, request.batch)
         judge = Judge(self._logs, self._indexes, topic, partition, self._times)
@@ -208,6 +279,8 @@ class ConditionalAppends:
             guard = await self._guard(judge, topic, partition, request)
             if append.producer is not None and append.producer in self._conflicts:
                 guard = replace(guard, refusal=copy(self._conflicts[append.producer]))
+            if version and self._logs.key_layouts.refusal(topic.name, version):
+                raise Throttled(f"topic {topic.name} has just been changed")
             (result,) = await self._logs.led.append([replace(append, guard=guard)], atomic=len(append.starts) > 1)
             if not isinstance(result, Overtaken | Undecided):
                 break
@@ -226,9 +299,8 @@ class ConditionalAppends:
                 _keep(self._times, (guard.log_id, stored.offsets[-1]), (stored.timestamp_ms, topic.settings))
             return stored
         if isinstance(result, Conflict):
-            first = next(decode(request.batch, DECOMPRESSED_SIZE_MAX))
-            if (offset := await judge.earlier_attempt(request.condition, first)) is not None:
-                return await self._stored(topic, append, offset, is_as_sent=False)
+            if earlier := await self._with_dedup_id(topic, request, append):
+                return earlier
             if append.producer is not None:
                 _keep(self._conflicts, append.producer, copy(result))  # a copy gets no traceback
         raise result
@@ -259,29 +331,32 @@ class ConditionalAppends:
 
         # Other partitions come first, so that little time passes between the guard and its append.
         lookup = self._lookup(topic, condition.key)
-        elsewhere = None
+        lasts: Lasts = {}
         if request.partition is None and topic.partition_count > 1:
-            elsewhere = await self._find(lookup, _others(topic, partition))
+            lasts = await self._find(lookup, _others(topic, partition))
 
         guard = await judge.of_key(condition, lookup)
-        if elsewhere is None:
+        expects_other = isinstance(condition, LastIs) and condition.partition != partition.index
+        if isinstance(guard.refusal, Undecided) or not (lasts or expects_other):
             return guard
-        newest = await lookup.last_in(partition)
-        return replace(guard, refusal=_refusal(condition, partition, newest, elsewhere))
+        if (last := await lookup.last_in(partition)) is not None:
+            lasts[partition.index] = last
+        return replace(guard, refusal=_refusal(condition, partition, lasts, KeyPaths(topic, self._logs.epochs)))
 
     def _lookup(self, topic: TopicMetadata, key: bytes) -> KeyLookup:
         return KeyLookup(self._logs, key, self._indexes.with_links(topic))
 
-    async def _find(self, lookup: KeyLookup, partitions: list[TopicPartition]) -> Found | None:
-        """The first of these partitions that has the key, and its last record there. Raises: Undecided."""
+    async def _find(self, lookup: KeyLookup, partitions: list[TopicPartition]) -> Lasts:
+        """Raises: Undecided."""
         await self._logs.refresh_bounds(partitions)
+        lasts = {}
         async for partition in in_turns(partitions):
             bounds = self._logs.records.bounds(partition)
             if (record := await lookup.last_in(partition)) is not None:
-                return partition, record
+                lasts[partition.index] = record
             if await lookup.may_be_hidden(partition, bounds):
                 raise Undecided(partition)
-        return None
+        return lasts
 
     async def _wait_for_change(self, partition: TopicPartition, guard: Guard, reason: LogMQError) -> None:
         led = self._logs.led
@@ -316,13 +391,29 @@ def _others(topic: TopicMetadata, partition: TopicPartition) -> list[TopicPartit
     return [other for other in topic.partitions() if other != partition]
 
 
-def _refusal(
-    condition: KeyCondition, partition: TopicPartition, newest: BatchRecord | None, elsewhere: Found
-) -> LogMQError:
-    """Why an append to `partition` is refused if another one has the key."""
-    other, record = elsewhere
-    if newest is not None:
-        return KeyInSeveralPartitions(partition, other)
-    if isinstance(condition, LastIs):
-        return conflict_with(other, record)
-    return Throttled(f"the key has just been stored in {other}")
+def _named_partition(topic: TopicMetadata, request: ConditionalAppend) -> int:
+    """The partition of a request that does not leave the choice to its key. Raises: RequestError."""
+    condition = request.condition
+    if isinstance(condition, LastIs) and request.partition != condition.partition:
+        raise RequestError(f"the expected message is in partition {condition.partition}, not {request.partition}")
+    if request.partition is None and topic.partition_count > 1:
+        raise RequestError(f"each of the {topic.partition_count} partitions of {topic.name} has its own end: name one")
+    return request.partition or 0
+
+
+def _refusal(condition: KeyCondition, partition: TopicPartition, lasts: Lasts, paths: KeyPaths) -> LogMQError | None:
+    """Why an append to `partition` is refused, judging by all partitions; None if it is not."""
+    if not lasts:
+        return conflict_with(partition, None)
+    try:
+        index = paths.newest(condition.key, lasts)
+    except KeyInSeveralPartitions as error:
+        return error
+    newest = lasts[index]
+    other = TopicPartition(partition.topic, index)
+
+    if isinstance(condition, LastIs) and condition.partition != index:
+        return conflict_with(other, newest)
+    if isinstance(condition, HasValue) and other != partition and paths.is_current(Place(index, newest.offset)):
+        return Throttled(f"the key has just been stored in {other}")
+    return None if holds(condition, newest) else conflict_with(other, newest)

@@ -17,14 +17,12 @@ from logmq.errors import LogMQError, Throttled
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.runtime.background import Tasks
 from logmq.runtime.sources import random_bytes
-from logmq.storage.engine import Append, Appended, AppendResult, Guard, LogStore
-from logmq.storage.guards import Overtaken
+from logmq.storage.engine import Append, Appended, AppendResult, LogStore
+from logmq.storage.guards import Overtaken, refusing, wait_for_commits
 from logmq.wire.fencing import TOKEN_SIZE, TokenRevoked, TokensRequest, TokensResponse
 
 _READABLE_WAIT_S = 0.25
 """The client asks again after this time, which is below its shortest timeout."""
-_REFUSING = Guard(-1, None, 0, None)
-"""No log has this id, so the engine answers `Overtaken`, unless the append repeats a batch."""
 
 
 @dataclass(slots=True)
@@ -61,7 +59,7 @@ class Fences:
         tokens = {partition.index: fence.token for partition, fence in fences.items()}
 
         if fences and request.revoke:
-            await self._wait_for_commits(fences)
+            await wait_for_commits(self._logs.led, fences)
             await self._wait_until_readable(fences)
         return TokensResponse(tokens, topic.partition_count)
 
@@ -83,7 +81,7 @@ class Fences:
         self._forget_dropped()
         fences = [self._fences.get(append.partition) for append in appends]
         checked = [
-            append if fence is not None and fence.token in tokens else replace(append, guard=_REFUSING)
+            append if fence is not None and fence.token in tokens else replace(append, guard=refusing())
             for append, fence in zip(appends, fences, strict=True)
         ]
         stored = await self._logs.led.append(checked)
@@ -100,17 +98,6 @@ class Fences:
             end = self._logs.led.bounds(partition).high_watermark
             self._fences[partition] = _Fence(topic.log_ids[partition.index], random_bytes(TOKEN_SIZE), end)
         return self._fences[partition]
-
-    async def _wait_for_commits(self, partitions: Iterable[TopicPartition]) -> None:
-        """Pass an append through the engine that its guard always refuses.
-
-        The engine answers it after all earlier appends, and in a cluster only if this broker is still the leader.
-        """
-        barriers = [Append(partition, b"", (), (), 0, timestamp_ms=0, guard=_REFUSING) for partition in partitions]
-        for result in await self._logs.led.append(barriers):
-            assert isinstance(result, LogMQError)
-            if not isinstance(result, Overtaken):
-                raise result
 
     async def _wait_until_readable(self, fences: dict[TopicPartition, _Fence]) -> None:
         """With a sync interval, records are acknowledged before they can be read."""

@@ -38,13 +38,17 @@ class Choice:
         self._partitioner = partitioner
         self._topic = topic
         self._count = partition_count
-        self._default = 0 if default is None and partition_count == 1 else default
-        self._turn: int | None = None
+        self._default = default
+        self._turn: int | None = 0 if partition_count == 1 else None
+
+    def follow(self, partition_count: int) -> None:
+        """Note that the topic may have grown during the request. Records without a key stay together."""
+        self._count = partition_count
 
     @property
     def default(self) -> int | None:
         """The partition for all records that name none, if it does not depend on their keys."""
-        return self._default
+        return 0 if self._default is None and self._count == 1 else self._default
 
     def of(self, key: bytes | None, place: Callable[[bytes], int]) -> int:
         """The partition for a record that names none; `place` returns that of a key."""

@@ -1,8 +1,8 @@
-"""Places keys where a topic's other producers do, for records whose partition the broker chooses.
+"""Chooses the partitions of keys for all of LogMQ's own producers, by the topic's stored layout (decision 44).
 
-A key in two partitions loses its order, and in a compacted topic its old value may never go. So the broker looks at
-the last records of some partitions. If most of them lie where CRC32 places them, it uses that, and otherwise murmur2.
-In a compacted topic that has records of librdkafka, a key that exists stays in its partition, whichever hash chose it.
+Unless `key.hash` fixes the hash, the layout follows other producers. Those do not say how they hash, so the broker
+looks at the last records of some partitions: if most lie where CRC32 places them, it uses that, and otherwise murmur2.
+Such a sample only ever decides about new keys. A key that exists stays in its partition, as a *stray*.
 """
 
 from __future__ import annotations
@@ -10,19 +10,26 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
+from functools import partial
+
+from msgspec.structs import replace
 
 from logmq.broker.consuming.chunks import read
+from logmq.broker.consuming.history import Place
 from logmq.broker.consuming.key_index import KeyIndexes
+from logmq.broker.consuming.key_path import KeyPaths
 from logmq.broker.consuming.keys import keys_of
+from logmq.broker.consuming.newest import KeyLookup
+from logmq.broker.key_layouts import next_generation
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import LogMQError, UnreadableBatch
 from logmq.limits import KIB, PARTITIONER_TOPICS_MAX
-from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.model import Boundary, Format, KeyHash, KeyLayout, TopicMetadata, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.runtime.turns import in_turns
-from logmq.wire.partitioner import PARTITIONERS, KeyHash, crc32_partition_of, has_placed, partition_of
+from logmq.wire.partitioner import PARTITIONERS, has_placed, homes_of
 
 _PARTITION_COUNT = 8
 _RECORD_COUNT = 32
@@ -51,6 +58,8 @@ class _Sample:
     record_count: int = 0
     size: int = 0
     is_incomplete: bool = False
+    is_spent: bool = False
+    """Whether the layout was compared with it. Otherwise brokers with different samples would keep changing it."""
 
     def add(self, key: bytes, partition: int) -> None:
         hashes = [name for name in PARTITIONERS if has_placed(name, key, partition, self.partition_counts)]
@@ -82,43 +91,101 @@ class KeyPlacement:
         """By the id of the topic, which a recreated topic does not share."""
 
     async def hash_of(self, topic: TopicMetadata) -> KeyHash | None:
-        """The hash that places a topic's keys; None if its records do not tell."""
-        return (await self._sample(topic)).key_hash
+        """The hash that places a topic's new keys; None if nothing tells."""
+        if topic.key_layout.is_fixed and not topic.has_new_key_hash:
+            return topic.key_layout.key_hash
+        if topic.settings.key_hash != "auto":
+            return topic.settings.key_hash
+        return (await self._sample(topic)).key_hash or topic.key_layout.key_hash
+
+    async def settle(self, name: str) -> TopicMetadata:
+        """The topic, with a layout that keys can be placed by. Raises: as `KeyLayouts.change`."""
+        layouts = self._logs.key_layouts
+        topic = await layouts.resumed(name)
+        while lacks_setting(topic):
+            await layouts.change(topic, partial(_with_setting, topic))
+            topic = await layouts.resumed(name)
+        if topic.partition_count == 1 or topic.key_layout.is_fixed:
+            return topic
+
+        sample = await self._sample(topic)
+        if topic.key_layout.key_hash is None:
+            await self._store_first_hash(topic, sample)
+        elif not sample.is_spent and not sample.is_incomplete:
+            sample.is_spent = True
+            if sample.key_hash not in {None, topic.key_layout.key_hash}:
+                with suppress(LogMQError):  # the present hash does no harm until the next sample
+                    await layouts.change(topic, lambda old, _: replace(old, key_hash=sample.key_hash, has_strays=True))
+        return await layouts.resumed(name)
+
+    async def hold(self, name: str) -> ExitStack:
+        """`settle`, and keep the layout until the result is closed. Do so once the placed records are stored."""
+        await self.settle(name)
+        return self._logs.key_layouts.hold(name)
+
+    async def _store_first_hash(self, topic: TopicMetadata, sample: _Sample) -> None:
+        """Releases before 0.8 have not stored their hash. If they used the other one, the oldest records show it."""
+        key_hash = sample.key_hash or "murmur2"
+        oldest = _Sample(sample.partition_counts, sample.time_s)
+        if sample.record_count:
+            await self._fill(oldest, topic, from_start=True)
+        has_strays = oldest.key_hash not in {None, key_hash}
+        if key_hash == "crc32":
+            has_strays |= bool(sample.votes["murmur2"] or oldest.votes["murmur2"])
+
+        def store(current: TopicMetadata) -> KeyLayout:
+            layout = current.key_layout
+            return layout if layout.key_hash else replace(layout, key_hash=key_hash, has_strays=has_strays)
+
+        if self._logs.topics.get(topic.name).key_layout.key_hash is None:
+            await self._logs.topics.revise_layout(topic.name, store)
 
     async def for_keys(self, topic: TopicMetadata, keys: Collection[bytes]) -> Callable[[bytes], int]:
-        """A function that returns the partition for each of these keys."""
-        count = topic.partition_count
-        if not keys:
-            return lambda key: partition_of(key, count)
-        sample = await self._sample(topic)
-        place = PARTITIONERS[sample.key_hash or "murmur2"]
-        existing = await self._existing(topic, keys) if sample.votes["crc32"] else {}
-        return lambda key: existing[key] if key in existing else place(key, count)
+        """A function that returns the partition for each of these keys, in a topic that `settle` has returned.
+
+        Raises: as `KeyLookup`, if the topic has strays.
+        """
+        layout = topic.key_layout
+        existing: dict[bytes, int] = {}
+        if keys and layout.has_strays:
+            existing = await self._existing(topic, keys)
+        elif keys and topic.settings.is_compacted and not layout.is_fixed:
+            sample = self._samples.get(topic.id)
+            if sample is not None and sample.votes["crc32"]:  # other producers may have used both hashes
+                with suppress(LogMQError, TimeoutError):  # the append reports it, if it concerns its partition
+                    async with asyncio.timeout(_SAMPLING_TIME_MAX_S):
+                        await self._logs.refresh_bounds(topic.partitions())
+                    existing = await self._existing(topic, keys)
+        return lambda key: existing[key] if key in existing else home_of(topic, key)
 
     async def _existing(self, topic: TopicMetadata, keys: Collection[bytes]) -> dict[bytes, int]:
-        """The partitions of those keys that a compacted topic has in only one of their two possible ones."""
-        index = self._key_indexes.of(topic)
-        if index is None:
-            return {}
+        """The partitions of those keys that must stay where a hash has once put them."""
+        paths = KeyPaths(topic, self._logs.epochs)
         partitions = topic.partitions()
-        count = topic.partition_count
-        possible = {
-            key: {partition_of(key, count), crc32_partition_of(key, count)} async for key in in_turns(keys, 200)
-        }
-        needed = [partitions[each] for each in {each for both in possible.values() if len(both) > 1 for each in both}]
-        try:
-            async with asyncio.timeout(_SAMPLING_TIME_MAX_S):
-                await self._logs.refresh_bounds(needed)
-            for partition in needed:
-                await index.update(partition)
-        except (LogMQError, TimeoutError):  # the append reports it, if it concerns its partition
-            return {}
-        existing: dict[bytes, int] = {}
-        async for key, both in in_turns(possible.items(), 200):
-            found = [each for each in both if index.offset_of(partitions[each], key) is not None]
-            if len(found) == 1:
-                existing[key] = found[0]
+        possible = {key: sorted(homes_of(key, paths.partition_counts)) async for key in in_turns(keys, 200)}
+        await self._logs.refresh_bounds({partitions[each] for homes in possible.values() for each in homes})
+        index = self._key_indexes.of(topic) or self._key_indexes.with_links(topic)
+
+        existing = {}
+        async for key, homes in in_turns(possible.items(), 50):
+            places = await self._last_places(KeyLookup(self._logs, key, index), [partitions[each] for each in homes])
+            staying = [place for place in places if paths.is_current(place)]
+            if not staying and topic.settings.is_compacted:  # so that the next value replaces the last
+                staying = [place for place in places if place.partition in homes_of(key, [len(partitions)])]
+            if staying and home_of(topic, key) not in [place.partition for place in staying]:
+                existing[key] = max(staying, key=partial(paths.position, key)).partition
         return existing
+
+    async def _last_places(self, lookup: KeyLookup, partitions: list[TopicPartition]) -> list[Place]:
+        """Where a key is last in these partitions, also if an open transaction hides it."""
+        places = []
+        for partition in partitions:
+            bounds = self._logs.records.bounds(partition)
+            if await lookup.may_be_hidden(partition, bounds):
+                places.append(Place(partition.index, bounds.high_watermark - 1))
+            elif (offset := await lookup.last_offset(partition)) is not None:
+                places.append(Place(partition.index, offset))
+        return places
 
     async def _sample(self, topic: TopicMetadata) -> _Sample:
         now_s = self._clock.monotonic()
@@ -130,11 +197,7 @@ class KeyPlacement:
             return sample
         if before is not None:
             before.time_s = now_s  # other requests go on with it meanwhile
-        try:
-            async with asyncio.timeout(_SAMPLING_TIME_MAX_S):
-                await self._fill(sample, topic)
-        except (LogMQError, TimeoutError):
-            sample.is_incomplete = True
+        await self._fill(sample, topic, from_start=False)
         if not sample.votes and before is not None:  # as after partitions were emptied: the producers are the same
             sample.votes = before.votes
         self._samples.pop(topic.id, None)
@@ -143,23 +206,46 @@ class KeyPlacement:
         self._samples[topic.id] = sample
         return sample
 
-    async def _fill(self, sample: _Sample, topic: TopicMetadata) -> None:
-        await self._logs.refresh_bounds(topic.partitions())
-        used = [each for each in topic.partitions() if self._logs.records.bounds(each).lag(0)]
-        for partition in used[:_PARTITION_COUNT]:
-            with suppress(LogMQError):
-                for key in await self._last_keys(sample, partition):
-                    sample.add(key, partition.index)
+    async def _fill(self, sample: _Sample, topic: TopicMetadata, *, from_start: bool) -> None:
+        try:
+            async with asyncio.timeout(_SAMPLING_TIME_MAX_S):
+                await self._logs.refresh_bounds(topic.partitions())
+                used = [each for each in topic.partitions() if self._logs.records.bounds(each).lag(0)]
+                for partition in used[:_PARTITION_COUNT]:
+                    with suppress(LogMQError):
+                        for key in await self._some_keys(sample, partition, from_start=from_start):
+                            sample.add(key, partition.index)
+        except (LogMQError, TimeoutError):
+            sample.is_incomplete = True
 
-    async def _last_keys(self, sample: _Sample, partition: TopicPartition) -> set[bytes]:
+    async def _some_keys(self, sample: _Sample, partition: TopicPartition, *, from_start: bool) -> set[bytes]:
         bounds = self._logs.records.bounds(partition)
-        start = max(bounds.log_start_offset, bounds.visible_end - _RECORD_COUNT)
+        start = max(bounds.log_start_offset, 0 if from_start else bounds.visible_end - _RECORD_COUNT)
+        end = min(bounds.visible_end, start + _RECORD_COUNT)
         chunk = await read(self._logs, partition, start, _READ_SIZE)
-        sample.record_count += bounds.visible_end - start
+        sample.record_count += end - start
         sample.size += len(chunk.data)
         found: set[bytes] = set()
         async for keys in keys_of(chunk.data):
             if not isinstance(keys, UnreadableBatch):
                 # librdkafka places an empty key at random.
-                found.update(k for at, k in keys if start <= at < bounds.visible_end and 0 < len(k) <= _KEY_SIZE_MAX)
+                found.update(k for at, k in keys if start <= at < end and 0 < len(k) <= _KEY_SIZE_MAX)
         return found
+
+
+def home_of(topic: TopicMetadata, key: bytes) -> int:
+    """The partition to which the topic's hash leads."""
+    return PARTITIONERS[topic.key_layout.key_hash or "murmur2"](key, topic.partition_count)
+
+
+def lacks_setting(topic: TopicMetadata) -> bool:
+    """Whether a layout has to adopt `key.hash`. A broker's default never replaces a fixed hash: brokers may differ."""
+    is_due = topic.settings.key_hash != "auto" and not topic.key_layout.is_fixed and topic.partition_count > 1
+    return is_due or topic.has_new_key_hash
+
+
+def _with_setting(topic: TopicMetadata, layout: KeyLayout, boundary: Boundary) -> KeyLayout:
+    layout = replace(layout, own_setting=topic.overrides.get("key.hash"))
+    if topic.settings.key_hash == "auto":
+        return replace(layout, is_fixed=False)
+    return replace(next_generation(layout, boundary), key_hash=topic.settings.key_hash, is_fixed=True)

@@ -66,7 +66,7 @@ class Judge:
             refusal = Undecided(self._partition)
         else:
             newest = await lookup.last_in(self._partition)
-            if not _holds(condition, newest):
+            if not holds(condition, newest):
                 refusal = conflict_with(self._partition, newest)
         return Guard(self._log_id, condition.key, bounds.high_watermark, refusal)
 
@@ -124,7 +124,8 @@ def conflict_with(partition: TopicPartition, newest: BatchRecord | None) -> Conf
     return Conflict(reason, partition.index, newest.offset)
 
 
-def _holds(condition: KeyCondition, newest: BatchRecord | None) -> bool:
+def holds(condition: KeyCondition, newest: BatchRecord | None) -> bool:
+    """Whether a condition holds for a key's newest record, apart from the partition that it names."""
     if isinstance(condition, HasValue):
         has_value = newest is not None and newest.value is not None
         return has_value == condition.expected

@@ -14,7 +14,7 @@ import asyncio
 import heapq
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Protocol
@@ -225,8 +225,12 @@ class Scheduler:
         ticks = self._ticks_of(entries)
         if not ticks:
             return
-        topic = self._logs.topics.get(ticks[0].entry.definition.topic)
+        name = ticks[0].entry.definition.topic
         keys = [tick.message.key for tick in ticks if tick.message.key is not None]
+        with await self._services.key_placement().hold(name) if keys else nullcontext():
+            await self._place_and_send(self._logs.topics.get(name), ticks, keys)
+
+    async def _place_and_send(self, topic: TopicMetadata, ticks: list[_Tick], keys: list[bytes]) -> None:
         by_partition: dict[int, list[_Tick]] = {}
         if topic.partition_count == 1:
             by_partition[0] = ticks

@@ -135,6 +135,8 @@ API_ROUTES: Sequence[ApiRoute] = (
         rights=needs("read topic"), problems=(404,), answer_headers=ETAG_HEADER, quota="fetch"),
     ApiRoute(record_calls.SHOW_PARTITIONER, keys.partitioner, "Show the hash that partitions keys", "Records",
         rights=needs("describe topic"), problems=(404,)),
+    ApiRoute(record_calls.PLACE_KEYS, keys.place_keys, "Choose the partitions of keys", "Records",
+        rights=needs("write topic"), problems=(403, 404, 429)),
     ApiRoute(record_calls.SEARCH_RECORDS, search.search_records, "Search records, with progress", "Records",
         rights=needs("read topic"), answer_types=(EVENTS,), problems=(404, 429), quota="fetch"),
     ApiRoute(transaction_calls.RUN_TRANSACTION, transactions.run_transaction,

@@ -97,6 +97,7 @@ _EFFECTIVE = {
     "min.compaction.lag.ms": (Type.LONG, "log.cleaner.min.compaction.lag.ms"),
     "max.compaction.lag.ms": (Type.LONG, "log.cleaner.max.compaction.lag.ms"),
     "min.cleanable.dirty.ratio": (Type.DOUBLE, "log.cleaner.min.cleanable.ratio"),
+    "key.hash": (Type.STRING, "log.key.hash"),
     "key.encoding": (Type.STRING, "log.key.encoding"),
     "value.encoding": (Type.STRING, "log.value.encoding"),
     "compression.type": (Type.STRING, "compression.type"),

@@ -21,6 +21,7 @@ from logmq.records.batches import CHOSEN_TIMES_TAG, ORIGINAL_SIZE_TAG
 from logmq.wire.fencing import TOKEN_SIZE, TOKENS_TAG
 from logmq.wire.follow_ups import FOLLOW_UP_TAG
 from logmq.wire.kafka_reader import ItemLimitExceeded, KafkaReader, MalformedMessage
+from logmq.wire.key_layouts import LAYOUT_TAG
 
 _FLEXIBLE = 9
 _IDS_SINCE = 13
@@ -38,6 +39,8 @@ class PartitionData(Struct, frozen=True):
     records: Octets
     original_size: int = 0
     """The size of the records before LogMQ's client compressed them; 0 for other clients."""
+    layout_version: int = 0
+    """See `LAYOUT_TAG`; 0 for other clients, and for records without keys."""
 
 
 class TopicData(Struct, frozen=True):
@@ -63,6 +66,7 @@ class ProduceRequest(Struct, frozen=True):
     """Only the relay of an outbox has them."""
     is_follow_up: bool = False
     """See `FOLLOW_UP_TAG`."""
+    has_layout_versions: bool = False
 
 
 class TooManyItems(MalformedKafkaRequest):
@@ -87,6 +91,7 @@ def _read_request(reader: KafkaReader, *, has_ids: bool) -> ProduceRequest:
     topics = []
     name: str | None
     records_position = 0
+    has_versions = False
     for _ in reader.array():
         if has_ids:
             name = ""
@@ -102,8 +107,17 @@ def _read_request(reader: KafkaReader, *, has_ids: bool) -> ProduceRequest:
             (index,) = reader.unpack(_I32)
             records_position = reader.position
             records = _read_records(reader)
-            size = reader.tagged(ORIGINAL_SIZE_TAG)
-            partitions.append(PartitionData(index, records, int.from_bytes(size[:4]) if size else 0))
+            numbers = {}
+            for _ in reader.tags():
+                tag = reader.uvarint()
+                start = reader.skip(reader.uvarint())
+                numbers[tag] = int.from_bytes(reader.data[start : min(start + 4, reader.position)])
+            if numbers:
+                size = numbers.get(ORIGINAL_SIZE_TAG, 0)
+                partitions.append(PartitionData(index, records, size, numbers.get(LAYOUT_TAG, 0)))
+                has_versions |= LAYOUT_TAG in numbers
+            else:
+                partitions.append(PartitionData(index, records))
         has_chosen_times = reader.tagged(CHOSEN_TIMES_TAG) is not None
         topics.append(TopicData(name, partitions, topic_id, has_chosen_times))
 
@@ -117,7 +131,9 @@ def _read_request(reader: KafkaReader, *, has_ids: bool) -> ProduceRequest:
         elif tag == TOKENS_TAG:
             field = bytes(reader.data[start : reader.position])
     tokens = None if field is None else _tokens_in(field, topics)
-    return ProduceRequest(transactional_id, acks, timeout_ms, topics, records_position, tokens, is_follow_up)
+    return ProduceRequest(
+        transactional_id, acks, timeout_ms, topics, records_position, tokens, is_follow_up, has_versions
+    )
 
 
 def _tokens_in(field: bytes, topics: list[TopicData]) -> frozenset[bytes]:

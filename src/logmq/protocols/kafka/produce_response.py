@@ -28,6 +28,7 @@ from logmq.protocols.kafka.plain import reported_offset
 from logmq.protocols.kafka.produce_request import TopicData
 from logmq.storage.engine import Appended, AppendResult
 from logmq.wire.kafka_writer import count_of, string_of, uvarint
+from logmq.wire.key_layouts import KeysMoved
 from logmq.wire.refusal_causes import CAUSE_TAG, BrokerReplaced, RefusalCause
 
 _FLEXIBLE = 9
@@ -160,6 +161,8 @@ def _pack_partition(
 def _cause_of(error: LogMQError) -> RefusalCause:
     if isinstance(error, DiskFull):
         return RefusalCause.DISK_FULL
+    if isinstance(error, KeysMoved):
+        return RefusalCause.KEYS_MOVED
     if isinstance(error, BrokerReplaced):
         return RefusalCause.REPLACED
     return RefusalCause.PLAIN_TOPIC if isinstance(error, ValuesOnly | NoTransactions) else RefusalCause.OTHER

@@ -17,6 +17,7 @@ from logmq.model import Octets
 from logmq.protocols.kafka.api import PRODUCE
 from logmq.protocols.kafka.framing import Frame
 from logmq.wire.kafka_reader import KafkaReader, MalformedMessage
+from logmq.wire.key_layouts import layout_field
 
 _HEAD = struct.Struct(">ihhi")
 _LENGTH = struct.Struct(">i")
@@ -32,10 +33,11 @@ _SAME_SIZE_MAX = 1024
 class Repeats:
     """What one client's next request probably has in common with its last one."""
 
-    __slots__ = ("_frame", "_same", "append", "fetch")
+    __slots__ = ("_frame", "_same", "_tags", "append", "fetch")
 
     def __init__(self) -> None:
         self._same = b""
+        self._tags = _EMPTY_TAGS
         self._frame = Frame(PRODUCE, -1, 0, "", b"", 0)
         """The last request, without its data."""
         self.append: Callable[[Frame, Octets], Any] | None = None
@@ -43,12 +45,14 @@ class Repeats:
         self.fetch: Any = None
         """The `FetchPlan` of the last Fetch request, if it has one."""
 
-    def wants_append(self, frame: Frame, records_position: int) -> bool:
+    def wants_append(self, frame: Frame, records_position: int, layout_version: int = 0) -> bool:
         """Whether `append` should be set, because all before the records was the same in the last request, too."""
         same = bytes(frame.data[_HEAD.size : records_position])
-        if same == self._same and frame.version == self._frame.version:
-            return self.append is None and _records_in(frame.data, records_position, frame.version) is not None
+        tags = b"\x01%b\x00\x00" % layout_field(layout_version) if layout_version else _EMPTY_TAGS
+        if same == self._same and tags == self._tags and frame.version == self._frame.version:
+            return self.append is None and _records_in(frame.data, records_position, frame.version, tags) is not None
         self.append = None
+        self._tags = tags
         self._same = same if len(same) <= _SAME_SIZE_MAX else b""
         self._frame = Frame(PRODUCE, frame.version, 0, frame.client_id, b"", frame.position)
         return False
@@ -62,7 +66,7 @@ class Repeats:
         size, key, version, correlation_id = _HEAD.unpack_from(chunk)
         if size != len(chunk) - _LENGTH.size or key != PRODUCE or version != last.version:
             return None
-        records = _records_in(chunk, _HEAD.size + len(same), version)
+        records = _records_in(chunk, _HEAD.size + len(same), version, self._tags)
         if records is None:
             return None
         frame = Frame(PRODUCE, version, correlation_id, last.client_id, chunk, last.position)
@@ -70,22 +74,22 @@ class Repeats:
         return None if response is None else (frame, response)
 
 
-def _records_in(data: bytes | bytearray, position: int, version: int) -> Octets | None:
-    """The records whose length is at `position`; None if anything but empty tags follows them."""
+def _records_in(data: bytes | bytearray, position: int, version: int, tags: bytes) -> Octets | None:
+    """The records whose length is at `position`; None if anything but these tags follows them."""
     end = len(data)
     if version < _FLEXIBLE:
         begin = position + _LENGTH.size
         if begin > end or _LENGTH.unpack_from(data, position)[0] != end - begin:
             return None
     else:
-        end -= len(_EMPTY_TAGS)
+        end -= len(tags)
         reader = KafkaReader(data, position, 0)
         try:
             length = reader.length()
         except MalformedMessage:
             return None
         begin = reader.position
-        if begin + length != end or not data.endswith(_EMPTY_TAGS):
+        if begin + length != end or not data.endswith(tags):
             return None
     if end - begin < _COPIED_SIZE_MAX:
         return data[begin:end]

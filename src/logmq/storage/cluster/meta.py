@@ -31,7 +31,7 @@ from logmq.config.topics import altered_overrides
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidSetting, Throttled, TopicExists, Unavailable, UnknownTopic
 from logmq.limits import CLUSTER_PLACES_KEPT_MAX, LOG_IDS_PER_MS
-from logmq.model import Format, SettingValue, TopicMetadata
+from logmq.model import Format, KeyLayout, SettingValue, TopicMetadata
 from logmq.runtime.clock import Clock
 from logmq.runtime.pacing import Backoff
 from logmq.runtime.sources import uuid4
@@ -46,12 +46,14 @@ from logmq.storage.cluster.services.services import (
     until_answered,
 )
 from logmq.storage.conversion import specs_with_copies
-from logmq.storage.engine import LogSpec
+from logmq.storage.engine import LogSpec, ReviseLayout
+from logmq.storage.key_facts import key_facts, other_overrides, with_key_facts
 
 _log = logger(__name__)
 
 _VERSION = "version"
 _POLICY = "cleanup.policy"
+_KEY_FACTS = "key_facts"
 _FACTS = "format_facts"
 _CONVERTING = "converting"
 """Earlier versions do not know this format, so they cannot join and append to logs that have been replaced."""
@@ -211,7 +213,7 @@ class ClusterMeta:
                 "format": (format or Format.PLAIN).value,
                 _FACTS: {} if format else {"format_is_open": True},
                 "log_ids": list(_take(counters, "log_id", partition_count)),
-                "overrides": dict(overrides),
+                **_settings_fields(KeyLayout(), overrides),
                 "created_ms": self._clock.now_ms(),
             }
 
@@ -228,19 +230,32 @@ class ClusterMeta:
 
         return self._topic(topic.name, await self._change_topic(topic.name, enter))
 
-    async def add_partitions(self, name: str, partition_count: int) -> TopicMetadata:
+    async def add_partitions(
+        self, name: str, partition_count: int, revise: ReviseLayout | None = None
+    ) -> TopicMetadata:
         """See `Meta.add_partitions`."""
 
         def add(counters: Fields, topic: Fields | None) -> Fields:
             known = _undropped(name, topic)
             if known["format"] == _CONVERTING:
                 raise Throttled(f"topic {name} is being converted")
+            if revise is not None:
+                known = self._revised(name, known, revise)
             missing = max(0, partition_count - len(known["log_ids"]))
             if missing:
                 _skip_log_ids(counters, self._clock.now_ms())
             return {**known, "log_ids": [*known["log_ids"], *_take(counters, "log_id", missing)]}
 
         return self._topic(name, await self._change_topic(name, add))
+
+    async def revise_layout(self, name: str, revise: ReviseLayout) -> TopicMetadata:
+        """See `Meta.revise_layout`."""
+        fields = await self._change_topic(name, lambda _, topic: self._revised(name, _undropped(name, topic), revise))
+        return self._topic(name, fields)
+
+    def _revised(self, name: str, fields: Fields, revise: ReviseLayout) -> Fields:
+        topic = self._topic(name, fields)
+        return {**fields, **_settings_fields(revise(topic), topic.overrides)}
 
     async def alter_topic(
         self, name: str, overrides: Mapping[str, SettingValue], *, reset: Collection[str] | None = None
@@ -250,7 +265,9 @@ class ClusterMeta:
 
         def alter(_: Fields, topic: Fields | None) -> Fields:
             known = _undropped(name, topic)
-            return {**known, "overrides": altered_overrides(known["overrides"], overrides, reset)}
+            before = self._topic(name, known)
+            altered = altered_overrides(before.overrides, overrides, reset)
+            return {**known, **_settings_fields(before.key_layout, altered)}
 
         return self._topic(name, await self._change_topic(name, alter))
 
@@ -553,9 +570,13 @@ def fields_of(topic: TopicMetadata) -> Fields:
         "format": topic.format.value,
         _FACTS: topic.format_facts(),
         "log_ids": list(topic.log_ids),
-        "overrides": dict(topic.overrides),
+        **_settings_fields(topic.key_layout, topic.overrides),
         "created_ms": topic.created_ms,
     }
+
+
+def _settings_fields(layout: KeyLayout, overrides: Mapping[str, SettingValue]) -> Fields:
+    return {"overrides": other_overrides(overrides), _KEY_FACTS: key_facts(layout, overrides)}
 
 
 def _decode_topic(name: str, fields: Fields, config: Config) -> TopicMetadata:
@@ -563,7 +584,8 @@ def _decode_topic(name: str, fields: Fields, config: Config) -> TopicMetadata:
     settings = topic_settings(config, overrides)
     format = Format.PLAIN if fields["format"] == _CONVERTING else Format(fields["format"])
     topic = TopicMetadata(name, format, tuple(fields["log_ids"]), overrides, settings, fields["created_ms"])
-    return topic.with_format_facts(fields.get(_FACTS, {}))
+    topic = topic.with_format_facts(fields.get(_FACTS, {}))
+    return with_key_facts(topic, fields.get(_KEY_FACTS, {}), config)
 
 
 def _version_in(counters: StoredValue | None) -> int:

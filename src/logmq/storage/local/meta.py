@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -29,6 +29,8 @@ from logmq.runtime.clock import Clock
 from logmq.runtime.sources import uuid4
 from logmq.runtime.threads import ThreadPool
 from logmq.storage.conversion import specs_with_copies
+from logmq.storage.engine import ReviseLayout
+from logmq.storage.key_facts import key_facts, other_overrides, with_key_facts
 from logmq.storage.local.database import Database
 from logmq.storage.local.files import Files, SyncFailed
 from logmq.storage.local.names import META, parse_segment, stored_partition
@@ -84,6 +86,11 @@ def _ignores_case(file: Path) -> bool:
 def _facts_key(topic: TopicMetadata) -> str:
     """The name in the table `facts` under which `TopicMetadata.format_facts` are stored."""
     return f"format/{min(topic.log_ids, default=0)}"
+
+
+def _key_facts_key(topic: TopicMetadata) -> str:
+    """The same for its `key_facts`."""
+    return f"keys/{topic.id if topic.log_ids else 0}"
 
 
 class SqliteMeta:
@@ -208,16 +215,25 @@ class SqliteMeta:
         values: dict[str, SettingValue] = json.loads(overrides)
         settings = topic_settings(self._config, values)
         topic = TopicMetadata(name, Format(format), tuple([log_id for (log_id,) in ids]), values, settings, created_ms)
-        facts = self._database.execute("SELECT value FROM facts WHERE name = ?", (_facts_key(topic),)).fetchone()
-        if facts is None:
-            return topic
-        return topic.with_format_facts(json.loads(facts[0]))
+        topic = topic.with_format_facts(self._read_facts(_facts_key(topic)))
+        return with_key_facts(topic, self._read_facts(_key_facts_key(topic)), self._config)
+
+    def _read_facts(self, key: str) -> dict[str, Any]:
+        row = self._database.execute("SELECT value FROM facts WHERE name = ?", (key,)).fetchone()
+        return {} if row is None else dict(json.loads(row[0]))
+
+    def _write_facts(self, key: str, facts: Mapping[str, Any]) -> None:
+        self._database.execute("DELETE FROM facts WHERE name = ?", (key,))
+        if facts:
+            self._database.execute("INSERT INTO facts VALUES (?, ?)", (key, json.dumps(facts)))
 
     def _store_facts(self, topic: TopicMetadata) -> TopicMetadata:
-        self._database.execute("DELETE FROM facts WHERE name = ?", (_facts_key(topic),))
-        if facts := topic.format_facts():
-            self._database.execute("INSERT INTO facts VALUES (?, ?)", (_facts_key(topic), json.dumps(facts)))
+        self._write_facts(_facts_key(topic), topic.format_facts())
         return topic
+
+    def _store_key_facts(self, topic: TopicMetadata) -> TopicMetadata:
+        self._write_facts(_key_facts_key(topic), key_facts(topic.key_layout, topic.overrides))
+        return self._topic(topic.name)
 
     async def create_topic(
         self,
@@ -235,12 +251,18 @@ class SqliteMeta:
             try:
                 self._database.execute(
                     "INSERT INTO topics (name, format, overrides, created_ms) VALUES (?, ?, ?, ?)",
-                    (name, (format or Format.PLAIN).value, json.dumps(dict(overrides)), self._clock.now_ms()),
+                    (
+                        name,
+                        (format or Format.PLAIN).value,
+                        json.dumps(other_overrides(overrides)),
+                        self._clock.now_ms(),
+                    ),
                 )
             except sqlite3.IntegrityError:
                 raise TopicExists(name) from None
             self._insert_logs(name, range(partition_count))
-            return self._store_facts(replace(self._topic(name), format_is_open=format is None, is_found=is_found))
+            topic = self._store_key_facts(replace(self._topic(name), overrides=overrides))
+            return self._store_facts(replace(topic, format_is_open=format is None, is_found=is_found))
 
         return await self._run(create, grows=True)
 
@@ -284,11 +306,12 @@ class SqliteMeta:
             try:
                 self._database.execute(
                     "INSERT INTO topics (name, format, overrides, created_ms) VALUES (?, ?, ?, ?)",
-                    (topic.name, topic.format.value, json.dumps(dict(topic.overrides)), topic.created_ms),
+                    (topic.name, topic.format.value, json.dumps(other_overrides(topic.overrides)), topic.created_ms),
                 )
             except sqlite3.IntegrityError:
                 raise TopicExists(topic.name) from None
-            return self._set_logs(topic)
+            self._set_logs(topic)
+            return self._store_key_facts(topic)
 
         return await self._run(enter, grows=True)
 
@@ -308,14 +331,26 @@ class SqliteMeta:
         """
         await self._run(lambda: self._raise_last_log_id(beyond))
 
-    async def add_partitions(self, name: str, partition_count: int) -> TopicMetadata:
+    async def add_partitions(
+        self, name: str, partition_count: int, revise: ReviseLayout | None = None
+    ) -> TopicMetadata:
         """See `Meta.add_partitions`."""
 
         def add() -> TopicMetadata:
+            if revise is not None:
+                self._revise_layout(name, revise)
             self._insert_logs(name, range(self._topic(name).partition_count, partition_count))
             return self._topic(name)
 
         return await self._run(add, grows=True)
+
+    async def revise_layout(self, name: str, revise: ReviseLayout) -> TopicMetadata:
+        """See `Meta.revise_layout`."""
+        return await self._run(lambda: self._revise_layout(name, revise))
+
+    def _revise_layout(self, name: str, revise: ReviseLayout) -> TopicMetadata:
+        topic = self._topic(name)
+        return self._store_key_facts(replace(topic, key_layout=revise(topic)))
 
     async def alter_topic(
         self, name: str, overrides: Mapping[str, SettingValue], *, reset: Collection[str] | None = None
@@ -323,9 +358,11 @@ class SqliteMeta:
         """See `Meta.alter_topic`."""
 
         def alter() -> TopicMetadata:
-            altered = altered_overrides(self._topic(name).overrides, overrides, reset)
-            self._database.execute("UPDATE topics SET overrides = ? WHERE name = ?", (json.dumps(altered), name))
-            return self._topic(name)
+            topic = self._topic(name)
+            altered = altered_overrides(topic.overrides, overrides, reset)
+            text = json.dumps(other_overrides(altered))
+            self._database.execute("UPDATE topics SET overrides = ? WHERE name = ?", (text, name))
+            return self._store_key_facts(replace(topic, overrides=altered))
 
         return await self._run(alter)
 
@@ -375,7 +412,9 @@ class SqliteMeta:
 
         def finish() -> None:
             if self._database.execute("SELECT 1 FROM topics WHERE name = ? AND dropping = 1", (name,)).fetchone():
-                self._database.execute("DELETE FROM facts WHERE name = ?", (_facts_key(self._topic(name)),))
+                topic = self._topic(name)
+                self._write_facts(_facts_key(topic), {})
+                self._write_facts(_key_facts_key(topic), {})
                 self._database.execute("DELETE FROM topics WHERE name = ?", (name,))
 
         try:

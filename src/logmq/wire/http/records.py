@@ -16,9 +16,10 @@ from logmq.limits import (
     LIVE_RATE_MAX,
     MIB,
     PARTITION_COUNT_MAX,
+    PLACED_KEYS_MAX,
 )
+from logmq.model import KeyHash
 from logmq.wire.http.call import Call, Query
-from logmq.wire.partitioner import KeyHash
 
 Values: TypeAlias = Literal["text", "json"]
 """How values are returned: as strings, or as JSON if they are JSON."""
@@ -184,6 +185,22 @@ def cursor_at(partition: int, offset: int) -> str:
     return f"{partition}-{offset}"
 
 
+class KeysToPlace(Struct, frozen=True, forbid_unknown_fields=True):
+    """Keys that a producer is about to send."""
+
+    keys: Annotated[list[bytes], Meta(max_length=PLACED_KEYS_MAX, description="each in base64")]
+
+
+class PlacementAnswer(Struct, frozen=True):
+    """The partition of each key, and how to place others."""
+
+    partitions: list[int]
+    partition_count: int
+    partitioner: KeyHash
+    has_strays: Annotated[bool, Meta(description="whether some keys are not where the hash leads, so ask for each")]
+    version: Annotated[int, Meta(description="changes whenever keys are placed differently")]
+
+
 class PartitionerAnswer(Struct, frozen=True):
     """The hash of a key that, modulo the number of partitions, is its partition."""
 
@@ -250,6 +267,7 @@ READ_RECORDS = Call("GET", "/topics/{topic}/records", query=ReadQuery, answer=Re
 DOWNLOAD_RECORD: Call[None] = Call("GET", "/topics/{topic}/records/{offset}", query=DownloadQuery)
 READ_KEY = Call("GET", "/topics/{topic}/keys/{key}", query=KeyQuery, answer=RecordAnswer)
 READ_KEY_RECORDS = Call("GET", "/topics/{topic}/keys/{key}/records", query=KeyRecordsQuery, answer=KeyRecordsAnswer)
+PLACE_KEYS = Call("POST", "/topics/{topic}/partitioner", body=KeysToPlace, answer=PlacementAnswer)
 SHOW_PARTITIONER = Call("GET", "/topics/{topic}/partitioner", answer=PartitionerAnswer)
 SEARCH_RECORDS: Call[None] = Call("GET", "/topics/{topic}/search", query=SearchQuery)
 STREAM_RECORDS: Call[None] = Call("GET", "/topics/{topic}/stream", query=StreamQuery)

@@ -45,6 +45,8 @@ class History:
     calls: list[Call] = field(default_factory=list)
     logs: dict[str, list[Entry]] = field(default_factory=dict)
     """By key."""
+    moving_keys: set[str] = field(default_factory=set)
+    """Those that may be in several partitions."""
 
     def outcomes(self) -> Counter[str]:
         return Counter(call.outcome for call in self.calls if call.expected != "anything")
@@ -53,7 +55,10 @@ class History:
         found = []
         for key in sorted({call.key for call in self.calls}):
             calls = [call for call in self.calls if call.key == key]
-            found += _Register(self.logs.get(key, []), calls).violations()
+            log = self.logs.get(key, [])
+            found += _Register(log, calls).violations()
+            if key not in self.moving_keys and len({partition for (partition, _), _, _ in log}) > 1:
+                found.append(f"one key in two partitions: {log}")
         return found
 
 
@@ -68,8 +73,6 @@ class _Register:
     def violations(self) -> Iterator[str]:
         if len(self._numbers) < len(self._log):
             yield f"stored twice: {self._log}"
-        if len({partition for (partition, _), _, _ in self._log}) > 1:
-            yield f"one key in two partitions: {self._log}"
 
         moments: list[tuple[Call, int]] = []
         """The calls with a known outcome, each with the number of messages that the key had when it took effect."""

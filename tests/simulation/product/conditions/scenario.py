@@ -10,12 +10,17 @@ from random import Random
 
 from tests.simulation.parties import Party
 from tests.simulation.product.conditions.history import Call, Entry, History
+from tests.simulation.product.foreign import send_by_crc32
 from tests.simulation.product.simulation import Simulation, simulate
 
 import logmq
 
-MIXED, GROWING = "mixed", "growing"
-"""The first topic also gets writes without conditions. The second gets more partitions, and ever new keys."""
+MIXED = "mixed"
+"""This topic also gets writes without conditions. Its hash is fixed, so its keys move when it grows."""
+GROWING = "growing"
+"""This one gets ever new keys, which stay where they are, while it grows and follows another producer's hash."""
+_MIXED_KEYS = "ab"
+_PARTITION_COUNT_MAX = 6
 _PATIENT_S = 300
 
 
@@ -41,8 +46,8 @@ class _Scenario:
     async def run(self) -> None:
         simulation = self._simulation
         mq = simulation.client(timeout=_PATIENT_S)
-        for topic in (MIXED, GROWING):
-            await mq.create_topic(topic, partitions=2)
+        await mq.create_topic(MIXED, partitions=2, settings={"key.hash": "murmur2"})
+        await mq.create_topic(GROWING, partitions=2)
         simulation.slow_down_storage(self._random.choice([0.002, 0.02, 0.05]))
         self._end_s = simulation.now_s + self._duration_s
 
@@ -51,13 +56,20 @@ class _Scenario:
         running = [party.start(self._repeat(write)) for party, write in zip(parties, writers, strict=True)]
         await asyncio.gather(*running, self._disturb(parties), self._disturb_brokers(), self._add_partitions(mq))
 
-        for partition in range(2):  # this waits for open transactions, which would hide the end of the log
+        for partition in range(_PARTITION_COUNT_MAX):  # this waits for open transactions, which would hide the end
             with suppress(logmq.Conflict):
                 await mq.topic(MIXED).send(b"", partition=partition, if_end=10**9)
-        for topic in (MIXED, GROWING):
-            async for message in mq.topic(topic).read():
-                entry = Entry((message.partition, message.offset), message.headers["name"], message.value is None)
-                self._history.logs.setdefault(f"{topic}/{message.key}", []).append(entry)
+        async for message in mq.topic(GROWING).read():
+            if "name" in message.headers:
+                self._note_stored(GROWING, message)
+        for key in _MIXED_KEYS:
+            self._history.moving_keys.add(f"{MIXED}/{key}")
+            async for message in mq.topic(MIXED).read(key=key):
+                self._note_stored(MIXED, message)
+
+    def _note_stored(self, topic: str, message: logmq.Record) -> None:
+        entry = Entry((message.partition, message.offset), message.headers["name"], message.value is None)
+        self._history.logs.setdefault(f"{topic}/{message.key}", []).append(entry)
 
     @property
     def _is_over(self) -> bool:
@@ -93,17 +105,20 @@ class _Scenario:
             await self._random.choice([host.kill, host.cut_power, host.restart])(self._random.uniform(0, 0.5))
 
     async def _add_partitions(self, mq: logmq.AsyncClient) -> None:
-        for partitions in range(3, 7):
+        for partitions in range(3, _PARTITION_COUNT_MAX + 1):
             await asyncio.sleep(self._random.uniform(0, self._duration_s / 3))
-            with suppress(logmq.RequestError):  # the answer to an earlier attempt was lost
-                await mq.alter_topic(GROWING, partitions=partitions)
+            for topic in (MIXED, GROWING):
+                with suppress(logmq.RequestError):  # the answer to an earlier attempt was lost
+                    await mq.alter_topic(topic, partitions=partitions)
+            with suppress(OSError, AssertionError):  # its broker is down
+                await send_by_crc32(self._simulation, GROWING, partitions, {f"other-{n}": 0 for n in range(20)})
 
     # -- writers -------------------------------------------------------------------------------------------------------
 
     def _key(self, topic: str) -> str:
         if topic == GROWING:
             return f"k{int(self._simulation.now_s * 3) - self._random.choice([0, 0, 0, 5])}"
-        return self._random.choice("ab")
+        return self._random.choice(_MIXED_KEYS)
 
     def _begin(self, topic: str, key: str, message_count: int = 0, expected="anything") -> Call:
         names = [next(self._names) for _ in range(message_count)]

@@ -43,6 +43,8 @@ class Checks:
         if not before.is_plain:
             await self._attempt("keys", self._check_keys())
             await self._attempt("count", self._check_counts(before))
+        if before.growths and not before.is_plain:
+            await self._attempt("key_order", self._check_key_order(before))
         if before.is_compacted:
             await self._attempt("table", self._check_table())
 
@@ -118,6 +120,15 @@ class Checks:
             response = await self._simulation.http("GET", f"/topics/{TOPIC}/keys/{key}")
             assert response.status in {200, 404}, response
             assert response.json.get("value") == values.get(key), f"HTTP returned {response} for {key!r}"
+
+    async def _check_key_order(self, before: Topic) -> None:
+        """Wherever producers have put a key, its history has each record once, and those from before a growth first."""
+        for key in KEYS:
+            places = [(one.partition, one.offset) async for one in self._mq.topic(TOPIC, str).read(key=key)]
+            await self._operations.compare_with_storage()
+            generations = before.generations(key)
+            assert sorted(places) == expected_of(places, list(generations), self._operations.model.generations(key))
+            assert places == sorted(places, key=generations.get), f"{key!r} has {places}, of {generations}"
 
     async def _check_table(self) -> None:
         values = self._operations.model.values()

@@ -6,6 +6,7 @@ records, and accepts the absence of one only if the guides allow it. Every reade
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -100,6 +101,8 @@ class Topic:
     policy: str | None = None
     """Its own `cleanup.policy`. The default is `delete`."""
     sent_count: int = 0
+    growths: list[int] = field(default_factory=list)
+    """How many records had been sent whenever it got a partition."""
 
     @property
     def is_compacted(self) -> bool:
@@ -127,6 +130,19 @@ class Topic:
                 if record.open_in == producer:
                     record.open_in = None
                     record.is_aborted = not commits
+
+    def grow(self) -> None:
+        self.logs.append(Log())
+        self.growths.append(self.sent_count)
+
+    def generations(self, key: str) -> dict[tuple[int, int], int]:
+        """How often the topic had grown before each record of a key, by partition and offset."""
+        return {
+            (partition, one.offset): bisect_right(self.growths, one.number)
+            for partition, log in enumerate(self.logs)
+            for one in log.committed()
+            if one.key == key
+        }
 
     def values(self) -> dict[str, str]:
         """The newest value of each key that is not deleted, in whichever partition."""

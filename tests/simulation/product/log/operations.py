@@ -14,7 +14,7 @@ from typing import Any
 from tests.simulation.parties import current_party
 from tests.simulation.product.log.connections import TOPIC, ask, until
 from tests.simulation.product.log.engines import ClusterBackup, DiskBackup, stored
-from tests.simulation.product.log.model import Log, Message, Topic
+from tests.simulation.product.log.model import Message, Topic
 from tests.simulation.product.simulation import Simulation
 
 from logmq.records.batches import Compression, with_producer
@@ -172,7 +172,7 @@ class Operations:
     async def add_partition(self) -> None:
         if len(self.model.logs) < _PARTITIONS_MAX:
             self.note("add a partition")
-            self.model.logs.append(Log())
+            self.model.grow()
             await self._mq.alter_topic(TOPIC, len(self.model.logs))
             await self._let_brokers_agree()
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from tests.simulation.product.foreign import send_by_crc32
 from tests.simulation.product.simulation import Simulation, simulate
 from tests.simulation.product.tables.topics import BROKER, create, names, until
 
@@ -39,6 +40,8 @@ class Run:
         listening = self.reader.start(self.listen(self.table.changes(), told))
 
         steps = [self.write] * 6 + [self.wait, self.wait, self.grow, self.disturb_reader, self.end_broker, self.load]
+        if self.random.random() < 0.5:
+            steps.append(self.write_by_crc32)
         for _ in range(step_count):
             await self.random.choice(steps)()
             await self.check_staleness()
@@ -91,6 +94,17 @@ class Run:
         else:
             await asyncio.gather(*[self.topic.send(value, key=key) for key, value in values.items()])
 
+        self.note(values)
+
+    async def write_by_crc32(self) -> None:
+        """Another producer writes some of the keys, and enough others for the topic to follow its hash."""
+        await asyncio.gather(asyncio.sleep(0.002), *self.faults)
+        keys = [*self.random.sample(KEYS, 3), *[f"other-{number}" for number in range(40)]]
+        values = {key: self.random.randrange(10**9) for key in keys}
+        await send_by_crc32(self.simulation, "prices", self.partition_count, values)
+        self.note(values)
+
+    def note(self, values: dict[str, int | None]) -> None:
         for key, value in values.items():
             self.history[key].append((self.simulation.now_s, value))
         self.model = {key: value for key, value in (self.model | values).items() if value is not None}

@@ -178,6 +178,7 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
     ),
     "GET /topics/{topic}/keys/{key}": ("/topics/orders/keys/k", {}, ["read topic:orders"]),
     "GET /topics/{topic}/keys/{key}/records": ("/topics/orders/keys/k/records", {}, ["read topic:orders"]),
+    "POST /topics/{topic}/partitioner": ("/topics/orders/partitioner", {"json": {"keys": []}}, ["write topic:orders"]),
     "GET /topics/{topic}/partitioner": ("/topics/orders/partitioner", {}, ["describe topic:orders"]),
     "POST /topics/{topic}": (
         "/topics/orders",

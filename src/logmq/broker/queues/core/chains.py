@@ -1,13 +1,19 @@
-"""Keeps the jobs of a queue blocked that are not the first of their keys. key_order.py has the chains of keys."""
+"""Keeps the jobs of a queue blocked that are not the first of their keys. key_order.py has the chains of keys.
+
+When a topic grows, keys move to other partitions. So a job also waits for those of its key in earlier generations
+(decision 44). To know them, the queue must first have read every partition up to the boundary.
+"""
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from logmq.broker.queues.core.key_order import KeyOrder
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.state import QueueState
+from logmq.model import Boundary
 
 
 class Chains:
@@ -17,6 +23,17 @@ class Chains:
         self.orders: dict[int, KeyOrder] | None = None
         """By partition. None unless the group runs keys in order and reading the keys has begun."""
         self._state = state
+        self._boundaries: list[Sequence[int]] = []
+        """The ends of the partitions in each generation but the last."""
+        self._is_paused = False
+        """Whether a boundary may be missing, because the topic is being changed."""
+        self._awaited: set[Sequence[int]] = set()
+        """The boundaries after which jobs were blocked, whatever their keys, because earlier messages were unread."""
+
+    def follow(self, boundaries: Sequence[Boundary], *, is_paused: bool) -> None:
+        """Adopt the topic's present layout."""
+        self._boundaries = [one.ends for one in boundaries]
+        self._is_paused = is_paused
 
     def start(self) -> None:
         """Begin with empty chains, which all unfinished jobs have yet to join."""
@@ -27,17 +44,27 @@ class Chains:
     def forget(self) -> None:
         """Drop the chains. Jobs that are blocked stay so."""
         self.orders = None
+        self._awaited.clear()
+
+    @property
+    def has_reached_boundary(self) -> bool:
+        """Whether jobs are blocked for messages that have been read since. Rebuilding the chains releases them."""
+        return any(map(self._has_read, self._awaited))
 
     @property
     def is_complete(self) -> bool:
         """Whether the keys of all unfinished jobs have been read."""
-        return self.orders is not None and not any(one.unread for one in self.orders.values())
+        return self.orders is not None and not self._is_paused and not any(one.unread for one in self.orders.values())
 
     def known_end(self, index: int) -> int:
         """The offset before which it is known whether a job of a partition may start."""
-        if self.orders is None:
+        if self.orders is None or self._is_paused:
             return 0
-        return self.orders[index].known_end if index in self.orders else NEVER
+        known_end = self.orders[index].known_end if index in self.orders else NEVER
+        for ends in self._boundaries:
+            if any(order.known_end < _end_in(ends, other) for other, order in self.orders.items()):
+                return min(known_end, _end_in(ends, index))
+        return known_end
 
     def rejoin(self, index: int, offsets: Sequence[int]) -> None:
         """Note that these jobs, in ascending order, wait again after they have left the chains of their keys."""
@@ -46,23 +73,74 @@ class Chains:
 
     def is_follower(self, index: int, offset: int) -> bool:
         """Whether a job is known to be behind another with the key of its message."""
-        return self.first_before(index, offset) is not None
+        return self.first_before(index, offset) is not None or offset in self._behind_others(index, [offset])
 
     def first_before(self, index: int, offset: int) -> int | None:
-        """The first of the jobs that a job is known to be behind."""
+        """The first of the jobs that a job is known to be behind in its partition."""
         order = (self.orders or {}).get(index)
         return None if order is None else order.first_before(offset)
 
     def block_followers(self, index: int, offsets: Iterable[int]) -> bool:
         """Block those of these ready jobs that have to wait for their key. Returns whether there were any."""
-        order = (self.orders or {}).get(index)
-        return order is not None and self._state.partitions[index].block(order.followers(list(offsets)))
+        return index in (self.orders or {}) and self._state.partitions[index].block(
+            self.followers(index, list(offsets))
+        )
+
+    def followers(self, index: int, offsets: list[int]) -> list[int]:
+        """Those of these jobs that have to wait for their key. The offsets must ascend."""
+        assert self.orders is not None
+        followers = self.orders[index].followers(offsets)
+        return sorted({*followers, *self._behind_others(index, offsets)}) if self._boundaries else followers
+
+    def _behind_others(self, index: int, offsets: list[int]) -> Iterator[int]:
+        """Those of these jobs whose keys may have unfinished jobs of earlier generations in other partitions."""
+        if self.orders is None or (own := self.orders.get(index)) is None:
+            return
+        for ends in reversed(self._boundaries):
+            count = bisect_left(offsets, _end_in(ends, index))
+            later = offsets[count:]
+            offsets = offsets[:count]
+            if not later:
+                continue
+            if not self._has_read(ends):
+                self._awaited.add(ends)
+                yield from [offset for offset in later if own.hash_of(offset) is not None]
+                continue
+
+            for other, order in self.orders.items():
+                end = _end_in(ends, other)
+                if other != index and order.has_jobs_before(end):
+                    yield from [offset for offset in later if self._holds_up(other, own.hash_of(offset), end)]
+
+    def _holds_up(self, index: int, hashed: int | None, end: int) -> bool:
+        """Whether a key has a job before `end` in a partition. One at the gate may be waiting for the later job."""
+        assert self.orders is not None
+        first = None if hashed is None else self.orders[index].first_of(hashed)
+        return first is not None and first < end and not self._state.partitions[index].gated.get(first)
+
+    def _has_read(self, ends: Sequence[int]) -> bool:
+        partitions = self._state.partitions
+        return all(index in partitions and partitions[index].cursor >= end for index, end in enumerate(ends) if end)
 
     def leave(self, index: int, finished: Iterable[int]) -> None:
         """Take jobs out of their chains, and make the next job of each key ready."""
         if self.orders is None or (order := self.orders.get(index)) is None:
             return
         jobs = self._state.partitions[index]
+        moved_end = _end_in(self._boundaries[-1], index) if self._boundaries else 0
         for offset in finished:
+            hashed = order.hash_of(offset) if offset < moved_end else None
             if (first := order.finish(offset)) is not None:
                 jobs.unblock_one(first)
+            if hashed is not None:
+                self._release_everywhere(hashed)
+
+    def _release_everywhere(self, hashed: int) -> None:
+        """Make the first job of a key ready in each partition, unless it still has to wait."""
+        for index, order in (self.orders or {}).items():
+            if (first := order.first_of(hashed)) is not None and not self.is_follower(index, first):
+                self._state.partitions[index].unblock_one(first)
+
+
+def _end_in(ends: Sequence[int], index: int) -> int:
+    return ends[index] if index < len(ends) else 0

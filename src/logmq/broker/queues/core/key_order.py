@@ -92,27 +92,37 @@ class KeyOrder:
     def followers(self, offsets: list[int]) -> list[int]:
         """Those of these jobs that have to wait for another one of their key. The offsets must ascend."""
         chained = self._hashes.get_many(offsets)
-        firsts = set(map(self._first, set(chained.values)))
+        firsts = set(map(self.first_of, set(chained.values)))
         return list(filterfalse(firsts.__contains__, chained.offsets))
 
     def first_before(self, offset: int) -> int | None:
         """The first job of this job's chain, if that is another one."""
         entry = self._hashes.get(offset)
-        first = None if entry is None else self._first(entry[1])
+        first = None if entry is None else self.first_of(entry[1])
         return None if first == offset else first
+
+    def hash_of(self, offset: int) -> int | None:
+        """The hash of a job's key, which is the same in all partitions; None if it is in no chain."""
+        entry = self._hashes.get(offset)
+        return None if entry is None else entry[1]
+
+    def has_jobs_before(self, end: int) -> bool:
+        """Whether any chain has a job with a lower offset."""
+        return self._hashes.first_offset() < end
 
     def finish(self, offset: int) -> int | None:
         """Take a job out of its chain. Returns the offset of the job that is the first now, if any."""
         hashed = self._remove(offset)
-        return None if hashed is None else self._first(hashed)
+        return None if hashed is None else self.first_of(hashed)
 
-    def _first(self, hashed: int) -> int | None:
+    def first_of(self, hashed: int) -> int | None:
+        """The first job in the chain of a key, if there is any."""
         row = self._lines.first_from((hashed,))
         return None if row is None else row[1] & NEVER
 
     def _keep_running_ahead(self, hashed: int, offset: int, running: Set[int]) -> None:
         """Let the first job of a chain lead if it is running, before a job with an earlier offset joins."""
-        first = self._first(hashed)
+        first = self.first_of(hashed)
         if first is not None and first > offset and first in running:
             self._remove(first)
             self._hashes.put(first, hashed, attempts=1)

@@ -239,6 +239,7 @@ class Queue:
             if topic.id != self.state.topic_id:
                 raise UnknownTopic(topic.name)
             self._checked_topic = topic
+            self.chains.follow(self.context.logs.epochs.boundaries_of(topic), is_paused=bool(topic.key_layout.pause_id))
         return topic
 
     def report_problem(self, kind: str, message: str) -> None:
@@ -279,6 +280,8 @@ class Queue:
     def _note_read(self, change: MessagesRead) -> None:
         if change.ready and self.chains.orders is not None:
             self.chains.block_followers(change.partition, packed_offsets(change.ready))
+        if self.chains.orders is not None and self.chains.has_reached_boundary:
+            self._forget_order()
         if change.delayed or change.deadlines:
             self._note_times(change)
 

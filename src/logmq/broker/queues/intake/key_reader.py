@@ -39,6 +39,8 @@ class KeyReader:
         """
         queue = self._queue
         while queue.needs_keys(partitions):
+            await queue.context.logs.key_layouts.resumed(self._state.topic)
+            queue.topic()  # which tells the chains of a new boundary
             async with self._intake.lock:
                 if queue.chains.orders is None and queue.settings.is_ordered:
                     queue.chains.start()
@@ -91,7 +93,7 @@ class KeyReader:
             del keys[offset]
         order.add(keys, jobs.running.keys())
 
-        followers = order.followers(read)
+        followers = queue.chains.followers(index, read)
         if len(followers) < len(read):
             jobs.unblock(filterfalse(set(followers).__contains__, read))
         jobs.block(followers)

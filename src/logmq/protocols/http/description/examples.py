@@ -194,6 +194,10 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
     ("GET", "/topics/{topic}/keys/{key}/records"): Example(
         query="values=json", answer={"records": [_RECORD], "next_cursor": None}
     ),
+    ("POST", "/topics/{topic}/partitioner"): Example(
+        body={"keys": ["YWxpY2U="]},
+        answer={"partitions": [1], "partition_count": 4, "partitioner": "murmur2", "has_strays": False, "version": 4},
+    ),
     ("GET", "/topics/{topic}/partitioner"): Example(answer={"partitioner": "murmur2"}),
     ("POST", "/transactions"): Example(
         body={

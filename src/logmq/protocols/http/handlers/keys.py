@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import base64
 
+import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.broker.consuming.history import KeyHistory, Place
+from logmq.broker.consuming.history import Place
+from logmq.broker.consuming.key_path import OrderedHistory
 from logmq.broker.consuming.newest import check_keyed, find_newest
 from logmq.errors import shown
 from logmq.model import Format, TopicPartition
@@ -16,17 +18,21 @@ from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import InvalidInput, NoRecord
 from logmq.protocols.http.records.conditions import etag_header
 from logmq.protocols.http.records.stored_records import answers_of, view_of
-from logmq.protocols.http.requests.bodies import answer_json, query_of
+from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.http.requests.long_poll import cancel_on_disconnect, wait_for_client
 from logmq.wire.acl import Operation, ResourceType
 from logmq.wire.http.records import (
     KeyQuery,
     KeyRecordsAnswer,
     KeyRecordsQuery,
+    KeysToPlace,
     PartitionerAnswer,
+    PlacementAnswer,
     RecordAnswer,
     cursor_at,
 )
+
+_KEYS_TO_PLACE = msgspec.json.Decoder(KeysToPlace)
 
 
 async def partitioner(request: Request) -> Response:
@@ -34,6 +40,27 @@ async def partitioner(request: Request) -> Response:
     broker = context_of(request).broker
     key_hash = await broker.key_placement.hash_of(broker.topics.get(request.path_params["topic"]))
     return answer_json(PartitionerAnswer(key_hash or "murmur2"))
+
+
+async def place_keys(request: Request) -> Response:
+    """Return the partitions to which a producer should send these keys. From now on, the topic remembers its hash."""
+    context = context_of(request)
+    placement = context.broker.key_placement
+    body = await json_of(request, _KEYS_TO_PLACE)
+    name = (await context.broker.topics.find(request.path_params["topic"])).name
+    context.broker.check_producible(TopicPartition(name, 0), keyed=True)
+
+    async with cancel_on_disconnect(context, request.receive):
+        topic = await placement.settle(name)
+        place = await placement.for_keys(topic, body.keys)
+    answer = PlacementAnswer(
+        partitions=list(map(place, body.keys)),
+        partition_count=topic.partition_count,
+        partitioner=topic.key_layout.key_hash or "murmur2",
+        has_strays=topic.key_layout.has_strays,
+        version=topic.layout_version,
+    )
+    return answer_json(answer)
 
 
 async def newest_record(request: Request) -> Response:
@@ -74,20 +101,17 @@ async def key_history(request: Request) -> Response:
     await check_keyed(broker, topic)
     key = _bytes_of(request.path_params["key"], query)
 
-    start = Place(0, 0) if query.cursor is None else Place(*map(int, query.cursor.split("-")))
-    last_partition = topic.partition_count - 1
+    start = None if query.cursor is None else Place(*map(int, query.cursor.split("-")))
     if query.partition is not None:
         broker.topics.check_partition(TopicPartition(topic.name, query.partition))
-        start = max(start, Place(query.partition, 0))
-        last_partition = query.partition
     if topic.format is Format.PLAIN:
         return answer_json(KeyRecordsAnswer([], None))
 
-    history = KeyHistory(broker, broker.key_indexes, topic, key)
+    history = OrderedHistory(broker, broker.key_indexes, topic.name, key, query.partition)
     records: list[RecordAnswer] = []
     async with cancel_on_disconnect(context, request.receive):
-        page = await history.page(start, last_partition, query.count, query.bytes_max)
-        for index, found in page.records.items():
+        page = await history.page(start, query.count, query.bytes_max)
+        for index, found in page.runs:
             records += await answers_of(context, topic, index, found, view)
 
     if page.next is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 
 import msgspec
 from starlette.requests import Request
@@ -35,13 +36,14 @@ async def run_transaction(request: Request) -> Response:
     by_topic: dict[str, list[int]] = {}
     for number, record in enumerate(body.records):
         by_topic.setdefault(record.topic, []).append(number)
-    prepared = {
-        topic: await _prepared(request, context, topic, numbers, body.records) for topic, numbers in by_topic.items()
-    }
-    await wait_for_capacity(context.broker.records)
-    stored = iter(
-        await context.broker.atomic_writer.store([one.append for each in prepared.values() for one in each], offsets)
-    )
+    with ExitStack() as until_stored:
+        prepared = {
+            topic: await _prepared(request, topic, numbers, body.records, until_stored)
+            for topic, numbers in by_topic.items()
+        }
+        await wait_for_capacity(context.broker.records)
+        appends = [one.append for each in prepared.values() for one in each]
+        stored = iter(await context.broker.atomic_writer.store(appends, offsets))
     places: dict[int, TopicPlaced] = {}
     for topic, numbers in by_topic.items():
         found = places_of([(one, next(stored)) for one in prepared[topic]])
@@ -51,7 +53,7 @@ async def run_transaction(request: Request) -> Response:
 
 
 async def _prepared(
-    request: Request, context: HttpContext, name: str, numbers: Sequence[int], records: Sequence[TopicRecord]
+    request: Request, name: str, numbers: Sequence[int], records: Sequence[TopicRecord], until_stored: ExitStack
 ) -> list[EncodedRecords]:
     """The appends for the records of one topic, which have these numbers in the request. Raises: LogMQError."""
 
@@ -59,7 +61,7 @@ async def _prepared(
         return f"records[{numbers[index]}]."
 
     contents = contents_of([records[number] for number in numbers], field)
-    return await RecordWriter(context, session_of(request), name).prepare(contents, field)
+    return await RecordWriter(context_of(request), session_of(request), name).prepare(contents, field, until_stored)
 
 
 async def _offsets(

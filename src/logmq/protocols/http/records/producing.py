@@ -8,6 +8,7 @@ placed      0/7      1/3      0/8            in the order of the records
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import ExitStack
 
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
@@ -103,10 +104,12 @@ class RecordWriter:
         except RecordRefused as refused:
             raise self._fault(refused, names) from None
 
-    async def prepare(self, contents: Sequence[Content], names: FieldNames = nth_record) -> list[EncodedRecords]:
+    async def prepare(
+        self, contents: Sequence[Content], names: FieldNames, until_stored: ExitStack
+    ) -> list[EncodedRecords]:
         """Check and encode records, at least one, which a transaction will append. Raises: as `begin`."""
         try:
-            return await self._writer.prepare(contents)
+            return await self._writer.prepare(contents, until_stored)
         except RecordRefused as refused:
             raise self._fault(refused, names) from None
 

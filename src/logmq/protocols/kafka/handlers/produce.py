@@ -32,6 +32,7 @@ from logmq.records.batches import HEADER_SIZE, header_at
 from logmq.runtime.turns import Turns, in_turns, release
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.engine import Append, Appended, Appending, AppendResult
+from logmq.storage.guards import refusing
 
 _IDS_SINCE = 13
 _NO_ACKS = 0
@@ -63,9 +64,11 @@ def handle_frame(frame: Frame, context: KafkaContext) -> Answer:
         answer = _append(frame, request, context, admission)
     except TakesLong:
         return _append_in_turns(frame, context)
-    is_valid = isinstance(answer, _Appending)
-    if is_valid and _can_repeat(request) and context.repeats.wants_append(frame, request.records_position):
-        context.repeats.append = _SamePartition(frame, request, context).append
+    if isinstance(answer, _Appending) and _can_repeat(request):
+        version = request.topics[0].partitions[0].layout_version
+        is_wanted = context.repeats.wants_append(frame, request.records_position, version)
+        if is_wanted and not _misplaced(request, context):
+            context.repeats.append = _SamePartition(frame, request, context).append
     return answer
 
 
@@ -91,7 +94,7 @@ class _SamePartition:
         """The response once these are stored; None if the whole request has to be parsed."""
         context = self._context
         if context.broker.topics.version != self._topics_version:
-            context.repeats.append = None  # the topic may have another id by now
+            context.repeats.append = None  # the topic may have another id or layout by now
             return None
         if context.session.rates.produce is not None or not context.session.admitted:
             return None
@@ -237,11 +240,30 @@ def _append(
 
 
 def _store(request: ProduceRequest, context: KafkaContext, appends: list[Append]) -> Appending:
+    if request.has_layout_versions and (refusals := _misplaced(request, context)):
+        # Only the engine knows which of the batches an earlier attempt has stored.
+        other = Throttled("another partition of the request was refused")
+        refused = [replace(one, guard=refusing(refusals.get(one.partition, other))) for one in appends]
+        return context.broker.led.append(refused)
     if request.fencing_tokens is None:
         if request.is_follow_up:
             appends = [replace(append, is_follow_up=True) for append in appends]
         return context.broker.records.append(appends)
-    return context.broker.fences.append(appends, request.fencing_tokens)
+
+    appending = context.broker.fences.append(appends, request.fencing_tokens)
+    held = context.broker.key_layouts.hold(request.topics[0].name)  # a relay's requests have one topic
+    appending.add_done_callback(lambda _: held.close())
+    return appending
+
+
+def _misplaced(request: ProduceRequest, context: KafkaContext) -> dict[TopicPartition, Throttled]:
+    """The errors of the partitions whose keys LogMQ's client has placed by a layout that does not hold now."""
+    refusals = {}
+    for topic in request.topics:
+        for one in topic.partitions:
+            if one.layout_version and (error := context.broker.key_layouts.refusal(topic.name, one.layout_version)):
+                refusals[TopicPartition(topic.name, one.partition)] = error
+    return refusals
 
 
 def _prepare(request: ProduceRequest, context: KafkaContext, admission: Admission) -> tuple[list[Append], Topics]:

@@ -1,0 +1,239 @@
+"""Changes how a topic's keys are placed, so that no write of LogMQ's own producers lands on the wrong side of it.
+
+    1. pause    store in Meta that keys must wait
+    2. drain    every broker finishes the writes that it has placed, and the leaders tell where their partitions end
+    3. resume   store the new layout, with those ends and any new partitions, in one step
+
+Whoever has waited too long for step 3 lifts the pause, and step 3 then fails. Decision 44 has the reasons.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from functools import partial
+
+from msgspec.structs import replace
+
+from logmq.broker.cluster import ClusterAccess
+from logmq.broker.compressor import Compressor
+from logmq.broker.tables.routing import served
+from logmq.broker.topics import Topics
+from logmq.errors import LogMQError, RequestError, Throttled
+from logmq.limits import BOUNDARY_ENDS_MAX, KEY_PAUSE_MAX_S
+from logmq.model import Boundary, Format, KeyLayout, TopicMetadata, TopicPartition
+from logmq.runtime.background import Tasks
+from logmq.runtime.sources import RANDOM
+from logmq.runtime.turns import uninterrupted
+from logmq.storage.engine import LogStore, Node
+from logmq.storage.guards import wait_for_commits
+from logmq.wire.key_layouts import KeysMoved
+
+_POLL_S = 0.01
+_STEP_MAX_S = KEY_PAUSE_MAX_S / 4
+"""The wait for a broker that may be dead, or for a sync."""
+
+Change = Callable[[KeyLayout, Boundary], KeyLayout]
+"""Returns the next layout, given the present one and where the partitions end."""
+
+
+def next_generation(layout: KeyLayout, boundary: Boundary) -> KeyLayout:
+    """The `Change` after which every key goes where the hash puts it."""
+    boundaries = [*layout.boundaries, boundary] if any(boundary.ends) else list(layout.boundaries)
+    while len(boundaries) > 1 and sum([len(one.ends) for one in boundaries]) > BOUNDARY_ENDS_MAX:
+        del boundaries[0]
+    return replace(layout, boundaries=tuple(boundaries), has_strays=False)
+
+
+class KeyLayouts:
+    """This broker's part in changing layouts. Not thread-safe."""
+
+    def __init__(self, store: LogStore, topics: Topics, cluster: ClusterAccess, compressor: Compressor) -> None:
+        self._store = store
+        self._topics = topics
+        self._router = cluster.router
+        self._routed = cluster.routed
+        self._compressor = compressor
+        self._hold_counts: dict[str, int] = {}
+        self._own_pauses: set[int] = set()
+        self._watches: dict[str, asyncio.Task[None]] = {}
+        """For each paused topic that somebody waits for, the task that ends with the pause."""
+        self._tasks = Tasks()
+        topics.grow_with(self._grow)
+
+    async def close(self) -> None:
+        """Stop waiting for pauses."""
+        await self._tasks.cancel()
+
+    # -- for writers and readers ---------------------------------------------------------------------------------------
+
+    async def resumed(self, name: str) -> TopicMetadata:
+        """The topic, once its layout is not being changed. Raises: UnknownTopic, Throttled."""
+        while pause_id := (topic := self._topics.get(name)).key_layout.pause_id:
+            await asyncio.wait([self._watch(topic)])
+            if self._topics.get(name).key_layout.pause_id == pause_id:
+                raise _paused(name)
+        return topic
+
+    def hold(self, name: str) -> ExitStack:
+        """Keep a topic's layout as it is until the result is closed. The topic must not be paused."""
+        self._hold_counts[name] = self._hold_counts.get(name, 0) + 1
+        held = ExitStack()
+        held.callback(self._release, name)
+        return held
+
+    def _release(self, name: str) -> None:
+        if count := self._hold_counts.pop(name) - 1:
+            self._hold_counts[name] = count
+
+    def refusal(self, name: str, version: int) -> Throttled | None:
+        """Why keys that were placed by this version of a layout must not be appended now; None if they may be."""
+        topic = self._topics.by_name.get(name)
+        if topic is None:
+            return None  # the append reports it
+        if topic.key_layout.pause_id:
+            self._watch(topic)
+            return _paused(name)
+        return KeysMoved(name) if version != topic.layout_version or topic.has_new_key_hash else None
+
+    def _watch(self, topic: TopicMetadata) -> asyncio.Task[None]:
+        if topic.name not in self._watches:
+            self._watches[topic.name] = self._tasks.start(self._outlast(topic.name, topic.key_layout.pause_id))
+        return self._watches[topic.name]
+
+    async def _outlast(self, name: str, pause_id: int) -> None:
+        """Wait for the end of a pause, and lift it if it was abandoned."""
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + (0 if self._router is None else KEY_PAUSE_MAX_S)
+        try:
+            with suppress(LogMQError):  # the next one who waits tries again
+                while self._topics.get(name).key_layout.pause_id == pause_id:
+                    if pause_id in self._own_pauses or loop.time() < deadline_s:
+                        await asyncio.sleep(_POLL_S)
+                    else:
+                        await self._topics.revise_layout(name, partial(_without_pause, pause_id))
+        finally:
+            del self._watches[name]
+
+    # -- changing ------------------------------------------------------------------------------------------------------
+
+    async def _grow(self, name: str, partition_count: int) -> TopicMetadata:
+        while True:
+            topic = await self.resumed(name)
+            if topic.format is Format.PLAIN or partition_count <= topic.partition_count:  # no key moves
+                return await self._topics.add_partitions(name, partition_count)
+            await self.change(topic, next_generation, partition_count)
+            if (topic := self._topics.get(name)).partition_count == partition_count:
+                return topic
+
+    async def change(self, topic: TopicMetadata, change: Change, partition_count: int | None = None) -> None:
+        """Change a topic's layout, unless somebody else has changed it since the caller looked, or is doing so.
+
+        Raises: Throttled: it took too long; NotLeader, UnknownTopic, DiskFull, Unavailable.
+        """
+        await uninterrupted(self._change(topic, change, partition_count))
+
+    async def _change(self, seen: TopicMetadata, change: Change, partition_count: int | None) -> None:
+        name = seen.name
+        pause_id = RANDOM.randrange(1, 1 << 53)
+
+        def pause(topic: TopicMetadata) -> KeyLayout:
+            is_as_seen = topic.id == seen.id and topic.key_layout == seen.key_layout
+            return replace(topic.key_layout, pause_id=pause_id) if is_as_seen else topic.key_layout
+
+        def resume(ends: tuple[int, ...], topic: TopicMetadata) -> KeyLayout:
+            layout = topic.key_layout
+            if layout.pause_id != pause_id:
+                raise _too_slow(name)
+            boundary = Boundary(ends, layout.key_hash, self._store.epochs.current)
+            return replace(change(layout, boundary), pause_id=0, change_count=layout.change_count + 1)
+
+        self._own_pauses.add(pause_id)
+        try:
+            topic = await self._topics.revise_layout(name, pause)
+            if topic.key_layout.pause_id != pause_id:
+                return
+            ends = await self._drain_all(topic)
+            if partition_count is None:
+                await self._topics.revise_layout(name, partial(resume, ends))
+            else:
+                await self._topics.add_partitions(name, partition_count, partial(resume, ends))
+        except LogMQError:
+            with suppress(LogMQError):
+                await self._topics.revise_layout(name, partial(_without_pause, pause_id))
+            raise
+        finally:
+            self._own_pauses.remove(pause_id)
+        if self._router is not None:
+            await self._router.call_others(self.refresh, timeout_s=_STEP_MAX_S)
+
+    async def _drain_all(self, topic: TopicMetadata) -> tuple[int, ...]:
+        """Where the partitions of a paused topic end, after all writes that were placed before the pause."""
+        ends: dict[int, int] = {}
+        try:
+            async with asyncio.timeout(KEY_PAUSE_MAX_S):
+                await self.drain(topic.name)
+                if self._router is not None:  # any broker may be forwarding a write
+                    await self._router.call_others(self.drain, topic.name, timeout_s=_STEP_MAX_S)
+                for partition in topic.partitions():
+                    if partition.index not in ends:
+                        ends |= await self._ends_at_leader(partition)
+        except TimeoutError:
+            raise _too_slow(topic.name) from None
+        return tuple([ends[index] for index in range(topic.partition_count)])
+
+    async def _ends_at_leader(self, partition: TopicPartition) -> dict[int, int]:
+        router, routed = self._router, self._routed
+        if router is None or routed is None:
+            return await self.led_ends(partition)
+
+        async def there(node: Node) -> dict[int, int]:
+            try:
+                return await router.call(node, self.led_ends, partition)
+            except RequestError:  # a broker before 0.8 does not pause, so this is as near as one can get
+                await routed.refresh_bounds([partition])
+                return {partition.index: routed.bounds(partition).high_watermark}
+
+        return await router.at_leader(partition, partial(self.led_ends, partition), there)
+
+    @served("layouts.refresh")
+    async def refresh(self) -> None:
+        """Learn at once that a pause has begun or ended."""
+        if self._router is not None:
+            await self._topics.refresh()
+
+    @served("layouts.drain")
+    async def drain(self, name: str) -> None:
+        """Wait until the writes that this broker has placed or admitted in a paused topic have reached an engine."""
+        await self.refresh()
+        while name in self._hold_counts and self._topics.get(name).key_layout.pause_id:  # noqa: ASYNC110 - it is rare
+            await asyncio.sleep(_POLL_S)
+        await self._compressor.flush()
+
+    @served("layouts.ends")
+    async def led_ends(self, partition: TopicPartition) -> dict[int, int]:
+        """The ends of this partition and of the topic's others that this broker leads. Raises: NotLeader."""
+        await self.drain(partition.topic)
+        partitions = self._topics.check_partition(partition).partitions()
+        led = [one for one in partitions if one == partition or self._store.leads(one)]
+        ends = dict(zip(led, await wait_for_commits(self._store, led), strict=True))
+
+        with suppress(TimeoutError):  # with a sync interval, lookups see the last records only later
+            async with asyncio.timeout(_STEP_MAX_S):
+                for one, end in ends.items():
+                    await self._store.wait_any({one: end - 1}, None, uncommitted=True)
+        return {one.index: end for one, end in ends.items()}
+
+
+def _without_pause(pause_id: int, topic: TopicMetadata) -> KeyLayout:
+    layout = topic.key_layout
+    return replace(layout, pause_id=0) if layout.pause_id == pause_id else layout
+
+
+def _paused(name: str) -> Throttled:
+    return Throttled(f"the partitions of topic {name} are being changed")
+
+
+def _too_slow(name: str) -> Throttled:
+    return Throttled(f"topic {name} was not changed, because writes to it did not end within {KEY_PAUSE_MAX_S:g} s")

@@ -1,0 +1,44 @@
+"""A topic's key layout and its setting `key.hash`, as both engines store them.
+
+    {"layout": {...the fields of `KeyLayout`...}, "overrides": {"key.hash": "crc32"}}
+
+They are kept apart from the rest of the topic, because releases before 0.8 fail on facts and settings that they do not
+know. Those releases leave this value alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from logmq.config import Config, topic_settings
+from logmq.model import KeyLayout, SettingValue, TopicMetadata
+
+_SETTING = "key.hash"
+
+
+def other_overrides(overrides: Mapping[str, SettingValue]) -> dict[str, SettingValue]:
+    """Those of a topic's own settings that are not among its key facts."""
+    return {name: value for name, value in overrides.items() if name != _SETTING}
+
+
+def key_facts(layout: KeyLayout, overrides: Mapping[str, SettingValue]) -> dict[str, Any]:
+    """What to store as JSON. It is empty for most topics."""
+    facts = {}
+    if fields := msgspec.to_builtins(layout):
+        facts["layout"] = fields
+    if _SETTING in overrides:
+        facts["overrides"] = {_SETTING: overrides[_SETTING]}
+    return facts
+
+
+def with_key_facts(topic: TopicMetadata, facts: Mapping[str, Any], config: Config) -> TopicMetadata:
+    """The topic with what `key_facts` returned."""
+    if not facts:
+        return topic
+    layout = msgspec.convert(facts.get("layout", {}), KeyLayout)
+    overrides = {**topic.overrides, **facts.get("overrides", {})}
+    return replace(topic, key_layout=layout, overrides=overrides, settings=topic_settings(config, overrides))

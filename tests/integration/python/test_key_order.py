@@ -1,0 +1,57 @@
+"""Keys keep their order beside a default confluent-kafka producer, and when Kafka's admin client adds partitions."""
+
+from __future__ import annotations
+
+import pytest
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewPartitions
+
+import logmq
+
+KEYS = [f"order-{number}" for number in range(100)]
+
+
+def produce(broker: logmq.Broker, name: str, keys: list[str], value: int) -> None:
+    producer = Producer({"bootstrap.servers": broker.address})
+    for key in keys:
+        producer.produce(name, str(value), key=key)
+    assert producer.flush(60) == 0
+
+
+def check_order(topic) -> None:
+    """Each key has the events 0 and 1, and takes a third on that condition."""
+    histories = {key: list(topic.read(key=key)) for key in KEYS}
+    assert [key for key in KEYS if [one.value for one in histories[key]] != [0, 1]] == []
+    for key, (first, last) in histories.items():
+        with pytest.raises(logmq.Conflict):
+            topic.send(2, key=key, if_last=first)
+        topic.send(2, key=key, if_last=last)
+
+
+def test_our_keys_stay_when_librdkafka_writes_others(broker, name, monkeypatch):
+    monkeypatch.setattr("logmq.broker.producing.placement._KEPT_S", 0)
+    broker.create_topic(name, 4)
+    for key in KEYS:
+        broker.topic(name, int).send(0, key=key)
+    produce(broker, name, [f"other-{number}" for number in range(400)], 0)
+
+    with logmq.Client(broker.address) as mq:
+        for key in KEYS:
+            mq.topic(name, int).send(1, key=key)
+        check_order(mq.topic(name, int))
+
+
+@pytest.mark.parametrize("is_foreign", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_events_from_before_a_growth_come_first(broker, name, is_foreign):
+    broker.create_topic(name, 4)
+    topic = broker.topic(name, int)
+    for key in KEYS:
+        topic.send(0, key=key)
+    admin = AdminClient({"bootstrap.servers": broker.address})
+    admin.create_partitions([NewPartitions(name, 5)])[name].result(60)
+
+    if is_foreign:
+        produce(broker, name, KEYS, 1)
+    else:
+        assert 4 in {topic.send(1, key=key).partition for key in KEYS}
+    check_order(topic)

@@ -236,7 +236,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The queue of {{ $labels.consumergroup }} for {{ $labels.topic }} reports a problem"
-          description: For example, its dead letters cannot be stored. The queue's page in the console has the details.
+          description: For example, an event that keeps failing holds up its key, or dead letters cannot be stored. The queue's page in the console has the details.
 
       - alert: LogMQScheduleProblem
         expr: logmq_schedule_problems > 0

@@ -48,7 +48,7 @@ def post(operation: str, entry: Entry) -> None:
         return
 
 
-@accounts.handler(group="transfers", max_attempts=1000)
+@accounts.handler(group="transfers", never_skip=True)
 def credit(event: logmq.Record[Entry]) -> None:
     """Complete a transfer. A second call for the same event finds its credit in the history."""
     if (transfer := event.value.transfer) is not None:

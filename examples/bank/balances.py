@@ -14,7 +14,7 @@ COUNT = "INSERT OR IGNORE INTO counted VALUES (?, ?)"
 ADD = "INSERT INTO balances VALUES (?, ?) ON CONFLICT (account) DO UPDATE SET cents = cents + excluded.cents"
 
 
-@accounts.handler(group="balances", max_attempts=1000)
+@accounts.handler(group="balances", never_skip=True)
 def project(event: logmq.Record[Entry]) -> None:
     """Add an entry to its balance. The same transaction stores its id, which reveals an event that comes again."""
     entry = event.value

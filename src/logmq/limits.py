@@ -132,6 +132,9 @@ JOB_RATE_MIN = 0.00001
 JOB_RATE_MAX = 1_000_000
 """The range of limits on the jobs that start per second. The lowest is less than one a day."""
 
+JOB_UNSKIPPED_BACKOFF_MAX_MS = 60_000
+"""In a queue that never skips a job, new code gets the failing jobs this soon after a deployment."""
+
 JOB_ATTEMPTS_MAX = 10_000
 """The highest limit that a group can set on attempts. Kafka's protocol counts them in 15 bits."""
 

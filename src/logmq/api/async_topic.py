@@ -7,7 +7,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, I
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
 from datetime import datetime, tzinfo
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, overload
 
 from logmq.api import hooks
 from logmq.api.arguments.conditions import ANY, Last, condition_of
@@ -22,9 +22,11 @@ from logmq.api.session.handles import (
     Headers,
     JobOptions,
     Key,
+    SendManyOptions,
     StopEvent,
     TopicHandle,
     TransactionBlock,
+    check_with_receipt,
     filling_of,
     one_call,
 )
@@ -108,6 +110,22 @@ class AsyncTopic(TopicHandle[T]):
             message = self._codec.outgoing(None, self._codec.now_ms(), value, key, call.headers, timestamp, partition)
             return call.returning(await self._session().send(self._codec.topic, message))
 
+    @overload
+    async def send_many(
+        self,
+        items: Iterable[T | None] | AsyncIterable[T | None],
+        *,
+        with_receipt: Literal[False] = False,
+        **options: Unpack[SendManyOptions[T]],
+    ) -> int: ...
+    @overload
+    async def send_many(
+        self,
+        items: Iterable[T | None] | AsyncIterable[T | None],
+        *,
+        with_receipt: Literal[True],
+        **options: Unpack[SendManyOptions[T]],
+    ) -> tuple[int, Receipt | None]: ...
     async def send_many(
         self,
         items: Iterable[T | None] | AsyncIterable[T | None],
@@ -120,7 +138,8 @@ class AsyncTopic(TopicHandle[T]):
         priority: int | None = None,
         if_last: Last = ANY,
         if_end: int | None = None,
-    ) -> int:
+        with_receipt: bool = False,
+    ) -> int | tuple[int, Receipt | None]:
         """Store all values of `items` in batches, and return their number once all are durable.
 
         `items` is an iterable or an async iterable. It can be of any length, because it is consumed only as fast as the
@@ -131,8 +150,10 @@ class AsyncTopic(TopicHandle[T]):
 
         With `if_last` or `if_end` it is atomic, and raises the errors of `send`. The messages then go to one partition,
         and together they must fit the topic's `max.message.bytes`. Without any message, nothing is checked.
+        `with_receipt=True` then returns the number together with the receipt of the last message, or `None`.
         """
         check_several(items, "send_many")
+        check_with_receipt(with_receipt, if_last, if_end)
         headers = with_job_headers(headers, delay, due, None, priority)
         key_of: Callable[[Any], Key | None] = key if callable(key) else lambda _: key
         if if_last is not ANY or if_end is not None:
@@ -140,9 +161,9 @@ class AsyncTopic(TopicHandle[T]):
             with hooks.sending(hooks.SendCall(self, headers)) as call:
                 encode = partial(self._codec.outgoing, None, self._codec.now_ms())
                 messages = [encode(value, key_of(value), call.headers, None, partition) for value in values]
-                if messages:
-                    await self._send_if(messages, if_last, if_end)
-                return call.returning(len(messages))
+                receipt = await self._send_if(messages, if_last, if_end) if messages else None
+                count = call.returning(len(messages))
+                return (count, receipt) if with_receipt else count
 
         pending = self._session().buffer(self._codec)
         with hooks.sending(hooks.SendCall(self, headers)) as call:

@@ -463,12 +463,17 @@ def new_registry(application: str | None = None, task_defaults: TaskArguments | 
 
 
 def add_handler(
-    log: TaskClient, codec: ValueCodec, group: str, function: Callable[..., object], options: TaskArguments
+    log: TaskClient,
+    codec: ValueCodec,
+    group: str,
+    function: Callable[..., object],
+    options: TaskArguments,
+    **choices: Any,
 ) -> None:
     """See `TopicHandle.handler`."""
     from logmq.api.task_queue.handlers import EventHandler  # noqa: PLC0415 - most programs only send and read
 
-    EventHandler(log, codec, group, function, options).register()
+    EventHandler(log, codec, group, function, options, **choices).register()
 
 
 def scheduled_calls(log: TaskClient, session: ClientSession) -> ScheduledCalls:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, suppress
 from datetime import datetime, tzinfo
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, overload
 
 from logmq.api import hooks
 from logmq.api.arguments.conditions import ANY, Last, condition_of
@@ -22,9 +22,11 @@ from logmq.api.session.handles import (
     Headers,
     JobOptions,
     Key,
+    SendManyOptions,
     StopEvent,
     TopicHandle,
     TransactionBlock,
+    check_with_receipt,
     filling_of,
     one_call,
 )
@@ -105,6 +107,14 @@ class Topic(TopicHandle[T]):
             message = self._codec.outgoing(None, self._codec.now_ms(), value, key, call.headers, timestamp, partition)
             return call.returning(self._runner().send(self._codec.topic, message))
 
+    @overload
+    def send_many(
+        self, items: Iterable[T | None], *, with_receipt: Literal[False] = False, **options: Unpack[SendManyOptions[T]]
+    ) -> int: ...
+    @overload
+    def send_many(
+        self, items: Iterable[T | None], *, with_receipt: Literal[True], **options: Unpack[SendManyOptions[T]]
+    ) -> tuple[int, Receipt | None]: ...
     def send_many(
         self,
         items: Iterable[T | None],
@@ -117,7 +127,8 @@ class Topic(TopicHandle[T]):
         priority: int | None = None,
         if_last: Last = ANY,
         if_end: int | None = None,
-    ) -> int:
+        with_receipt: bool = False,
+    ) -> int | tuple[int, Receipt | None]:
         """Store all values of `items` in batches, and return their number once all are durable.
 
         `items` can be of any length, because it is consumed only as fast as the broker accepts messages. `key` is one
@@ -128,17 +139,19 @@ class Topic(TopicHandle[T]):
 
         With `if_last` or `if_end` it is atomic, and raises the errors of `send`. The messages then go to one partition,
         and together they must fit the topic's `max.message.bytes`. Without any message, nothing is checked.
+        `with_receipt=True` then returns the number together with the receipt of the last message, or `None`.
         """
         check_several(items, "send_many")
+        check_with_receipt(with_receipt, if_last, if_end)
         headers = with_job_headers(headers, delay, due, None, priority)
         key_of: Callable[[Any], Key | None] = key if callable(key) else lambda _: key
         if if_last is not ANY or if_end is not None:
             with hooks.sending(hooks.SendCall(self, headers)) as call:
                 encode = partial(self._codec.outgoing, None, self._codec.now_ms())
                 messages = [encode(value, key_of(value), call.headers, None, partition) for value in items]
-                if messages:
-                    self._send_if(messages, if_last, if_end)
-                return call.returning(len(messages))
+                receipt = self._send_if(messages, if_last, if_end) if messages else None
+                count = call.returning(len(messages))
+                return (count, receipt) if with_receipt else count
 
         runner = self._runner()
         pending = runner.session.buffer(self._codec, runner.call_soon)

@@ -30,6 +30,7 @@ from logmq.model import INTERNAL_TOPICS, check_topic_name
 AUTOMATIC = "*"
 """As the dead-letter topic: one that the broker names and creates for each queue."""
 DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
+NEVER_SKIP = "queue.never.skip"
 NAMED_BY = "errors.deadletterqueue.named.by"
 """Stored with a group's settings: the principal who named its dead-letter topic, and its address. Dead letters are
 copied with those rights. It is missing if that was an administrator, or if the broker has no access rules."""
@@ -91,6 +92,7 @@ class QueueSettings(Struct, frozen=True):
     backoff_ms: int
     backoff_max_ms: int
     is_ordered: bool
+    never_skips: bool
     running_max: int | None
     rate_max: float | None
     dedup_window_ms: int
@@ -152,6 +154,8 @@ _ROWS = (
         "The longest wait between two attempts."),
     QueueSetting("queue.key.order", "is_ordered", kinds.BOOLEAN, False, False,
         "Run the jobs of each key one at a time, in order."),
+    QueueSetting(NEVER_SKIP, "never_skips", kinds.BOOLEAN, False, False,
+        "Retry a failing job for ever, at least once a minute, and stop at messages that cannot be read."),
     QueueSetting("queue.max.in.progress", "running_max", kinds.limit(kinds.number(1, JOBS_RUNNING_MAX)), None, None,
         "How many jobs of one topic may run at once, across all workers."),
     QueueSetting("queue.rate.limit", "rate_max", kinds.limit(kinds.decimal(JOB_RATE_MIN, JOB_RATE_MAX)), None, None,
@@ -189,7 +193,7 @@ _ROWS = (
 
 QUEUE_SETTINGS: Mapping[str, QueueSetting] = {row.name: row for row in _ROWS}
 
-QUEUE_LIMITS = ("queue.rate.limit", "queue.max.in.progress")
+QUEUE_LIMITS = ("queue.rate.limit", "queue.max.in.progress", NEVER_SKIP)
 """A group can also have these for a single queue, under a name such as `queue.rate.limit:emails`."""
 
 

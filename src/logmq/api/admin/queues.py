@@ -22,12 +22,12 @@ from logmq.api.kafka.retry import OVERTIME_S, in_time
 from logmq.api.reading.direct import record_from
 from logmq.api.reading.key_watches import JobWatch
 from logmq.api.record import Receipt, Record, time_of
-from logmq.client.errors import ServerError, TimedOut
+from logmq.client.errors import ServerError, TimedOut, too_old
 from logmq.client.listings import listed_jobs, listed_queues
 from logmq.client.older_brokers import needing_uuids, refused_as_too_old
-from logmq.config.groups import DEAD_LETTER_TOPIC, QUEUE_SETTINGS, for_queue, limit_name
+from logmq.config.groups import DEAD_LETTER_TOPIC, NEVER_SKIP, QUEUE_SETTINGS, for_queue, limit_name
 from logmq.diagnostics.log_relay import logger
-from logmq.errors import InvalidJobId, InvalidSetting, LogMQError, UnknownGroup, UnknownQueue
+from logmq.errors import InvalidJobId, InvalidSetting, LogMQError, NotAuthorized, UnknownGroup, UnknownQueue
 from logmq.limits import JOB_DELAY_MAX_MS, JOBS_TAKEN_MAX
 from logmq.runtime.clock import monotonic
 from logmq.values.arguments import check_count, check_number, checked
@@ -398,6 +398,17 @@ class QueueAdmin:
         warning = short_name_warning(self._group, self._topic)
         if warning and (rate_limit or max_in_progress) and self._topic not in await self._admin.topics():
             _log.warning(warning)
+
+    async def forbid_skipping(self) -> None:
+        """Turn `NEVER_SKIP` on for this queue. Without the right to do so, check that an operator has."""
+        try:
+            await self._alter({limit_name(NEVER_SKIP, self._topic): "true"})
+        except (NotAuthorized, InvalidSetting):
+            texts = await self._setting_texts()
+            if NEVER_SKIP not in texts:
+                raise too_old("run handlers with never_skip=True") from None
+            if texts[NEVER_SKIP] != "true":
+                raise
 
     async def _alter(self, changes: dict[str, Any]) -> None:
         request = ALTER_GROUP_SETTINGS(GroupSettingsChange(changes), group=self._group)

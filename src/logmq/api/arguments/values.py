@@ -66,7 +66,7 @@ class ValueCodec:
         self.kind = kind
         self.type_name: str = kind.__name__ if isinstance(kind, type) else str(kind)
         self.now_ms = now_ms
-        self._encode, self._decode = _conversions(kind, self.type_name)
+        self._encode, self._decode = _conversions(self.topic, kind, self.type_name)
         self.is_raw = kind is bytes
 
     def outgoing(
@@ -231,15 +231,17 @@ def milliseconds(time: datetime) -> int:
 # -- the types of values -----------------------------------------------------------------------------------------------
 
 
-def _conversions(kind: Any, name: str) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
+def _conversions(topic: str, kind: Any, name: str) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
     """How to encode and decode values of a type. Raises: TypeError."""
     if kind is bytes:
         return _raw, bytes
     if kind is str:
         return lambda value: checked(value, str, "the value").encode(), bytes.decode
-    from logmq.api.arguments.json_values import json_conversions  # noqa: PLC0415 - topics of bytes and text do not need it
+    from logmq.api.arguments import json_values, unions  # noqa: PLC0415 - topics of bytes and text do not need them
 
-    return json_conversions(kind, name)
+    conversions = json_values.json_conversions(kind, name)
+    unions.warn_if_untagged(topic, kind)
+    return conversions
 
 
 def _raw(value: object) -> bytes:

@@ -8,10 +8,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from operator import call
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeAlias, TypedDict, TypeVar
 
 from logmq.api import hooks
 from logmq.api.arguments import positions
+from logmq.api.arguments.conditions import ANY, Last
 from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds, with_job_headers
 from logmq.api.reading.feed import Filling, PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
@@ -54,13 +55,32 @@ class JobOptions(NamedTuple):
     raise_errors: bool
 
 
+class SendManyOptions(TypedDict, Generic[T], total=False):
+    """The keyword arguments that both forms of `send_many` have."""
+
+    key: Key | Callable[[T], Key | None] | None
+    headers: Headers | None
+    partition: int | None
+    delay: Duration | None
+    due: datetime | None
+    priority: int | None
+    if_last: Last
+    if_end: int | None
+
+
+def check_with_receipt(with_receipt: bool, if_last: Last, if_end: int | None) -> None:
+    """Raises: TypeError, ValueError."""
+    if checked(with_receipt, bool, "with_receipt") and if_last is ANY and if_end is None:
+        raise ValueError("with_receipt needs if_last or if_end, since other messages may go to several partitions")
+
+
 class TopicHandle(Generic[T]):
     """A topic's name and type."""
 
     _is_internal = False
     """Whether a backend uses it for its own state, such as results and heartbeats. That traffic is not traced."""
     _client: object = None
-    _add_handler: Callable[[ValueCodec, str, Callable[..., object], Any], None]
+    _add_handler: Callable[..., None]
     """These two are set by the client whose handle it is."""
 
     def __init__(self, name: str, kind: object, now_ms: Callable[[], int]) -> None:
@@ -80,6 +100,8 @@ class TopicHandle(Generic[T]):
         retry_on: type[Exception] | tuple[type[Exception], ...] = Exception,
         backoff: Duration | None = None,
         time_limit: Duration | None = None,
+        types: object = None,
+        never_skip: bool = False,
     ) -> Callable[[F], F]:
         """Return a decorator that makes the client's workers call a function for each message of this topic.
 
@@ -92,6 +114,9 @@ class TopicHandle(Generic[T]):
 
         - `group` stores how far the handler has come. Each group gets every message, and has one handler for a topic.
         - `name` is shown in logs and given to `Middleware`. The default is the function's module and name.
+        - `types` is a class, or a union or list of classes. The other types of the topic's union are passed over.
+        - `never_skip=True` lets no key go past an event that fails or cannot be decoded. The event is tried again at
+          least once a minute, until it succeeds or is cancelled. It replaces `max_attempts` and `retry_on`.
         - `max_attempts`, `retry_on`, `backoff` and `time_limit` are the same as for `task`.
 
         This makes no request, and leaves the function as it is. Raises `TypeError` or `ValueError` for a wrong
@@ -103,7 +128,9 @@ class TopicHandle(Generic[T]):
         options = {option: value for option, value in given.items() if value is not None}
 
         def decorate(function: F) -> F:
-            self._add_handler(self._codec, group, function, {**options, "retry_on": retry_on})
+            self._add_handler(
+                self._codec, group, function, {**options, "retry_on": retry_on}, types=types, never_skip=never_skip
+            )
             return function
 
         return decorate

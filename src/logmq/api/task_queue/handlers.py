@@ -9,25 +9,34 @@ import inspect
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
-from types import MappingProxyType
+from types import MappingProxyType, NoneType
 from typing import TYPE_CHECKING, Any, Protocol, TypeGuard, get_args, get_origin
 from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
 from logmq.api.admin.queues import QueueAdmin
-from logmq.api.arguments.values import ValueCodec, group_name
+from logmq.api.arguments.unions import members_of
+from logmq.api.arguments.values import ValueCodec, duration_ms, group_name
 from logmq.api.record import Record
 from logmq.api.task_queue.applications import queue_prefix
 from logmq.api.task_queue.conversion.annotations import resolved, signature_of
 from logmq.api.task_queue.definition import Definition, TaskClient
 from logmq.api.task_queue.options import TaskArguments, task_options
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import NotAuthorized
+from logmq.limits import JOB_ATTEMPTS_MAX, JOB_UNSKIPPED_BACKOFF_MAX_MS
 from logmq.model import TASK_TOPIC_PREFIX
+from logmq.values.arguments import checked
 from logmq.wire.http.tasks import DEFAULT_GROUP
 
 if TYPE_CHECKING:
     from logmq.api.session.session import ClientSession
+
+_log = logger("logmq.jobs")
+
+UNWANTED = object()
+"""Stands for an event whose type its handler has not chosen."""
 
 _DEFINED: WeakValueDictionary[tuple[Callable[..., Any], str, str], EventHandler] = WeakValueDictionary()
 """The handlers of this process, by function, group and topic."""
@@ -37,7 +46,15 @@ class EventHandler(Definition[..., Any]):
     """A function with its topic, its group and its options."""
 
     def __init__(
-        self, log: TaskClient, codec: ValueCodec, group: str, function: Callable[..., Any], arguments: TaskArguments
+        self,
+        log: TaskClient,
+        codec: ValueCodec,
+        group: str,
+        function: Callable[..., Any],
+        arguments: TaskArguments,
+        *,
+        types: object,
+        never_skip: bool,
     ) -> None:
         """Raises: TypeError, ValueError, RequestError."""
         _check_function(function)
@@ -45,11 +62,15 @@ class EventHandler(Definition[..., Any]):
             raise ValueError(f"the group {group!r} runs the tasks; give the handler a group of its own")
         if codec.topic.startswith((TASK_TOPIC_PREFIX, queue_prefix(log._tasks.group))):
             raise ValueError(f"topic {codec.topic} has the jobs of tasks, and cannot have a handler")
+        if checked(never_skip, bool, "never_skip"):
+            arguments = _without_last_attempt(arguments)
         options = task_options(function, {**arguments, "keep_result": False})
         super().__init__(log, function, options._replace(rules=options.rules._replace(handler=options.name)))
         self.group = group
         self.topic = codec.topic
+        self.never_skips = never_skip
         self._codec = codec
+        self._types = None if types is None else _chosen_types(types, codec)
         self._parameter = _event_parameter(function, self.name)
 
     def register(self) -> None:
@@ -82,10 +103,21 @@ class EventHandler(Definition[..., Any]):
             problem = f"handler {self.name} takes {wanted.__name__}, but its topic has the type {kind.__name__}"
             raise TypeError(f"{problem}; get the topic with mq.topic({self.topic!r}, type={wanted.__name__})")
 
+        declared = members_of(wanted)
+        delivered = [one for one in members_of(kind) if _is_plain_class(one) and one is not NoneType]
+        if self._types is not None:
+            delivered = [one for one in delivered if issubclass(one, self._types)]
+        others = [one for one in delivered if not any(base in declared for base in one.__mro__)]
+        if others and all(map(_is_plain_class, declared)):
+            problem = f"handler {self.name} takes {_named(declared)}, but is also called for {_named(others)}"
+            _log.warning("%s; pass types=%s, or widen its annotation", problem, _named(declared))
+
     def argument_for(self, message: Record[Any]) -> object:
-        """What the function gets for a message whose value is bytes. Raises: DecodeError."""
+        """What the function gets for a message whose value is bytes, or else `UNWANTED`. Raises: DecodeError."""
         event = self._codec.typed(replace(message))
         value = event.value
+        if self._types is not None and not isinstance(value, self._types):
+            return UNWANTED
         return event if self._signature.takes_record else value
 
     async def configure_group(self, session: ClientSession) -> None:
@@ -97,6 +129,8 @@ class EventHandler(Definition[..., Any]):
             settings = await queue.settings()
             if settings.dedup_window or not settings.key_order:
                 raise
+        if self.never_skips:
+            await queue.forbid_skipping()
 
     async def prepare(self, session: ClientSession) -> None:
         """Configure the group, and create its queue. Raises: LogMQError."""
@@ -118,6 +152,33 @@ class _EventParameters:
         bound = self._signature.bind(*args, **kwargs)
         bound.apply_defaults()
         return MappingProxyType({name: value for name, value in bound.arguments.items() if name not in self.provided})
+
+
+def _without_last_attempt(arguments: TaskArguments) -> TaskArguments:
+    """The broker stops counting before the highest limit. Raises: TypeError, ValueError."""
+    if "max_attempts" in arguments or arguments.get("retry_on", Exception) is not Exception:
+        raise ValueError("never_skip=True retries every failure for ever, so leave out max_attempts and retry_on")
+    duration_ms(arguments.get("backoff", 0), "with never_skip=True, backoff", 0, JOB_UNSKIPPED_BACKOFF_MAX_MS)
+    return {**arguments, "max_attempts": JOB_ATTEMPTS_MAX}
+
+
+def _chosen_types(given: object, codec: ValueCodec) -> tuple[type, ...]:
+    """Raises: TypeError, ValueError."""
+    listed = given if isinstance(given, list | tuple) else [given]
+    chosen = tuple(member for one in listed for member in members_of(one))
+    if not chosen:
+        raise ValueError("types must not be empty; None stands for all")
+    known = [base for member in members_of(codec.kind) if _is_plain_class(member) for base in member.__mro__]
+    for one in chosen:
+        if one is not NoneType and one not in known:
+            raise TypeError(
+                f"types takes classes of the topic's type, {codec.type_name}, other than dicts; not {one!r}"
+            )
+    return chosen
+
+
+def _named(classes: list[type]) -> str:
+    return " | ".join(["None" if one is NoneType else one.__name__ for one in classes])
 
 
 def _defined(function: Callable[..., Any], group: str, topic: str) -> EventHandler:

@@ -15,6 +15,7 @@ from logmq.api.arguments.values import Duration, duration_ms
 from logmq.api.task_queue import failures
 from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
 from logmq.api.task_queue.deployments import Waits, can_snooze, next_delay_s, refuse
+from logmq.api.task_queue.handlers import UNWANTED, EventHandler
 from logmq.api.task_queue.messages import decode, task_name_in
 from logmq.api.task_queue.middleware import TaskCall, call_in
 from logmq.api.task_queue.returned_jobs import encode_returned
@@ -34,7 +35,6 @@ from logmq.wire.retries import RetryPolicy
 if TYPE_CHECKING:
     from logmq.api.jobs.attempt import Attempt
     from logmq.api.task_queue.definition import Definition, TaskClient, TaskDefinition
-    from logmq.api.task_queue.handlers import EventHandler
 
 _log = logger("logmq.jobs")
 
@@ -90,6 +90,8 @@ class TaskRunner:
             if (handler := self._handler_of(attempt)) is not None:
                 task = handler
                 args, kwargs = [handler.argument_for(attempt.record)], dict[str, Any]()
+                if args[0] is UNWANTED:
+                    return None
             else:
                 stored = decode(attempt.record.value)
                 task = known = self._tasks[stored.task]
@@ -129,7 +131,11 @@ class TaskRunner:
         try:
             event = handler.argument_for(job._attempt.record)
         except DecodeError as error:
+            if handler.never_skips:
+                raise
             _fail_for_good(job, error)
+            event = UNWANTED
+        if event is UNWANTED:
             return _nothing() if handler._options.rules.is_async else None
         return self._call(job, handler, [event], {})
 

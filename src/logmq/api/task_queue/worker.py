@@ -305,6 +305,8 @@ def _set_up(log: WorkerClient, work: Work) -> Sequence[declared.Declarations]:
 def _prepare_handler(log: WorkerClient, handler: EventHandler) -> None:
     runner = log._runner()
     runner.call(handler.prepare(runner.session))
+    if handler.never_skips:
+        return
 
     queue = log.queue(handler.group, handler.topic)
     wanted = handler._options.rules.attempts_max

@@ -739,10 +739,10 @@ def a_long_poll_is_woken(facts: Facts) -> Findings:
 
 @rule
 def a_handler_gets_every_event_of_its_type(facts: Facts) -> Findings:
-    """An event of another type fails. Only a fault makes a handler get one twice. (events/handlers.md)"""
+    """One of another type fails, or waits with `never_skip`. Only a fault repeats one. (events/handlers.md)"""
     for order in facts.history.orders:
         may_fail = order.has_new_type and facts.has_worker_without("new event type", order.sent_s, inf)
-        if order.has_failed and not may_fail:
+        if order.has_failed and (facts.history.settings.never_skips or not may_fail):
             yield f"order {order.number} has failed", []
         if not (order.has_failed or order.handlings):
             yield f"order {order.number} was neither handled nor set aside", []

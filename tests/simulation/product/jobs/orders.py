@@ -41,7 +41,9 @@ class Orders:
         history = self._history
         topic = mq.topic(_TOPIC, Placed if "new event type" in lacks else Placed | Refunded)
 
-        @topic.handler(HANDLER_GROUP, time_limit=2 * history.settings.time_limit_s)
+        @topic.handler(
+            HANDLER_GROUP, time_limit=2 * history.settings.time_limit_s, never_skip=history.settings.never_skips
+        )
         async def bill(event) -> None:
             with history.occupying_slot("order", current_party().name) as handling:
                 history.orders[event.number].handlings.append(handling)

@@ -132,6 +132,11 @@ class Settings:
     skew_s: float
     """By how much the clocks of two brokers, or of one before and after a restart, may differ."""
 
+    @property
+    def never_skips(self) -> bool:
+        """Whether the declared handler has that option."""
+        return self.worker_count % 2 == 0
+
 
 class Step(NamedTuple):
     """Something to do after a pause. `seconds` is how long it lasts."""

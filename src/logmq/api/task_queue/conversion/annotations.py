@@ -11,6 +11,7 @@ from types import SimpleNamespace, UnionType
 from typing import Annotated, Any, ForwardRef, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from logmq.api.arguments.json_values import EnumChoice, contains
+from logmq.api.arguments.unions import field_types
 
 _PYDANTIC_PACKAGES = ("pydantic", "pydantic_core")
 _UNIONS = (Union, UnionType)
@@ -65,16 +66,6 @@ def is_declared_in_full(kind: object) -> bool:
 def open_fields(owner: type) -> frozenset[str]:
     """The fields of a class whose annotations are not declared in full."""
     return frozenset(name for name, kind in field_types(owner).items() if not is_declared_in_full(kind))
-
-
-def field_types(owner: type) -> dict[str, Any]:
-    """The annotations of a class's fields by name; none if they cannot be resolved."""
-    if hasattr(owner, "model_fields"):
-        return {name: field.annotation for name, field in owner.model_fields.items()}
-    try:
-        return get_type_hints(owner)
-    except (NameError, TypeError):
-        return {}
 
 
 def _is_open(kind: object) -> bool:

@@ -12,7 +12,8 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_o
 import msgspec
 
 from logmq.api.arguments.json_losses import fields_of
-from logmq.api.task_queue.conversion.annotations import field_types, is_declared_in_full
+from logmq.api.arguments.unions import field_types
+from logmq.api.task_queue.conversion.annotations import is_declared_in_full
 from logmq.api.task_queue.conversion.changes import is_exact_copy
 
 _EMPTY_COLLECTIONS = (list, dict, set, frozenset, tuple)

@@ -13,7 +13,8 @@ from typing import Any, get_args
 import msgspec
 
 from logmq.api.arguments.json_losses import fields_of, is_secret
-from logmq.api.task_queue.conversion.annotations import field_types, is_declared_in_full
+from logmq.api.arguments.unions import field_types
+from logmq.api.task_queue.conversion.annotations import is_declared_in_full
 from logmq.api.task_queue.conversion.changes import is_builtin
 from logmq.api.task_queue.conversion.fields import parts_of, without_root
 from logmq.api.task_queue.conversion.marked_json import decode_exactly

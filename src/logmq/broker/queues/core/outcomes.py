@@ -18,11 +18,13 @@ from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import Ending, Failure, JobEnd, JobResult, Lock
 from logmq.config.groups import QueueSettings
 from logmq.limits import (
+    JOB_ATTEMPTS_MAX,
     JOB_ENDINGS_KEPT_MAX,
     JOB_REASON_SIZE_MAX,
     JOB_REASON_SIZE_MIN,
     JOB_REASONS_SIZE,
     JOB_SNOOZE_REASONS_KEPT_MAX,
+    JOB_UNSKIPPED_BACKOFF_MAX_MS,
 )
 from logmq.runtime.clock import Clock
 from logmq.runtime.sources import RANDOM
@@ -66,7 +68,10 @@ class Outcomes:
         self._apply(Finished.of(self._state.number, lock.partition, done, ends, "done"))
 
     def reject(self, lock: Lock, offsets: list[int], reason: str) -> None:
-        """Let running jobs fail without another attempt."""
+        """Let running jobs fail without another attempt, unless the queue never skips a job."""
+        if self._settings().never_skips:
+            self.retry(lock, offsets, reason, None, self._clock.now_ms())
+            return
         self._count_attempts(lock, offsets, self._clock.now_ms())
         if rejected := self._drop_cancelled(lock, offsets):
             self._fail(lock, rejected, reason)
@@ -95,10 +100,17 @@ class Outcomes:
         self._count_attempts(lock, offsets, failed_ms)
         settings = self._settings()
         policy = RetryPolicy(settings.attempts_max, settings.backoff_ms, settings.backoff_max_ms)
+        counted_max = JOB_ATTEMPTS_MAX
+        if settings.never_skips:
+            longest_ms = JOB_UNSKIPPED_BACKOFF_MAX_MS
+            policy = RetryPolicy(JOB_ATTEMPTS_MAX, settings.backoff_ms, min(settings.backoff_max_ms, longest_ms))
+            delay_ms = delay_ms and min(delay_ms, longest_ms)
+            counted_max -= 2  # so that no worker takes the next attempt for the last
+
         jobs = Columns()
         exhausted = []
         for offset in self._drop_cancelled(lock, sorted(offsets)):
-            attempts = lock.attempts[offset]
+            attempts = min(lock.attempts[offset], counted_max)
             retry = retry_after(attempts, policy, delay_ms, RANDOM.random())
             if retry is None:
                 exhausted.append(offset)

@@ -52,6 +52,7 @@ from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError, Throttled, UnknownTopic
 from logmq.limits import (
+    JOB_ATTEMPTS_MAX,
     JOB_ENDINGS_KEPT_MS,
     JOB_RESULT_SIZE_MAX,
     JOB_RESULTS_UNMOVED_SIZE,
@@ -444,11 +445,17 @@ class Queue:
         """How many more jobs may start now in the whole queue."""
         if self.state.is_paused or self.state.unmoved_size > JOB_RESULTS_UNMOVED_SIZE:
             return 0
+        if self.settings.never_skips and self._has_unreadable_jobs:
+            return 0  # they may have any key
         count = NEVER if self._rate is None else self._rate.allowed(self._clock.monotonic())
         if self.settings.running_max is None:
             return count
         running_count = sum([len(jobs.running) for jobs in self.state.partitions.values()])
         return min(count, self.settings.running_max - running_count)
+
+    @property
+    def _has_unreadable_jobs(self) -> bool:
+        return "damage" in self.problems or any(jobs.unreadable.count for jobs in self.state.partitions.values())
 
     def eligible_count(self, jobs: PartitionState, *, is_shortcut: bool) -> int:
         """How many of a partition's next jobs may start now. Every way of delivering a job asks this, after `advance`.
@@ -469,6 +476,8 @@ class Queue:
             return f"its queue is at its rate limit ({settings.rate_max:g} per second)"
         if problems := self.backpressure_problems():
             return problems[0]
+        if settings.never_skips and self._has_unreadable_jobs:
+            return "its queue never skips a job, and some of its messages cannot be read"
         if self.capacity() <= 0:
             return f"its queue is at its limit of running jobs ({settings.running_max})"
         if not self._capacity_of(self.state.partitions[index]):
@@ -600,7 +609,7 @@ class Queue:
             attempts=list(map(lock.attempts.__getitem__, messages.found)),
             data=data,
             is_plain=is_plain,
-            attempts_max=self.settings.attempts_max,
+            attempts_max=JOB_ATTEMPTS_MAX if self.settings.never_skips else self.settings.attempts_max,
             payloads=payloads,
             result_size_max=self._result_size_max if self.context.logs.cluster.membership.keeps_results else 0,
         )

@@ -63,7 +63,8 @@ class Damage:
             if _has_jobs(self._partitions[index], one)
         ]
         if not affected:
-            self._queue.problems.pop("damage", None)
+            if self._queue.problems.pop("damage", None):
+                self._queue.wake()  # one that never skips a job has waited for this
             return
         index, (start, end) = min(affected)
         more = f" and in {len(affected) - 1} more ranges" if len(affected) > 1 else ""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 
 from msgspec.structs import replace
@@ -14,6 +15,8 @@ from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.tools.admin import held_jobs, lists_of
 from logmq.wire.jobs import JobState, PartitionProgress, QueueReport, WorkerReport
+
+_STUCK_ATTEMPTS = 3
 
 
 def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueReport:
@@ -50,7 +53,7 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
         ],
         workers=_workers(queue, lists_tasks),
         counters=replace(queue.counters, running_counts=list(queue.counters.running_counts)),
-        problems=[*queue.problems.values(), *queue.backpressure_problems(), *hold_problems],
+        problems=[*queue.problems.values(), *queue.backpressure_problems(), *hold_problems, *_stuck_jobs(queue)],
         version=queue.state.version,
         paused=queue.state.is_paused,
         rate_limit=queue.settings.rate_max,
@@ -61,6 +64,27 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
         failing_tasks=served.results.summaries.activity.failing_tasks(),
         waiting=sum([jobs.gated.count for jobs in partitions]) - sum([one.count for one in early]),
     )
+
+
+def _stuck_jobs(queue: Queue) -> list[str]:
+    """A queue that never skips a job has no failed ones to show, so it reports those that keep failing."""
+    if not queue.settings.never_skips:
+        return []
+    state = queue.state
+    stuck = [id for id in state.errors if _failed_count(state.partitions[id.partition], id.offset) >= _STUCK_ATTEMPTS]
+    if not stuck:
+        return []
+    others = "" if len(stuck) == 1 else f", as do at least {len(stuck) - 1} more"
+    effect = "later jobs with the same key wait" if queue.settings.is_ordered else "this queue never gives up on a job"
+    command = shlex.join(["logmq", "group", "cancel", state.group, state.topic, str(min(stuck))])
+    return [f"job {min(stuck)} keeps failing{others}, and {effect}; deploy a fix, or skip it with: {command}"]
+
+
+def _failed_count(jobs: PartitionState, offset: int) -> int:
+    """How many attempts at an unfinished job have failed."""
+    if (lock := jobs.running.get(offset)) is not None:
+        return lock.attempts[offset] - 1
+    return next((entry[2] for waiting in jobs.waiting if (entry := waiting.get(offset))), 0)
 
 
 def _ready_by_priority(served: ServedQueue, partitions: list[PartitionState]) -> dict[int, int]:

@@ -1,0 +1,117 @@
+"""Handlers choose their types of event, and can be kept from ever going past one."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated, Literal
+
+import pytest
+from msgspec import defstruct
+from pydantic import Field, create_model
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+
+import logmq
+
+
+@dataclass
+class Paid:
+    type: Literal["Paid"] = "Paid"
+
+
+@dataclass
+class Moved:
+    type: Literal["Moved"] = "Moved"
+
+
+@on_both_engines
+async def test_a_new_type_holds_up_its_key_until_new_code_comes(simulation: Simulation) -> None:
+    handled = []
+
+    def version(kind: object) -> logmq.AsyncClient:
+        mq = simulation.client()
+
+        @mq.topic("orders", kind).handler("shipping", never_skip=True, backoff=0.001)
+        async def ship(event: logmq.Record) -> None:
+            handled.append(f"{event.key} {event.value.type}")
+
+        return mq
+
+    old, new = version(Paid), version(Paid | Moved)
+    orders = new.topic("orders", Paid | Moved)
+    await orders.send_many([Moved(), Paid()], key="a")
+    await orders.send(Paid(), key="b")
+    await simulation.work(old, timeout=3)
+
+    queue = new.queue("shipping", orders)
+    (stuck,) = await queue.list_jobs("delayed") or (await queue.list_jobs("ready"))[:1]
+    assert (handled, stuck.attempts > 10) == (["b Paid"], True)
+    assert "is not of type Paid" in stuck.error
+    (problem,) = (await queue.info()).problems
+    assert f"logmq group cancel shipping orders {stuck.id}" in problem
+
+    await simulation.work(new, timeout=10)
+    assert handled == ["b Paid", "a Moved", "a Paid"]
+    assert (await queue.info()).problems == []
+
+
+@on_one_broker
+async def test_a_handler_gets_only_its_types_or_a_warning(simulation: Simulation, caplog) -> None:
+    mq, shipped, billed = simulation.client(), [], []
+    orders = mq.topic("orders", Paid | Moved)
+
+    @orders.handler("shipping", types=Paid)
+    def ship(event: Paid) -> None:
+        shipped.append(event)
+
+    @orders.handler("billing", name="bill")
+    async def bill(event: logmq.Record[Paid]) -> None:
+        billed.append(event.value)
+
+    await orders.send_many([Moved(), None, Paid()], key="a")
+    await simulation.work(mq, timeout=1)
+    assert (shipped, billed) == ([Paid()], [Moved(), None, Paid()])
+    assert (await mq.queue("shipping", orders).info()).dead == 0
+    (warning,) = [text for text in caplog.messages if "is also called" in text]
+    assert warning.startswith("handler bill takes Paid, but is also called for Moved; pass types=Paid")
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"types": "Paid"}, "takes classes"),
+        ({"types": [Paid, int]}, "takes classes"),
+        ({"types": []}, "must not be empty"),
+        ({"never_skip": 1}, "never_skip must be"),
+        ({"never_skip": True, "max_attempts": 3}, "leave out"),
+        ({"never_skip": True, "retry_on": OSError}, "leave out"),
+        ({"never_skip": True, "backoff": 61}, "0 to 60 seconds"),
+    ],
+)
+def test_wrong_options_are_refused(options, message) -> None:
+    with logmq.Client() as mq, pytest.raises((TypeError, ValueError), match=message):
+        mq.topic("orders", Paid | Moved).handler("shipping", **options)(lambda event: None)
+
+
+def test_only_a_union_without_tags_is_warned_of(caplog) -> None:
+    first, second = (create_model(name, type=(Literal[name], name)) for name in "AB")
+    untagged = Paid | defstruct("Refunded", ["cents"])
+    with logmq.Client() as mq:
+        mq.topic("orders", Paid | Moved | None)
+        mq.topic("orders", defstruct("A", [], tag=True) | defstruct("B", [], tag=True))
+        mq.topic("orders", Annotated[first | second, Field(discriminator="type")])
+        assert "only their fields" not in caplog.text
+        mq.topic("orders", untagged)
+        mq.topic("orders", untagged)
+    assert caplog.text.count("only their fields tell Paid and Refunded apart") == 1
+
+
+@on_one_broker
+async def test_the_receipt_of_several_events_is_the_next_condition(simulation: Simulation) -> None:
+    entries = simulation.client().topic("entries", int)
+    count, receipt = await entries.send_many([1, 2], key="a", if_last=None, with_receipt=True)
+    assert (count, receipt.offset) == (2, 1)
+    assert await entries.send_many([3], key="a", if_last=receipt) == 1
+    with pytest.raises(logmq.Conflict):
+        await entries.send_many([4], key="a", if_last=receipt)
+    with pytest.raises(ValueError, match="needs if_last or if_end"):
+        await entries.send_many([4], with_receipt=True)

@@ -205,6 +205,7 @@ class Topic(TopicHandle[T]):
         - a `datetime`, or a `timedelta` that counts back from now
 
         With `key`, it returns only the messages with that key, tombstones included. The broker finds them by an index.
+        A negative number then counts the key's messages, and an offset is one of the partition that has the key.
 
         Raises `UnknownTopic`, `UnknownPartition`, or `OffsetOutOfRange` if `start` is not in the log.
         """

@@ -24,7 +24,6 @@ from logmq.client.records import history_page, key_in_base64, newest_record
 from logmq.config.quantities import parse_size
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import TopicExists, UnknownGroup, UnknownTopic
-from logmq.limits import HTTP_READ_COUNT_MAX
 from logmq.model import Format, asks_for_compression, plain_compression_warning
 from logmq.values.arguments import check_count, check_settings, checked
 from logmq.wire.http.broker import LIST_SETTINGS
@@ -96,10 +95,10 @@ class Admin:
         return None if found is None or found.value is None else record_of(topic, found)
 
     async def history(
-        self, topic: str, key: bytes, partition: int | None, cursor: str | None
+        self, topic: str, key: bytes, partition: int | None, cursor: str | None, count: int
     ) -> tuple[list[Record[Any]], str | None]:
         """Some messages of a key, with bytes as their values, and the cursor for the next ones if there are any."""
-        query = KeyRecordsQuery(partition, cursor, HTTP_READ_COUNT_MAX)
+        query = KeyRecordsQuery(partition, cursor, count)
         page = await history_page(self.caller(f"read a key in {topic}"), topic, key, query)
         return [record_of(topic, found) for found in page.records], page.next_cursor
 

@@ -3,35 +3,33 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Awaitable, Callable
-from typing import Any, NamedTuple, TypeAlias
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, TypeAlias
 
+from logmq.api.arguments.positions import Parsed, ReadRange, extent_of, resolve
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.reading.feed import NO_FILLING, Filling, PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.record import Record
+from logmq.limits import HTTP_READ_COUNT_MAX
 from logmq.runtime.background import Tasks
 from logmq.wire.http.records import cursor_at
 
-ReadPage: TypeAlias = Callable[[int | None, str | None], Awaitable[tuple[list[Record[Any]], str | None]]]
-"""Reads one partition or all, from a cursor on. Returns the messages, and the next cursor unless that is the end."""
-
-
-class _Span(NamedTuple):
-    """What is left to read of one partition, or of all."""
-
-    partition: int | None
-    cursor: str | None = None
-    end: int | None = None
+ReadPage: TypeAlias = Callable[[int | None, str | None, int], Awaitable[tuple[list[Record[Any]], str | None]]]
+"""Reads at most so many messages of one partition or all, from a cursor on. Also returns the next cursor, if any."""
 
 
 class HistoryFeed(RecordFeed):
-    """Uses nothing of the fetching of its base class, only its positions and its life cycle."""
+    """Uses nothing of the fetching of its base class, only its life cycle."""
 
     def __init__(
         self, cluster: ClusterClient, plan: ReadPlan, opening: Tasks, open_feeds: set[RecordFeed], read: ReadPage
     ) -> None:
         self._read = read
-        self._spans: deque[_Span] = deque()
+        self._partition = plan.partition
+        self._wanted: dict[int, range] | None = None
+        """The offsets to pass on, by partition; None for all."""
+        self._following: str | None = None
+        """The cursor of the next page, if there is one."""
         self._page: list[Record[Any]] = []
         """What was read and not yet passed on, the last one first."""
         super().__init__(cluster, plan, opening, open_feeds)
@@ -44,8 +42,8 @@ class HistoryFeed(RecordFeed):
         if self.current is not None and not self.current.is_stopped and self.current.records:
             return self.current  # the last call was interrupted
 
-        while self._spans and not self._page and self._closing is None:
-            await self._read_page()
+        while self._following is not None and not self._page and self._closing is None:
+            await self._read_page(self._following)
         if not self._page or self._closing is not None:
             await self.close()
             return None
@@ -59,21 +57,69 @@ class HistoryFeed(RecordFeed):
     async def _open(self) -> None:
         plan = self.plan
         if (plan.start, plan.until) == ("earliest", "latest"):  # the usual case takes a single request
-            self._spans.append(_Span(plan.partition))
-        else:
-            await super()._open()
-            for index, cursor in self._cursors.items():
-                self._spans.append(_Span(index, cursor_at(index, cursor.fetched), cursor.end))
-        if self._spans:
-            await self._read_page()
+            await self._read_page(None)
+            if self._following is not None:  # what is sent from now on is left out
+                extent = await extent_of(self._cluster, plan.topic, plan.partition)
+                self._wanted = {index: range(end) for index, end in extent.ends.items()}
+            return
 
-    async def _read_page(self) -> None:
-        span = self._spans[0]
-        records, following = await self._read(span.partition, span.cursor)
-        wanted = [record for record in records if span.end is None or record.offset < span.end]
-        self._page = wanted[::-1]
+        assert plan.until is not None
+        extent = await extent_of(self._cluster, plan.topic, plan.partition)
+        if any(isinstance(position, int) and position >= 0 for position in (plan.start, plan.until)):
+            extent = await self._of_only_partition(extent)
+        starts = await self._resolve(extent, plan.start, exact=True)
+        ends = await self._resolve(extent, plan.until, exact=False)
+        self._wanted = {index: range(start, ends[index]) for index, start in starts.items() if start < ends[index]}
 
-        if following is None or len(wanted) < len(records):
-            self._spans.popleft()
-        else:
-            self._spans[0] = span._replace(cursor=following)
+        partitions = await self._partitions_with_key({index: starts[index] for index in self._wanted})
+        if len(partitions) == 1:
+            (self._partition,) = partitions
+            await self._read_page(cursor_at(self._partition, starts[self._partition]))
+        elif partitions:  # only the broker knows their order
+            await self._read_page(None)
+
+    async def _of_only_partition(self, extent: ReadRange) -> ReadRange:
+        """The partition to which a plain offset refers, if the key has any. Raises: ValueError."""
+        partitions = await self._partitions_with_key(extent.starts)
+        if len(partitions) > 1:
+            raise ValueError(
+                f"the key is in {len(partitions)} partitions of {extent.topic}, and each has its own offsets:"
+                " add partition=, or give a dict of offsets by partition"
+            )
+        return extent._replace(
+            starts={index: extent.starts[index] for index in partitions},
+            ends={index: extent.ends[index] for index in partitions},
+        )
+
+    async def _partitions_with_key(self, starts: Mapping[int, int]) -> list[int]:
+        """Those that have the key from these offsets on. If there is only one to choose from, it is not checked."""
+        if len(starts) == 1:
+            return list(starts)
+        partitions = []
+        for index, start in starts.items():
+            records, _ = await self._read(index, cursor_at(index, start), 1)
+            if records:
+                partitions.append(index)
+        return partitions
+
+    async def _resolve(self, extent: ReadRange, position: Parsed, *, exact: bool) -> dict[int, int]:
+        """As `resolve`, but a negative number counts the key's messages."""
+        if not isinstance(position, int) or position >= 0:
+            return await resolve(self._cluster, extent, position, exact=exact)
+
+        last: deque[tuple[int, int]] = deque()
+        cursor = None
+        while True:
+            records, cursor = await self._read(self.plan.partition, cursor, HTTP_READ_COUNT_MAX)
+            last += [(one.partition, one.offset) for one in records if one.offset < extent.ends.get(one.partition, 0)]
+            while len(last) > -position:
+                last.popleft()
+            if cursor is None:
+                return {**extent.ends, **dict(reversed(last))}
+
+    async def _read_page(self, cursor: str | None) -> None:
+        records, self._following = await self._read(self._partition, cursor, HTTP_READ_COUNT_MAX)
+        wanted = self._wanted
+        self._page = [one for one in reversed(records) if wanted is None or one.offset in wanted.get(one.partition, ())]
+        if self._partition is not None and len(self._page) < len(records):
+            self._following = None

@@ -38,6 +38,8 @@ SCENARIOS = {
     "compression": Scenario("compression", 1, "stored size and send rate with zstd"),
     "key-lookup": Scenario("key_lookup", 1, "lookups in a compacted topic"),
     "events": Scenario("events", 3, "conditional appends, a key's history and tables, against NATS JetStream"),
+    "key-index": Scenario("key_index", 1, "restarts, histories and new keys among ten million, against NATS JetStream"),
+    "key-index-cluster": Scenario("key_index", 1, "what a cluster downloads for a key's history"),
     "job-records": Scenario("job_records", 1, "lookups and searches among the records of jobs"),
     "failures": Scenario("failures", 1, "the views of tasks and a search among a million records, after a restart"),
     "registry": Scenario("registry", 3, "the schema registry with 100,000 schemas"),

@@ -33,8 +33,13 @@ _RENAMED = {
     r"\bJobRunner\b": "Child",
     r"(?<=import )Hold\b|(?<=is )Hold\b|\bHold(?=\.ack_for)": "Attempt",
     r"\bjob\._hold\b": "job._attempt",
+    r"(from logmq\.broker\.consuming) import .*key_index.*": r"\g<0>\n\1.index import indexing, partition as index_of",
+    r'key_index(?=\):|, newest\):|, "read")': "indexing",
+    r'key_index(?=, "_FAR_BEHIND")': "index_of",
+    r'"_LINKS_MAX"': '"_HITS_MAX"',
+    r"set\(read_sizes\) == \{1\}": "not read_sizes",
 }
-"""Internal names of the worker that cannot be found by searching, since they have changed or are used in a string."""
+"""Internal names that cannot be found by searching, since they have changed or are used in a string."""
 
 
 def update_imports(path: Path) -> None:

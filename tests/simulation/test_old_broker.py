@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 from tests.simulation.old_broker import RESULTS, Day, OldBroker, small_packs
 
-from logmq.broker.consuming import key_index
+from logmq.broker.consuming.index import memtable
 from logmq.storage.local.backup import format
 from logmq.storage.local.files import Directory
 from logmq.storage.local.index import Index
@@ -85,8 +85,9 @@ async def test_a_start_reads_only_the_ends_of_old_indexes(broker, work):
 
 @pytest.mark.slow
 async def test_the_key_index_forgets_expired_results(broker, monkeypatch):
-    monkeypatch.setattr(key_index, "_PRUNE_COUNT_MIN", 1)
+    monkeypatch.setattr(memtable, "KEY_MEMTABLE_COUNT_MAX", 10)
     for _ in range(10):
         await broker.live(DAY)
-        index = broker.broker.key_indexes.of(broker.broker.topics.get(RESULTS))
-        assert index._offsets.count <= 5 * DAY.jobs
+        await broker.broker.key_indexes.keep_up()
+        index = broker.broker.key_indexes.led(broker.broker.topics.get(RESULTS).partitions()[0])
+        assert 0 < index.memtable.count + sum(run.header.count for run in index.runs) <= 5 * DAY.jobs

@@ -134,6 +134,8 @@ class BrokerCore(TopicLogs):
             for feature in (self.group_admin, self.transactions, running_writes, self.queues, self.registry):
                 router.serve(feature)
             router.serve(self.conditional_appends)
+            router.serve(self.key_indexes)
+            store.on_led(self.key_indexes.on_led)
             router.serve(self.outboxes)
             router.serve(self.key_layouts)
 
@@ -179,6 +181,8 @@ class BrokerCore(TopicLogs):
         self._own_store.reserve_space_for(self._pending_work)
         if not self.alone or STREAMS_TOPIC in self.topics.names():
             await self.streams.coordinators.start()  # streams expire even if nobody asks for them
+        if not self.alone or await self.key_storage.names():
+            self.key_indexes.request_survey()  # stored indexes follow their logs even if nobody asks for a key
         if (examining := self._examine_codecs()) is not None and self.alone:  # a cluster may not have leaders yet
             await examining
 
@@ -346,6 +350,8 @@ class BrokerCore(TopicLogs):
 
     async def _drop_with_offsets(self, name: str) -> None:
         await self.topics.drop(name)
+        if "key_indexes" in vars(self):
+            await self.key_indexes.delete_dropped()
         await self.group_admin.forget_topic(name)
 
     async def _drop_automatic_topics(self, topic: str) -> None:
@@ -363,7 +369,7 @@ class BrokerCore(TopicLogs):
 
     @cached_property
     def key_indexes(self) -> KeyIndexes:
-        """Where the keys of topics are. Loaded with the first lookup."""
+        """Where the keys of topics are. A single broker without a stored index loads it with the first lookup."""
         from logmq.broker.consuming.key_index import KeyIndexes  # noqa: PLC0415
 
         return KeyIndexes(self, self._clock)

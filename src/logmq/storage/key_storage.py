@@ -52,7 +52,7 @@ class KeyStorage(Protocol):
         ...
 
     async def write(self, name: str, parts: Sequence[Octets]) -> None:
-        """Create a file, without using the disk's reserve. Durability: after a crash, any part of it may be missing."""
+        """Create a file, without using the disk's reserve. Durability: it is whole once this returns."""
         ...
 
     async def delete(self, names: Collection[str]) -> None:

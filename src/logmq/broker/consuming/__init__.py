@@ -8,8 +8,8 @@
     keys.py         their keys alone
     newest.py       the newest one of a key
     history.py      all records of a key
-    key_index.py    where the newest one is
-    key_links.py    where the ones before it are
+    key_index.py    where they are, on whichever broker leads their partition
+    index/          the stored index of one partition
     key_feeds.py    hands new records to those who wait for their keys
     key_watcher.py  the keys that one client waits for
 

@@ -1,345 +1,260 @@
-"""Where the newest record of each key is, so that a lookup reads one batch; and where the ones before it are.
+"""Where the records of each key are, so that a lookup or a history reads only its own batches.
 
-A compacted topic gets an index with its first lookup. Any topic gets one with links (key_links.py) when a key's history
-is read, or an append has a condition on a key.
-
-An index is only a cache in memory. It is built from what any reader sees, so it works on both engines and on every
-broker of a cluster, and knows nothing of aborted transactions. Each lookup first adds the records that are new.
-Compaction and retention never move a record; they only remove it, which the lookup notices when it reads there.
-
-    partition    |------------- indexed -------------|--- scanned ---|
-                       |- unreadable: scanned -|      (memory is full)
+A compacted topic gets an index with its first lookup. Any topic gets one when a key's history is read, or an append
+has a condition on a key. The leader of each partition keeps it (index/), and other brokers ask the leader. Whatever an
+index does not cover is left to its caller, who scans it.
 """
 
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from math import inf
+from typing import Any, TypeVar
 
-from logmq.broker.consuming.chunks import read
-from logmq.broker.consuming.key_links import KeyLinks
-from logmq.broker.consuming.keys import Keys, keys_nowait, keys_of
+from logmq.broker.consuming.index.entries import Hit
+from logmq.broker.consuming.index.fetching import Fetched, fetch
+from logmq.broker.consuming.index.partition import Found, PartitionIndex, Shared
+from logmq.broker.consuming.index.run_reader import RunReader
+from logmq.broker.consuming.index.runs import RunName
+from logmq.broker.consuming.index.upkeep import Upkeep
+from logmq.broker.tables.routing import served
 from logmq.broker.topic_logs import TopicLogs
-from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, UnreadableBatch
-from logmq.limits import KEY_INDEXES_SIZE_MAX, KIB, MIB, READ_SIZE
-from logmq.model import TopicMetadata, TopicPartition
+from logmq.errors import LogMQError, RequestError
+from logmq.limits import MIB, READ_SIZE
+from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import Clock
 from logmq.runtime.turns import in_turns
-from logmq.storage.compaction.latest_keys import LatestKeys
+from logmq.storage.key_storage import KeyStorageFailed
 
-_ROUNDS_MAX = 3
-"""While records are read, compaction may remove one in favour of a record that has just arrived. So an update goes on
-with what arrived meanwhile, but not for as long as producers keep sending."""
+T = TypeVar("T")
 
-_IDLE_S = 60.0
-"""An index that was not used for so long gives way if memory is needed."""
+_UPKEEP_INTERVAL_S = 1.0
 
-_REBUILD_S = 600.0
-"""An index keeps the keys that compaction has removed. While memory is full, it is built again so often."""
+_SURVEY_DELAY_S = 60.0
+"""In a cluster, the files are listed so long after topics or leaders have changed."""
 
-_PRUNE_COUNT_MIN = 10_000
-"""An index with fewer keys is not searched for expired ones."""
-
-_MEASURED_COUNT = 500
-"""Keys that are added between two looks at the memory in use."""
-
-_COLD_SCAN_SIZE = 8 * MIB
-
-_NOWAIT_SIZE = 16 * KIB
-"""What `update_nowait` reads. If that is not enough, `update` may read it again."""
-
-_FAR_BEHIND = 100_000
-"""Indexing so many records takes about half a second."""
+_LONG_SCAN_SIZE = 8 * MIB
+"""What a long scan reads at once. During a build each read has to wait for the GIL, so there should be few."""
 
 
 class KeyIndex:
-    """The last offset of each key in each partition of one topic."""
+    """The index of one topic, on whichever brokers lead its partitions."""
 
-    def __init__(self, logs: TopicLogs, indexes: KeyIndexes, now_s: float, *, has_links: bool) -> None:
+    def __init__(self, logs: TopicLogs, indexes: KeyIndexes, name: str) -> None:
+        self.name = name
         self._logs = logs
         self._indexes = indexes
-        self._offsets = LatestKeys(0)
-        self._ends: dict[int, int] = {}
-        """For each partition, the offset up to which its records were added."""
-        self._starts: dict[int, int] = {}
-        """For each partition, its start at the last update."""
-        self._pruned_offset = 0
-        self._pruned_count = 0
-        """The number of keys after those before `_pruned_offset` were removed."""
-        self._unreadable: dict[int, range] = {}
-        """For each partition, the offsets from the first to the last one that could not be read."""
-        self._updating: dict[int, asyncio.Event] = {}
-        """For each partition whose records are being added, what is set when that ends."""
-        self._links: dict[int, KeyLinks] = {}
-        self.has_links = has_links
-        self.scanning = asyncio.Lock()
-        """Held by a reader that scans because this is far behind. Several at once would keep it from catching up."""
-        self.created_s = now_s
-        self.used_s = now_s
-        self.is_full = False
-        """Whether records had to be left out for lack of memory."""
+        self._scanning = asyncio.Lock()
 
-    @property
-    def size(self) -> int:
-        """Bytes of memory."""
-        return self._offsets.size + sum([links.size for links in self._links.values()])
+    async def find(self, partition: TopicPartition, key: bytes, start: int = 0, count: int | None = None) -> Found:
+        """A key's first `count` entries from offset `start` on, or its last one if `count` is None.
 
-    def offset_of(self, partition: TopicPartition, key: bytes) -> int | None:
-        """The offset of the last record with this key that was added; it may have been removed since."""
-        return self._offsets.get(_prefix(partition) + key)
-
-    def end_of(self, partition: TopicPartition) -> int:
-        """The offset up to which the records of a partition were added."""
-        return self._ends.get(partition.index, 0)
-
-    def covers(self, partition: TopicPartition, end: int) -> bool:
-        """Whether all records before `end` were added."""
-        return self.end_of(partition) >= end and partition.index not in self._unreadable
-
-    def links_of(self, partition: TopicPartition) -> KeyLinks:
-        """The links of a partition. They stay empty unless the index `has_links`."""
-        if partition.index not in self._links:
-            self._links[partition.index] = KeyLinks()
-        return self._links[partition.index]
-
-    def is_far_behind(self, partition: TopicPartition) -> bool:
-        """Whether `update` would take long. The bounds of the partition must be up to date."""
-        return self._logs.records.bounds(partition).lag(self.end_of(partition)) > _FAR_BEHIND
-
-    def build_in_background(self, partition: TopicPartition) -> None:
-        """Start to add the records of a partition, for a reader that does not wait for them."""
-        self._indexes.build_in_background(self, partition)
-
-    @property
-    def scan_size(self) -> int:
-        """How much a scan reads at once. During a build each read has to wait for the GIL, so there should be few."""
-        return _COLD_SCAN_SIZE if self.scanning.locked() else READ_SIZE
-
-    def uncovered(self, partition: TopicPartition, end: int) -> list[range]:
-        """The offsets before `end` that the index does not cover, the latest first."""
-        not_added = range(self.end_of(partition), end)
-        unreadable = self._unreadable.get(partition.index)
-        return [offsets for offsets in (not_added, unreadable) if offsets]
-
-    def drop_oldest_links(self) -> bool:
-        """Free the memory of some links. Returns False if there are none."""
-        largest = max(self._links.values(), key=lambda links: links.size, default=None)
-        if largest is None or not largest.size:
-            return False
-        largest.forget_oldest()
-        return True
-
-    async def update(self, partition: TopicPartition) -> list[range]:
-        """Add the records that are new. Returns the offsets that the index does not cover, the latest first.
-
-        The bounds of the partition must be up to date. If it is cancelled, the next call continues the work.
-        Raises: UnknownTopic, UnknownPartition, NotLeader, Unavailable.
+        The bounds of the partition must be up to date. Raises: UnknownTopic, UnknownPartition, NotLeader, Unavailable.
         """
-        bounds = self._logs.records.bounds(partition)
-        self._starts[partition.index] = bounds.log_start_offset
-        if self._is_pruning_due():
-            await self._prune()
+        found = await self._at_leader(self._indexes.find_here, partition, key, start, count)
+        if found is not None:
+            return found
+        end = self._logs.records.bounds(partition).last_stable_offset
+        return Found([], [(start, end)], end)
 
-        # Only one lookup adds records, so that an older offset never overwrites a newer one. The others go on together
-        # afterwards: with a lock each would take a turn of the loop, and their appends could not share a commit.
-        end = bounds.last_stable_offset
-        while (updating := self._updating.get(partition.index)) is not None:
-            await updating.wait()
-        if self.end_of(partition) < end:
-            end = await self._add_new(partition)
-        return self.uncovered(partition, end)
+    async def fetch(self, partition: TopicPartition, key: bytes, hits: list[Hit]) -> Fetched:
+        """Read the records of the first hits. Raises: as `find`, Damaged, UnreadableBatch."""
+        fetched = await self._at_leader(self._indexes.fetch_here, partition, key, hits)
+        return fetched or await fetch(self._logs, partition, key, hits, None)
 
-    def update_nowait(self, partition: TopicPartition) -> bool:
-        """As `update`, if only a few records are new. Returns whether the index covers the whole partition.
+    async def catch_up(self, partition: TopicPartition) -> None:
+        """Index what is new in a partition that this broker leads, unless that would take long. Raises: as `find`."""
+        with suppress(KeyStorageFailed):
+            await self._indexes.led(partition).catch_up()
 
-        Raises: as `RecordStore.read`, and MalformedRecord.
-        """
-        bounds = self._logs.records.bounds(partition)
-        self._starts[partition.index] = bounds.log_start_offset
-        if self.has_links or partition.index in self._updating or self._is_pruning_due():
-            return False
+    def recent_offset(self, partition: TopicPartition, key: bytes, end: int) -> int | None:
+        """See `PartitionIndex.recent_offset`. Raises: NotLeader."""
+        return self._indexes.led(partition).recent_offset(key, end)
 
-        offset = self.end_of(partition)
-        if offset < bounds.last_stable_offset and self._indexes.size < KEY_INDEXES_SIZE_MAX:
-            chunk = self._logs.records.read_nowait(partition, offset, _NOWAIT_SIZE)
-            if chunk is None or not chunk.first_offset <= offset < chunk.next_offset:  # `update` checks a gap
-                return False
-            if (keys := keys_nowait(chunk.data)) is None:
-                return False
-            self._add_keys(partition, keys, offset)
-            self._ends[partition.index] = chunk.next_offset
-        return self.covers(partition, bounds.last_stable_offset)
+    @asynccontextmanager
+    async def scanning(self, found: Found) -> AsyncIterator[int]:
+        """Yields how much a scan should read at once. Long scans take turns, or they would keep a build from ending."""
+        if found.needs_long_scan:
+            async with self._scanning:
+                yield _LONG_SCAN_SIZE
+        else:
+            yield READ_SIZE
 
-    async def _add_new(self, partition: TopicPartition) -> int:
-        """Add records up to the end of the partition, if possible, and return that end."""
-        self._updating[partition.index] = asyncio.Event()
+    async def _at_leader(self, method: Callable[..., Awaitable[T]], partition: TopicPartition, *rest: Any) -> T | None:
+        """None if the leader refuses the call, as releases before 0.8 do. Reading the log shows any other reason."""
+        router = self._logs.cluster.router
+        if router is None:
+            return await method(partition, *rest)
         try:
-            self.links_of(partition).forget_before(self._starts[partition.index])
-            for _ in range(_ROUNDS_MAX):
-                end = self._logs.records.bounds(partition).last_stable_offset
-                if self.end_of(partition) >= end:
-                    break
-                has_reached_end = await self._add_until(partition, end)
-                if not has_reached_end:
-                    break
-            return end
-        finally:
-            self._updating.pop(partition.index).set()
-
-    def _is_pruning_due(self) -> bool:
-        has_doubled = self._offsets.count >= max(_PRUNE_COUNT_MIN, 2 * self._pruned_count)
-        return has_doubled and min(self._starts.values()) > self._pruned_offset
-
-    async def _prune(self) -> None:
-        """Forget the keys that retention has removed, such as those of results, whenever the index has doubled."""
-        # An entry does not name its partition, so only the lowest start is safe.
-        offset = min(self._starts.values())
-        # Set before the first await, so that other lookups do not start the same work.
-        self._pruned_offset = offset
-        self._pruned_count = self._offsets.count
-        partition_count = len(self._starts)
-        async for _ in in_turns(self._offsets.forget_before(offset)):
-            if len(self._starts) > partition_count:
-                break  # another lookup is adding a partition, which may start earlier
-        self._pruned_count = self._offsets.count
-
-    async def _add_until(self, partition: TopicPartition, end: int) -> bool:
-        """Add the records before `end`. Returns False if memory is full, or if some cannot be read yet."""
-        while (offset := self._ends.get(partition.index, 0)) < end:
-            if not self._indexes.has_capacity(self):
-                self.is_full = True
-                return False
-            try:
-                next_offset = await self._add_chunk(partition, offset)
-            except OffsetOutOfRange as error:  # retention has deleted these records
-                next_offset = error.log_start_offset
-            except Damaged as error:
-                self._leave_out(partition, error)
-                next_offset = error.next_offset
-            if next_offset <= offset:  # nothing can be read yet; the rest is scanned
-                return False
-            self._ends[partition.index] = next_offset
-        return True
-
-    async def _add_chunk(self, partition: TopicPartition, offset: int) -> int:
-        """Add the keys of one read, and return the offset at which to continue. Raises: OffsetOutOfRange, Damaged."""
-        chunk = await read(self._logs, partition, offset, READ_SIZE)
-        free_size = KEY_INDEXES_SIZE_MAX - self._indexes.size
-        size_max = self.size + free_size
-        added_count = 0
-
-        async for keys in keys_of(chunk.data):
-            if isinstance(keys, UnreadableBatch):
-                self._leave_out(partition, keys)
-                continue
-            self._add_keys(partition, keys, offset)
-
-            # A compressed chunk may have millions of keys, so memory can run out in the middle of it.
-            if keys and keys[-1][0] >= offset:
-                offset = self._ends[partition.index] = keys[-1][0] + 1  # no record is added twice after a cancellation
-                added_count += len(keys)
-                if added_count >= _MEASURED_COUNT:
-                    added_count = 0
-                    if self.size >= size_max:
-                        return offset
-        return chunk.next_offset
-
-    def _add_keys(self, partition: TopicPartition, keys: Keys, start: int) -> None:
-        prefix = _prefix(partition)
-        put = self._offsets.put  # looked up once, since it is called for every record
-        link = self.links_of(partition).add if self.has_links else None
-        for offset, key in keys:
-            if offset < start:  # a batch can begin before the offset that was asked for
-                continue
-            previous = put(prefix + key, offset)
-            if link is not None and previous is not None:
-                link(offset, previous)
-
-    def _leave_out(self, partition: TopicPartition, error: Damaged | UnreadableBatch) -> None:
-        """Extend the partition's unreadable range. There is only one, so that much damage takes no more memory."""
-        start = error.first_offset
-        if earlier := self._unreadable.get(partition.index):
-            start = earlier.start
-        self._unreadable[partition.index] = range(start, error.next_offset)
+            return await router.at_leader(
+                partition, lambda: method(partition, *rest), lambda node: router.call(node, method, partition, *rest)
+            )
+        except RequestError:
+            return None
 
 
 class KeyIndexes:
-    """The indexes of one broker, which share a limited amount of memory."""
+    """The indexes of one broker, and the one task that does their upkeep."""
 
     def __init__(self, logs: TopicLogs, clock: Clock) -> None:
         self._logs = logs
         self._clock = clock
-        self._indexes: dict[int, KeyIndex] = {}
+        reader = RunReader(logs.key_storage, caches_blocks=logs.led.is_remote)  # files have the page cache
+        self._shared = Shared(logs, reader, self._start_upkeep)
+        self._topics: dict[int, KeyIndex] = {}
         """By the id of the topic, which a recreated topic does not share."""
-        self._building = Tasks()
-        self._builds: set[tuple[KeyIndex, TopicPartition]] = set()
-        self._builder = asyncio.Lock()
-        """One partition is indexed at a time, which leaves the other threads to readers."""
+        self._led: dict[int, Upkeep] = {}
+        """By log id."""
+        self._survey_due_s = inf
+        self._tasks = Tasks()
+        self._working = asyncio.Lock()
+        self._timer: asyncio.TimerHandle | None = None
+        self._has_work = False
+        self._is_closed = False
 
     @property
     def size(self) -> int:
-        """Bytes of memory."""
-        return sum(index.size for index in self._indexes.values())
+        """Bytes of memory for the entries that are not stored."""
+        return self._shared.size
 
     def of(self, topic: TopicMetadata) -> KeyIndex | None:
-        """The index of a topic; None if it is not compacted, or there is no memory for another index."""
-        return self._get(topic, needs_links=False) if topic.settings.is_compacted else None
+        """The index of a topic; None if it is not compacted."""
+        return self.ensure(topic) if topic.settings.is_compacted else None
 
-    def with_links(self, topic: TopicMetadata) -> KeyIndex | None:
-        """The index of any batch topic, with links; None if there is no memory for another index."""
-        return self._get(topic, needs_links=True)
+    def ensure(self, topic: TopicMetadata) -> KeyIndex:
+        """The index of any batch topic, which has one from now on."""
+        if topic.id not in self._topics:
+            self._topics[topic.id] = KeyIndex(self._logs, self, topic.name)
+            self._schedule_upkeep()
+        return self._topics[topic.id]
 
     def existing(self, topic: TopicMetadata) -> KeyIndex | None:
         """The index that a topic happens to have."""
-        return self._indexes.get(topic.id)
+        return self._topics.get(topic.id)
 
-    def build_in_background(self, index: KeyIndex, partition: TopicPartition) -> None:
-        """Start to add the records of a partition, unless that is in progress."""
+    def led(self, partition: TopicPartition) -> PartitionIndex:
+        """The index of a partition that this broker leads. Raises: UnknownTopic, UnknownPartition, NotLeader."""
+        topic = self._logs.topics.check_partition(partition)
+        self._logs.check_leader(partition)
+        log_id = topic.log_ids[partition.index]
+        if log_id not in self._led:
+            self.ensure(topic)
+            self._led[log_id] = Upkeep(self._shared, PartitionIndex(self._shared, partition, log_id), self._clock)
+        return self._led[log_id].index
 
-        async def build() -> None:
-            with suppress(LogMQError):  # the next lookup reports it
-                async with self._builder:
-                    await index.update(partition)
+    @served("keys.find")
+    async def find_here(self, partition: TopicPartition, key: bytes, start: int, count: int | None) -> Found | None:
+        """As `KeyIndex.find`, on the leader. None if the index cannot be used at the moment."""
+        if self._logs.topics.get(partition.topic).format is Format.PLAIN:  # the caller has heard of a conversion first
+            return None
+        try:
+            return await self.led(partition).find(key, start, count)
+        except KeyStorageFailed:
+            return None
 
-        if (index, partition) not in self._builds:
-            self._builds.add((index, partition))
-            self._building.start(build()).add_done_callback(lambda _: self._builds.discard((index, partition)))
+    @served("keys.fetch")
+    async def fetch_here(self, partition: TopicPartition, key: bytes, hits: list[Hit]) -> Fetched:
+        """As `KeyIndex.fetch`, on the leader."""
+        return await fetch(self._logs, partition, key, hits, self.led(partition).position_of)
+
+    # -- upkeep ------------------------------------------------------------------------------------------------------
+
+    def request_survey(self) -> None:
+        """Soon look for stored indexes that this broker has to keep, and for those of deleted topics."""
+        delay_s = 0 if self._logs.alone else _SURVEY_DELAY_S
+        self._survey_due_s = min(self._survey_due_s, self._clock.monotonic() + delay_s)
+        self._schedule_upkeep()
+
+    def on_led(self, _led: set[TopicPartition], lost: set[TopicPartition]) -> None:
+        """See `Led`. The next leader changes the files, so nothing that is known of them may be used again."""
+        for log_id, upkeep in list(self._led.items()):
+            if upkeep.index.partition in lost:
+                self._led.pop(log_id).index.close()
+        self.request_survey()
+
+    async def keep_up(self) -> None:
+        """Do the work that is due. What fails is tried again the next time."""
+        async with self._working:
+            self._has_work = True
+            while self._has_work:
+                self._has_work = False
+                self._forget_gone()
+                if self._clock.monotonic() >= self._survey_due_s:
+                    await self._survey()
+                async for upkeep in in_turns(list(self._led.values())):
+                    with suppress(LogMQError, KeyStorageFailed):
+                        if self._is_open(upkeep) and await upkeep.step():
+                            self._has_work = True
+                await asyncio.sleep(0)
+
+    async def delete_dropped(self) -> None:
+        """Delete the files of topics that were just dropped. A cluster does that in the background."""
+        self.request_survey()
+        if self._logs.alone:
+            await self._survey()
 
     async def close(self) -> None:
         """Stop the work in the background."""
-        await self._building.cancel()
+        self._is_closed = True
+        if self._timer is not None:
+            self._timer.cancel()
+        await self._tasks.cancel()
 
-    def _get(self, topic: TopicMetadata, *, needs_links: bool) -> KeyIndex | None:
-        now_s = self._clock.monotonic()
-        index = self._indexes.get(topic.id)
-        is_worn = index is not None and index.is_full and now_s - index.created_s >= _REBUILD_S
-        if index is None or is_worn or (needs_links and not index.has_links):
-            self._indexes.pop(topic.id, None)  # first, so that its memory counts as free
-            if not self.has_capacity():
-                return None
-            index = KeyIndex(self._logs, self, now_s, has_links=needs_links)
-            self._indexes[topic.id] = index
-        index.used_s = now_s
-        return index
+    def _schedule_upkeep(self) -> None:
+        is_needed = bool(self._topics) or self._survey_due_s < inf
+        if is_needed and self._timer is None and not self._is_closed:
+            self._timer = asyncio.get_running_loop().call_later(_UPKEEP_INTERVAL_S, self._on_timer)
 
-    def has_capacity(self, growing: KeyIndex | None = None) -> bool:
-        """Whether an index may grow, or one be added. Idle ones are discarded for that, but not those in use.
+    def _on_timer(self) -> None:
+        self._timer = None
+        self._start_upkeep()
+        self._schedule_upkeep()
 
-        Topics that displaced each other would be indexed again for each lookup, which takes longer than a scan.
-        """
-        now_s = self._clock.monotonic()
-        if growing is not None:
-            growing.used_s = now_s
-        if self.size >= KEY_INDEXES_SIZE_MAX:
-            self._indexes = {id: index for id, index in self._indexes.items() if now_s - index.used_s < _IDLE_S}
-        if growing is not None and growing not in self._indexes.values():
-            return False  # it was discarded during a lookup, so its memory is no longer counted
-        for index in self._indexes.values():  # old parts of histories are scanned rather than new records
-            while self.size >= KEY_INDEXES_SIZE_MAX and index.drop_oldest_links():
-                pass
-        return self.size < KEY_INDEXES_SIZE_MAX
+    def _start_upkeep(self) -> None:
+        self._has_work = True
+        if not self._tasks and not self._is_closed:
+            self._tasks.start(self.keep_up())
 
+    def _is_open(self, upkeep: Upkeep) -> bool:
+        index = upkeep.index
+        name, number = index.partition
+        topic = self._logs.topics.by_name.get(name)
+        exists = topic is not None and number < topic.partition_count and topic.log_ids[number] == index.log_id
+        return exists and self._led.get(index.log_id) is upkeep
 
-def _prefix(partition: TopicPartition) -> bytes:
-    return partition.index.to_bytes(4, "big")
+    def _forget_gone(self) -> None:
+        for topic_id, index in list(self._topics.items()):
+            topic = self._logs.topics.by_name.get(index.name)
+            if topic is None or topic.id != topic_id:
+                del self._topics[topic_id]
+        for log_id, upkeep in list(self._led.items()):
+            if not self._is_open(upkeep):
+                self._led.pop(log_id).index.close()
+                self.request_survey()
+
+    async def _survey(self) -> None:
+        self._survey_due_s = inf
+        try:
+            names = [name for name in map(RunName.parse, await self._logs.key_storage.names()) if name is not None]
+            if names:
+                await self._adopt(names)
+        except (LogMQError, KeyStorageFailed):
+            self._survey_due_s = self._clock.monotonic() + _SURVEY_DELAY_S
+            self._schedule_upkeep()
+
+    async def _adopt(self, names: list[RunName]) -> None:
+        """Open the indexes of the logs that this broker leads, and delete the files that have no log."""
+        if not self._logs.alone:
+            await self._logs.topics.refresh()  # after the listing, so that the topic of each file is known
+        log_ids = {name.log_id for name in names}
+        async for topic in in_turns(list(self._logs.topics.by_name.values())):
+            for log_id in sorted(log_ids.intersection(topic.log_ids)):
+                log_ids.remove(log_id)
+                partition = TopicPartition(topic.name, topic.log_ids.index(log_id))
+                if self._logs.leads_all([partition]):
+                    self.led(partition)
+        if log_ids:
+            await self._logs.key_storage.delete([str(name) for name in names if name.log_id in log_ids])

@@ -40,7 +40,7 @@ def is_small(data: bytes) -> bool:
     return len(data) <= _SMALL_SIZE and compression.is_small(data, _SMALL_SIZE)
 
 
-def _has_few_records(data: bytes) -> bool:
+def has_few_records(data: bytes) -> bool:
     """Whether these batches are uncompressed, and their keys are too few to be worth a thread."""
     count = 0
     for _, header in batches.headers(data):
@@ -50,25 +50,13 @@ def _has_few_records(data: bytes) -> bool:
     return len(data) <= _SEARCHED_SIZE_MAX
 
 
-def keys_nowait(data: bytes) -> Keys | None:
-    """The keys of some batches; None if they are too many for the event loop. Raises: MalformedRecord."""
-    if not _has_few_records(data):
-        return None
-    return [
-        (offset, key)
-        for position, header in batches.headers(data)
-        for offset, key, _ in keys_in(data[position : position + header.size])
-        if key is not None
-    ]
-
-
 async def keys_of(data: bytes, only: bytes | None = None) -> AsyncIterator[Keys | UnreadableBatch]:
     """The keys of some batches in portions, and an error in the place of each batch that cannot be decoded.
 
     With `only`, other keys are left out, and batches that cannot have it are skipped as a whole.
     """
     portions = _portions(data, only)
-    if is_small(data) or _has_few_records(data):
+    if is_small(data) or has_few_records(data):
         for portion in portions:
             yield portion
         await asyncio.sleep(0)  # afterwards, so that other lookups of this turn need not wait for an index

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from logmq.broker.consuming.chunks import read
+from logmq.broker.consuming.index.entries import Hit
 from logmq.broker.consuming.key_index import KeyIndex, KeyIndexes
 from logmq.broker.consuming.keys import keys_of, records_at
 from logmq.broker.topic_logs import TopicLogs
@@ -42,14 +43,12 @@ def is_surely_absent(logs: TopicLogs, indexes: KeyIndexes, topic: TopicMetadata,
 
     Celery asks that before it stores each result. If this returns False, `find_newest` has the answer, or the error.
     """
-    if topic.partition_count > 1 or indexes.existing(topic) is None or (index := indexes.of(topic)) is None:
+    if topic.partition_count > 1 or indexes.existing(topic) is None:
         return False
-    partition = TopicPartition(topic.name, 0)
     try:
-        is_current = logs.leads_all([partition]) and index.update_nowait(partition)
+        return indexes.led(TopicPartition(topic.name, 0)).surely_lacks(key)
     except LogMQError:
         return False
-    return is_current and index.offset_of(partition, key) is None
 
 
 async def find_newest(
@@ -96,29 +95,24 @@ class KeyLookup:
                 self.newest = partition, record
 
     def indexed_offset(self, partition: TopicPartition, end: int) -> int | None:
-        """As `last_offset`, without waiting. None also if the index lacks any record before `end`."""
-        index = self._index
-        if index is None or not index.covers(partition, end):
-            return None
-        return index.offset_of(partition, self._key)
+        """As `last_offset`, without waiting, for a recent record. None also if the index lacks any before `end`."""
+        return None if self._index is None else self._index.recent_offset(partition, self._key, end)
 
     async def catch_up(self, partition: TopicPartition) -> None:
         """Index what is new in a partition, so that `last_in` has little to wait for."""
-        if self._index is not None and not self._index.is_far_behind(partition):
-            await self._index.update(partition)
+        if self._index is not None:
+            await self._index.catch_up(partition)
 
     async def last_in(self, partition: TopicPartition) -> BatchRecord | None:
         """The key's last record in a partition whose bounds are up to date.
 
         A record that is gone when it is read was either deleted or replaced: another search tells which.
         """
-        gone: int | None = None
-        while (offset := await self.last_offset(partition)) not in {None, gone}:
-            assert offset is not None
-            record = await record_at(self._logs, partition, offset, self._key)
-            if record is not None and record.key == self._key:
+        gone: Hit | int | None = None
+        while (last := await self._last(partition)) is not None and last != gone:
+            if (record := await self._record(partition, last)) is not None and record.key == self._key:
                 return record
-            gone = offset
+            gone = last
         return None
 
     async def may_be_hidden(self, partition: TopicPartition, bounds: Bounds) -> bool:
@@ -139,42 +133,48 @@ class KeyLookup:
 
     async def last_offset(self, partition: TopicPartition) -> int | None:
         """The offset of the key's last record in a partition, which may have been removed since."""
+        last = await self._last(partition)
+        return last.offset if isinstance(last, Hit) else last
+
+    async def _last(self, partition: TopicPartition) -> Hit | int | None:
+        """The key's last entry in the index, or the offset of a later record that a scan has found."""
         index = self._index
         if index is None:
-            return await self._scan(partition, 0, self._logs.records.bounds(partition).last_stable_offset)
+            return await self._scan(partition, 0, self._logs.records.bounds(partition).last_stable_offset, READ_SIZE)
 
-        # The log of a topic with histories can be far longer than its list of keys, and take minutes to index.
-        if index.has_links and index.is_far_behind(partition):
-            index.build_in_background(partition)
-            async with index.scanning:
-                end = self._logs.records.bounds(partition).last_stable_offset
-                return await self._last_of(index, partition, index.uncovered(partition, end))
-        return await self._last_of(index, partition, await index.update(partition))
+        found = await index.find(partition, self._key)
+        hit = found.hits[0] if found.hits else None
+        after = 0 if hit is None else hit.offset + 1
+        for start, end in reversed(found.uncovered):
+            if after < end:
+                async with index.scanning(found) as size_max:
+                    if (offset := await self._scan(partition, max(start, after), end, size_max)) is not None:
+                        return offset
+        return hit
 
-    async def _last_of(self, index: KeyIndex, partition: TopicPartition, uncovered: Sequence[range]) -> int | None:
-        indexed = index.offset_of(partition, self._key)
-        for offsets in uncovered:
-            start = offsets.start if indexed is None else max(offsets.start, indexed + 1)
-            if start < offsets.stop and (found := await self._scan(partition, start, offsets.stop)) is not None:
-                return found
-        return indexed
+    async def _record(self, partition: TopicPartition, last: Hit | int) -> BatchRecord | None:
+        if isinstance(last, int):
+            return await record_at(self._logs, partition, last, self._key)
+        assert self._index is not None
+        fetched = await self._index.fetch(partition, self._key, [last])
+        return fetched.records[0] if fetched.records else None
 
-    async def _scan(self, partition: TopicPartition, start: int, end: int) -> int | None:
+    async def _scan(self, partition: TopicPartition, start: int, end: int, size_max: int) -> int | None:
         """The last offset of the key in `[start, end)`. Records that are older than `newest` are not read."""
         if self.newest is not None:
             start = max(start, await self._logs.records.find_timestamp(partition, self.newest[1].timestamp_ms))
         step = _FIRST_STEP
         while end > (start := max(start, self._logs.records.bounds(partition).log_start_offset)):
             begin = max(start, end - step)
-            if (found := await self._scan_forwards(partition, begin, end)) is not None:
+            read_size = READ_SIZE if step == _FIRST_STEP else size_max
+            if (found := await self._scan_forwards(partition, begin, end, read_size)) is not None:
                 return found
             end = begin
             step = step * _GROWTH
         return None
 
-    async def _scan_forwards(self, partition: TopicPartition, offset: int, end: int) -> int | None:
+    async def _scan_forwards(self, partition: TopicPartition, offset: int, end: int, size_max: int) -> int | None:
         """Raises: Damaged, UnreadableBatch: records after the last one with the key cannot be read."""
-        size_max = READ_SIZE if self._index is None or end - offset <= _FIRST_STEP else self._index.scan_size
         last: int | Damaged | UnreadableBatch | None = None
         while offset < end:
             try:

@@ -344,7 +344,7 @@ class ConditionalAppends:
         return replace(guard, refusal=_refusal(condition, partition, lasts, KeyPaths(topic, self._logs.epochs)))
 
     def _lookup(self, topic: TopicMetadata, key: bytes) -> KeyLookup:
-        return KeyLookup(self._logs, key, self._indexes.with_links(topic))
+        return KeyLookup(self._logs, key, self._indexes.ensure(topic))
 
     async def _find(self, lookup: KeyLookup, partitions: list[TopicPartition]) -> Lasts:
         """Raises: Undecided."""

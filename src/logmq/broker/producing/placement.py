@@ -164,7 +164,7 @@ class KeyPlacement:
         partitions = topic.partitions()
         possible = {key: sorted(homes_of(key, paths.partition_counts)) async for key in in_turns(keys, 200)}
         await self._logs.refresh_bounds({partitions[each] for homes in possible.values() for each in homes})
-        index = self._key_indexes.of(topic) or self._key_indexes.with_links(topic)
+        index = self._key_indexes.ensure(topic)
 
         existing = {}
         async for key, homes in in_turns(possible.items(), 50):

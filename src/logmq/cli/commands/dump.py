@@ -16,6 +16,8 @@ from typing import Any
 import click
 import msgspec
 
+from logmq.broker.consuming.index.entries import DIGEST_SIZE, ENTRY_SIZE, Hit, hits_in
+from logmq.broker.consuming.index.runs import Run, RunDamaged, RunName
 from logmq.cli.exits import ExitCode
 from logmq.cli.options import PATH, CountParameter, OutputFormat, argument, format_option
 from logmq.cli.storage_options import DATA_DIR
@@ -51,6 +53,7 @@ LOG = FileKind("segment", ("offset", "length", "payload"))
 BATCHES = FileKind("segment", ("offset", "timestamp_ms", "key", "value", "headers", "batch", "producer"))
 QUEUE_ROWS = FileKind("segment", ("offset", "change", "queue", "fields"))
 INDEX = FileKind("index", ("number", "offset", "position", "timestamp_ms", "crc32c"))
+KEYS = FileKind("index of keys", ("digest", *Hit._fields))
 JOURNAL = FileKind(
     "journal", ("commit", "synced", "timestamp_ms", "log_id", "kind", "position", "first_offset", "size")
 )
@@ -92,6 +95,8 @@ def _open(path: Path) -> tuple[FileKind, Iterator[Row]]:
         return _open_segment(path, segment)
     if parse_journal(path.name) is not None:
         return JOURNAL, _commits(path)
+    if (run := RunName.parse(path.name)) is not None:
+        return KEYS, _key_entries(path, run)
     if path.name == CHECKPOINT:
         return CHECKPOINT_KIND, _checkpoint(path)
     raise RequestError(f"{path} is not a file that LogMQ writes: try a .log, an .index, journal.1 or checkpoint")
@@ -115,11 +120,26 @@ def _directory(path: Path) -> Iterator[Row]:
             kind = f"{_KINDS_OF_FILES[segment.kind]} of {segment.stored}"
         elif parse_journal(file.name) is not None or file.name == CHECKPOINT:
             kind = file.name.partition(".")[0]
+        elif RunName.parse(file.name) is not None:
+            kind = KEYS.name
         elif file.name == DATE:
             kind = "note of the date"
         elif file.name.startswith("meta.sqlite"):
             kind = "topics and settings"
         yield {"file": file.name, "kind": kind, "bytes": file.stat().st_size}
+
+
+def _key_entries(path: Path, name: RunName) -> Iterator[Row]:
+    data = path.read_bytes()
+    try:
+        run = Run.decode(name, data[: name.header_size])
+        entries = data[name.header_size + run.filter_size :]
+        run.check(run.blocks, entries)
+    except RunDamaged as error:
+        raise RequestError(f"{path} cannot be read: {error}; the broker rebuilds it when it is needed") from None
+    for start in range(0, len(entries), ENTRY_SIZE):
+        (hit,) = hits_in(entries[start : start + ENTRY_SIZE])
+        yield {"digest": entries[start : start + DIGEST_SIZE].hex(), **hit._asdict()}
 
 
 def _frames(path: Path, base_offset: int) -> Iterator[Row]:

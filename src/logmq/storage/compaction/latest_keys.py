@@ -11,7 +11,6 @@ A dictionary would take ten times as much memory, a cryptographic digest twice a
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
 
 from logmq.records.checksum import crc32c
 
@@ -68,23 +67,8 @@ class LatestKeys:
             return None
         return self._first_offset + int.from_bytes(table[position + _DIGEST_SIZE : position + _ENTRY_SIZE], "little")
 
-    def forget_before(self, offset: int) -> Iterator[None]:
-        """Remove the keys with lower offsets, in many short steps between which the map may be used."""
-        lowest = offset - self._first_offset
-        for table in filter(None, self._tables):
-            for end in range(len(table), 0, -_ENTRY_SIZE):
-                if int.from_bytes(table[end - _OFFSET_SIZE : end], "little") < lowest:
-                    del table[end - _ENTRY_SIZE : end]
-                    self.count -= 1
-            yield
-
     def __contains__(self, key: bytes) -> bool:
         return self.get(key) is not None
-
-    @property
-    def size(self) -> int:
-        """About how many bytes of memory it takes: the list, the tables in use, and entries with spare capacity."""
-        return 8 * _TABLE_COUNT + 80 * min(self.count, _TABLE_COUNT) + (_ENTRY_SIZE + 2) * self.count
 
 
 def _find_entry(table: bytearray, digest: bytes, position: int) -> int:

@@ -67,6 +67,7 @@ class KeyFiles:
                 self._opened.delete(name)
                 raise
             file.sync()  # the files that it replaces are deleted next
+            self._files.sync_names()
 
         reserve = self._maintenance.reserve
         if reserve is not None and not reserve.admits(sum(map(len, parts))):

@@ -8,9 +8,11 @@ from itertools import count
 from pathlib import Path
 from random import Random
 
+import pytest
 from tests.simulation.parties import Party
 from tests.simulation.product.conditions.history import Call, Entry, History
 from tests.simulation.product.foreign import send_by_crc32
+from tests.simulation.product.index_files import IndexFiles, shrink_index
 from tests.simulation.product.simulation import Simulation, simulate
 
 import logmq
@@ -30,7 +32,9 @@ def run(seed: int, directory: Path, broker_count: int, duration_s: float = 8) ->
     async def main(simulation: Simulation) -> None:
         await _Scenario(simulation, history, duration_s).run()
 
-    simulate(main, Random(seed), directory, broker_count=broker_count)
+    with pytest.MonkeyPatch.context() as patch:
+        shrink_index(patch, seed)
+        simulate(main, Random(seed), directory, broker_count=broker_count)
     return history
 
 
@@ -93,8 +97,10 @@ class _Scenario:
 
     async def _disturb_brokers(self) -> None:
         hosts = self._simulation.hosts
+        index_files = IndexFiles(self._simulation)
         while not self._is_over:
             await asyncio.sleep(self._random.uniform(1, 4))
+            index_files.spoil()
             host = self._random.choice(hosts)
             if len(hosts) > 1 and self._random.random() < 0.25:  # it wakes up and still takes itself for the leader
                 party = host.party

@@ -18,6 +18,7 @@ from tempfile import TemporaryDirectory
 from typing import NamedTuple
 from unittest.mock import patch
 
+from tests.simulation.product.index_files import IndexFiles
 from tests.simulation.product.log.checks import Checks
 from tests.simulation.product.log.model import Violation
 from tests.simulation.product.log.operations import Operations
@@ -68,11 +69,13 @@ def run_seed(seed: int) -> Outcome:
 async def _play(simulation: Simulation, random: Random, outcome: Outcome) -> None:
     operations = Operations(simulation, random, outcome.story)
     checks = Checks(simulation, operations, outcome.violations)
+    index_files = IndexFiles(simulation, outcome.seed)
     await operations.let_leaders_settle()
     await operations.create()
 
     for step in generate(random):
         await asyncio.sleep(0.002)  # so that timestamps tell which of two appends was later
+        index_files.spoil()
         if step == "read":
             operations.note("read")
             await checks.run(from_every_offset=False)

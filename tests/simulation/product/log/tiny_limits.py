@@ -9,6 +9,7 @@ from math import inf
 from random import Random
 
 import pytest
+from tests.simulation.product.index_files import shrink_index
 
 from logmq.config import Config
 
@@ -18,9 +19,7 @@ _CHUNKS = [
     "api.reading.feed._FETCH_SIZE",
     "api.tables.source._FETCH_SIZE",
     "broker.consuming.chunks.READ_SIZE",
-    "broker.consuming.history.READ_SIZE",
     "broker.consuming.key_index.READ_SIZE",
-    "broker.consuming.key_index._NOWAIT_SIZE",
     "broker.consuming.newest.READ_SIZE",
     "broker.consuming.reading.READ_SIZE",
     "broker.moved_keys.survey.READ_SIZE",
@@ -77,4 +76,5 @@ def tiny_limits(seed: int) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         for name, values in _LIMITS.items():
             patch.setattr(f"logmq.{name}", Random(f"{seed} {name}").choice(values))
+        shrink_index(patch, seed)
         yield

@@ -9,7 +9,9 @@ import pytest
 from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import HttpStage
 
-from logmq.broker.consuming import chunks, history, key_index, key_links, newest
+from logmq.broker.consuming import chunks, history, newest
+from logmq.broker.consuming.index import indexing
+from logmq.broker.consuming.index import partition as partition_index
 from logmq.errors import Damaged
 from logmq.model import Format, TopicPartition
 from logmq.storage.sole_member import SoleMember
@@ -35,7 +37,7 @@ async def offsets(http: HttpStage, key: str, **query: Any) -> list[int]:
 
 @pytest.fixture
 def read_sizes(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """The sizes that histories have asked for: 1 along the links, and more in a scan."""
+    """The sizes of the reads with which histories have scanned the log."""
     sizes = []
 
     async def read(logs: Any, partition: TopicPartition, offset: int, size_max: int) -> Any:
@@ -128,55 +130,51 @@ async def test_a_history_reads_only_its_own_batches(http: HttpStage, read_sizes:
     for keys in ("aba", "b", "a", "b"):
         await put(http, keys)
     assert await offsets(http, "a") == [0, 2, 4]
-    assert set(read_sizes) == {1}
+    assert not read_sizes
     assert await offsets(http, "b", count=1) == [1, 3, 5]
 
 
 async def test_a_large_topic_is_scanned_first_and_indexed_afterwards(
     http: HttpStage, read_sizes: list[int], monkeypatch: Any
 ) -> None:
-    monkeypatch.setattr(key_index, "_FAR_BEHIND", 2)
+    monkeypatch.setattr(partition_index, "_FAR_BEHIND", 2)
     await put(http, "abab")
     assert await offsets(http, "a") == [0, 2]
-    assert 1 not in read_sizes
+    assert read_sizes
 
-    index = http.broker.key_indexes.existing(http.broker.topics.get("t"))
-    await eventually(lambda: index.end_of(T0) == 4)
+    await eventually(lambda: http.broker.key_indexes.led(T0).end == 4)
     read_sizes.clear()
     assert await offsets(http, "b") == [1, 3]
-    assert set(read_sizes) == {1}
+    assert not read_sizes
 
 
 async def test_conditions_do_not_wait_for_a_long_build(http: HttpStage, monkeypatch: Any) -> None:
     async def never(*_: Any) -> None:
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(key_index, "_FAR_BEHIND", 2)
-    monkeypatch.setattr(key_index, "read", never)
+    monkeypatch.setattr(partition_index, "_FAR_BEHIND", 2)
+    monkeypatch.setattr(indexing, "read", never)
     await put(http, "abab")
     for key, headers, status in [("a", {"If-Match": '"0-0"'}, 412), ("a", {"If-Match": '"0-2"'}, 200), ("c", NEW, 200)]:
         assert (await http.post("t", {"key": key, "value": "v"}, headers=headers)).status_code == status
     assert await offsets(http, "a") == [0, 2, 4]
 
 
-@pytest.mark.parametrize("size_max", [1, 524_289, 526_000, 528_000])
+@pytest.mark.parametrize("size_max", [1, 2_000])
 async def test_what_does_not_fit_into_memory_is_scanned(http: HttpStage, monkeypatch: Any, size_max: int) -> None:
-    """An empty index takes 524,288 bytes. The larger limits leave room for all keys, and for some of the links."""
-    monkeypatch.setattr(key_index, "KEY_INDEXES_SIZE_MAX", size_max)
-    monkeypatch.setattr(key_links, "_BLOCK_BITS", 2)
-    monkeypatch.setattr(key_links, "_IN_BLOCK", 3)
+    monkeypatch.setattr(partition_index, "KEY_INDEXES_SIZE_MAX", size_max)
     for number in range(1, 31):
         await put(http, "abc")
         assert await offsets(http, "b", count=7) == list(range(1, 3 * number, 3))
-    assert http.broker.key_indexes.size < max(size_max, 524_288) + 1_000
+    assert http.broker.key_indexes.size < size_max + 1_000
 
     record = {"key": "b", "value": "v"}
     assert (await http.post("t", record, headers={"If-Match": '"0-85"'})).status_code == 412
     assert (await http.post("t", record, headers={"If-Match": '"0-88"'})).status_code == 200
 
 
-async def test_a_key_with_very_many_records_is_scanned(http: HttpStage, monkeypatch: Any) -> None:
-    monkeypatch.setattr(history, "_LINKS_MAX", 3)
+async def test_a_key_with_very_many_records_is_looked_up_in_parts(http: HttpStage, monkeypatch: Any) -> None:
+    monkeypatch.setattr(history, "_HITS_MAX", 3)
     await put(http, "ab" * 10)
     assert await offsets(http, "a", count=4) == list(range(0, 20, 2))
 
@@ -189,7 +187,7 @@ async def test_damage_is_never_taken_for_the_absence_of_a_key(http: HttpStage, m
 
     await put(http, "a")
     await put(http, "b")
-    for module in (history, key_index, newest):
+    for module in (history, indexing, newest):
         monkeypatch.setattr(module, "read", read)
 
     assert (await http.client.get("/topics/t/keys/b/records")).json()["code"] == "DAMAGED"

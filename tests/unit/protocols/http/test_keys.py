@@ -11,7 +11,9 @@ import pytest
 from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import Client, HttpStage, running
 
-from logmq.broker.consuming import key_index, newest, reading
+from logmq.broker.consuming import newest, reading
+from logmq.broker.consuming.index import fetching, indexing
+from logmq.broker.consuming.index import partition as partition_index
 from logmq.errors import Damaged
 from logmq.model import Format, TopicPartition
 from logmq.protocols.http.app import make_app
@@ -72,7 +74,7 @@ class Reads:
 @pytest.fixture
 def reads(monkeypatch: pytest.MonkeyPatch) -> Reads:
     counted = Reads()
-    for module in (newest, key_index):
+    for module in (newest, indexing, fetching):
         monkeypatch.setattr(module, "read", counted.read)
     return counted
 
@@ -126,16 +128,14 @@ async def test_a_scan_steps_back_to_the_first_record(http: HttpStage, reads: Rea
     assert recent_size < reads.size / 6
 
 
-async def test_forgetting_expired_keys_keeps_the_others(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_forgetting_expired_keys_keeps_the_others(http: HttpStage) -> None:
     """Also those with low offsets, in a partition that starts earlier than another."""
-    monkeypatch.setattr(key_index, "_PRUNE_COUNT_MIN", 1)
     await create(http, "compact,delete", 2)
     await put(http, KEYS, "value", lambda key: KEYS.index(key) // 10)
     await get(http, "first")
     await http.broker.led.trim(TopicPartition("t", 0), 8)
     await http.broker.led.trim(TopicPartition("t", 1), 3)
     assert [key for key in KEYS if await get(http, key) == "value"] == KEYS[8:10] + KEYS[13:]
-    assert http.broker.key_indexes.of(http.broker.topics.get("t"))._offsets.count == 14
 
 
 async def test_a_lookup_in_a_table_reads_one_batch(http: HttpStage, reads: Reads) -> None:
@@ -168,9 +168,9 @@ async def test_emptied_and_recreated_topics(http: HttpStage, policy: str) -> Non
 
 
 async def test_key_index_memory_is_limited(http: HttpStage, monkeypatch: pytest.MonkeyPatch, reads: Reads) -> None:
-    """Keys that do not fit are found by scanning. An idle index is evicted before one that is in use."""
-    size_max = 600_000
-    monkeypatch.setattr(key_index, "KEY_INDEXES_SIZE_MAX", size_max)
+    """Keys that do not fit are found by scanning, until others are stored."""
+    size_max = 200_000
+    monkeypatch.setattr(partition_index, "KEY_INDEXES_SIZE_MAX", size_max)
     for name in "tu":
         await create(http, name=name)
     await put(http, [str(number) for number in range(5_000)], "old")
@@ -180,7 +180,7 @@ async def test_key_index_memory_is_limited(http: HttpStage, monkeypatch: pytest.
         assert [await get(http, key) for key in ("0", "1", "4999", "x")] == ["old", "new", "old", "NO_RECORD"]
         assert await get(http, "a", "u") == "u"
         assert http.broker.key_indexes.size < size_max + 100_000
-    http.clock.seconds += 61
+    await http.broker.key_indexes.keep_up()
     await get(http, "a", "u")
     reads.size = 0
     assert (await get(http, "x", "u"), reads.size) == ("NO_RECORD", 0)

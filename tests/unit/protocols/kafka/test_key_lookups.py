@@ -11,7 +11,7 @@ import pytest
 from tests.support.waiting import answer_of, eventually
 from tests.unit.protocols.kafka.admin_session import AdminSession, admin_session
 
-from logmq.broker.consuming import key_index
+from logmq.broker.consuming.index import partition
 from logmq.config import Config
 from logmq.model import TopicPartition
 from logmq.protocols.kafka.dispatch import Answer
@@ -84,23 +84,19 @@ async def test_a_key_is_found_in_a_new_partition(client: AdminSession) -> None:
 
 
 async def test_a_key_is_found_when_the_index_is_full(client: AdminSession, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(key_index, "KEY_INDEXES_SIZE_MAX", client.broker.key_indexes.size)
-    await put(client, b"key")
-    assert await value_of(client, b"key") == b"v"
-    assert client.broker.key_indexes.size == key_index.KEY_INDEXES_SIZE_MAX
-
-
-async def test_expired_keys_are_forgotten_although_no_lookup_finds_a_key(
-    client: AdminSession, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(key_index, "_PRUNE_COUNT_MIN", 1)
-    for name in (b"a", b"b", b"c"):
+    monkeypatch.setattr(partition, "KEY_INDEXES_SIZE_MAX", 1)
+    for name in (b"first", b"second"):
         await put(client, name)
-    assert await value_of(client, b"missing") is None
+        assert await value_of(client, name) == b"v"
 
-    await client.broker.led.trim(FIRST, 2)
+
+async def test_a_key_is_found_after_its_entry_was_stored(client: AdminSession) -> None:
+    await put(client, b"key")
     assert await value_of(client, b"missing") is None
-    assert client.broker.key_indexes.of(client.broker.topics.get("t"))._offsets.count == 1
+    client.broker.key_indexes.led(FIRST).seal()
+    await client.broker.key_indexes.keep_up()
+    assert [await value_of(client, name) for name in (b"key", b"missing", b"key")] == [b"v", None, b"v"]
+    assert isinstance(ask(client, b"missing"), bytes)
 
 
 async def test_a_missing_key_is_revealed_only_with_the_right_to_read(client: AdminSession) -> None:

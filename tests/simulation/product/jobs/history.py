@@ -133,6 +133,18 @@ class Order:
     has_failed: bool = False
 
 
+class Summary(NamedTuple):
+    """What the tools say about all attempts of a group in the last day."""
+
+    done: int
+    failed: int
+    """The failed attempts, including those that were retried."""
+    grouped: int
+    """Those in the groups of failures."""
+    retrying_jobs: int
+    dead_jobs: int
+
+
 class Line(NamedTuple):
     time_s: float
     text: str
@@ -168,6 +180,8 @@ class History:
     snapshot_errors: list[str] = field(default_factory=list)
     dead_counts: dict[str, int] = field(default_factory=dict)
     """By queue, at the end."""
+    summaries: dict[str, Summary] = field(default_factory=dict)
+    """By group, at the end."""
     errors: list[str] = field(default_factory=list)
     """Tracebacks in a broker's log, and errors that no call should raise."""
     idle_s: float = inf

@@ -24,7 +24,7 @@ from logmq.broker.queues.lookup.originals import Original
 from logmq.broker.queues.records.job_index import JobIndex
 from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.broker.queues.storing import snapshots
+from logmq.broker.queues.storing import snapshots, state_log
 from logmq.broker.queues.storing.rows import Scanned
 from logmq.broker.stalls import ServingClock
 from logmq.protocols.http.handlers import records
@@ -208,6 +208,17 @@ def a_stopping_worker_uses_up_attempts(patch: Patch) -> None:
 
     patch.setattr(Attempt, "give_up", lambda self, _outcome, *details: give_up(self, Outcome.RETRY, *details))
     patch.setattr(Runner, "decide", fail_if_interrupted)
+
+
+@planted("a_success_is_counted_once", seed=0)
+def the_counts_of_a_move_are_not_stored(patch: Patch) -> None:
+    row_of = state_log.row_of
+
+    def without_cells(*arguments: Any) -> Scanned:
+        row = row_of(*arguments)
+        return replace(row, summary=row.summary and replace(row.summary, cells=()))
+
+    patch.setattr(state_log, "row_of", without_cells)
 
 
 @planted("a_snapshot_has_the_whole_state", "expiry", seed=13)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from datetime import timedelta
 from typing import Any
 
 from tests.simulation.product.jobs.application import GROUP, Application, topic_of
-from tests.simulation.product.jobs.history import History, Job
+from tests.simulation.product.jobs.history import History, Job, Summary
+from tests.simulation.product.jobs.orders import HANDLER_GROUP
 from tests.simulation.product.simulation import Simulation
 
 import logmq
@@ -52,6 +54,8 @@ class Questions:
 
     async def ask_for_failures(self) -> None:
         await self._ask(self._by_failures())
+        for group in (GROUP, HANDLER_GROUP) if self._history.orders else (GROUP,):
+            await self._ask(self._by_summary(group))
 
     async def wait_for(self, job: Job) -> None:
         """Wait for the job's end in one of the ways that block."""
@@ -171,6 +175,17 @@ class Questions:
             for one in found:
                 for job in [job for job in self._history.jobs if job.uuid == one.uuid]:
                     self._history.answer(job, "search", asked_s, one.state, remark=_first_line(one.error))
+
+    async def _by_summary(self, group: str) -> None:
+        groups = await self._process.mq.list_failures(group=group, attempts=True, since=timedelta(days=1))
+        tasks = await self._process.mq.list_tasks(group=group)
+        self._history.summaries[group] = Summary(
+            done=sum(task.done for task in tasks),
+            failed=sum(task.retried + task.failed for task in tasks),
+            grouped=sum(one.attempts for one in groups),
+            retrying_jobs=sum(one.retrying for one in groups),
+            dead_jobs=sum(one.retryable for one in groups),
+        )
 
     async def _by_lists(self) -> None:
         for queue in self._history.settings.queues:

@@ -41,6 +41,7 @@ _LIMITS = {
     },
     "broker.queues.intake.unread_children": {"READ_SIZE": [1]},
     "broker.queues.records.summaries": {"READ_SIZE": [1], "_RECORDS_PER_TURN": [1]},
+    "broker.queues.records.activity": {"_CELLS_PER_TURN": [1], "_TASKS_PER_TURN": [1], "_INTERVALS_PER_TURN": [1]},
     "broker.queues.records.failed_jobs": {"_DESCRIBED_PER_TURN": [1]},
     "broker.queues.records.key_ranges": {"JOB_INDEX_GAPS_MAX": [0, 1]},
     "broker.queues.gate.exclusion": {"_JOBS_PER_TURN": [1]},
@@ -91,7 +92,12 @@ _LIMITS = {
     "broker.queues.tools.prefilter": {"_SPAN_COUNT": [4], "_READS_MAX": [1]},
     "broker.queues.tools.search_records": {"_INDEX_PRECISION_COUNT": [1], "_SKIPPED_COUNT": [2]},
     "broker.queues.serving.served": {"_LOCKS_PER_TURN": [1]},
-    "broker.queues.storing.snapshots": {"_ITEMS_PER_ROW": [2], "_ERRORS_PER_ROW": [1], "_BLOCKS_PER_ROW": [1]},
+    "broker.queues.storing.snapshots": {
+        "_ITEMS_PER_ROW": [2],
+        "_ERRORS_PER_ROW": [1],
+        "_BLOCKS_PER_ROW": [1],
+        "_SUMMARY_ENTRIES_PER_ROW": [1],
+    },
     "broker.queues.state.state": {"JOB_ERRORS_KEPT_MAX": [1], "_TOKEN_RANGES_MAX": [2]},
     "broker.queues.storing.state_log": {
         "QUEUE_LOG_SIZE_MIN": [500, 3000],

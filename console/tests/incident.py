@@ -22,15 +22,22 @@ class CardDeclined(Exception):
     pass
 
 
+class ChargeFailed(Exception):
+    pass
+
+
 def price(currency: str) -> int:
     return PRICES[currency]
 
 
-@mq.task(name="shop.charge_card", max_attempts=1)
+@mq.task(name="shop.charge_card", retry_on=ChargeFailed, backoff=1800)
 def charge_card(order: int, currency: str) -> int:
     if order % 97 == 0:
         raise CardDeclined("insufficient funds")
-    return price(currency)
+    try:
+        return price(currency)
+    except LookupError as error:
+        raise ChargeFailed(order) from error
 
 
 @mq.task(name="shop.send_receipt", max_attempts=1)

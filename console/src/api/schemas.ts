@@ -380,6 +380,12 @@ export interface components {
             put_off: number;
             waiting: number;
             unattended_ms: number;
+            failing_tasks: components["schemas"]["FailingTask"][];
+        };
+        FailingTask: {
+            task: string;
+            attempts: number;
+            failed: number;
         };
         QueuesAnswer: {
             queues: components["schemas"]["QueueAnswer"][];
@@ -401,6 +407,7 @@ export interface components {
             put_off: number;
             waiting: number;
             unattended_ms: number;
+            failing_tasks: components["schemas"]["FailingTask"][];
             partitions: components["schemas"]["QueuePartition"][];
             workers: components["schemas"]["WorkerAnswer"][];
             counters: components["schemas"]["CountersAnswer"];
@@ -554,6 +561,7 @@ export interface components {
             releases: components["schemas"]["ReleaseCount"][];
             unreadable_queues: string[];
             retrying_count?: number;
+            is_counting?: boolean;
         };
         FailureGroup: {
             id: string;
@@ -623,6 +631,7 @@ export interface components {
             dry_run?: boolean;
             preview?: string | null;
             argument?: string | null;
+            retrying?: boolean | null;
         };
         ChangedJobs: {
             count: number;
@@ -642,6 +651,7 @@ export interface components {
             dry_run?: boolean;
             preview?: string | null;
             argument?: string | null;
+            retrying?: boolean | null;
         };
         OutboxList: {
             outboxes: components["schemas"]["OutboxLine"][];

@@ -21,6 +21,7 @@ export interface Scope {
 
 export interface JobFilter extends Scope {
   task: string;
+  /** Besides the states of jobs, one of `BY_ATTEMPTS`. */
   state: string;
   search: string;
   since_ms: number | null;
@@ -35,26 +36,34 @@ export interface JobFilter extends Scope {
 
 export const NO_FILTER = { task: "", state: "", search: "", since_ms: null, until_ms: null, release: "", failure: "", schedule: "", argument: "" };
 
+/** The console offers these two like states. To the broker, they are a filter. */
+export const BY_ATTEMPTS: Record<string, { state: string; retrying: boolean } | undefined> = {
+  retrying: { state: "", retrying: true },
+  "delayed, not retrying": { state: "delayed", retrying: false },
+};
+
 export const getTasks = async (scope: Scope, signal: AbortSignal) => (await call<Schemas["TaskList"]>(`/tasks${query({ ...scope })}`, { signal })).tasks;
 
 export const getTaskHistory = (scope: Scope, task: string, signal: AbortSignal) => call<TaskHistory>(`/tasks/history${query({ ...scope, task })}`, { signal });
 
 export const getFailures = (scope: Scope, task: string, release: string, signal: AbortSignal) =>
-  call<FailureList>(`/failures${query({ ...scope, task, release })}`, { signal });
+  call<FailureList>(`/failures${query({ ...scope, task, release, attempts: "true" })}`, { signal });
 
 export const getWorkers = async (scope: Scope, signal: AbortSignal) =>
   (await call<Schemas["WorkerList"]>(`/workers${query({ ...scope })}`, { signal })).workers;
 
 /** A page can be empty although more pages follow. */
-export const searchJobs = (filter: JobFilter, after: string, signal: AbortSignal, limit?: number) =>
-  call<FoundJobs>(`/jobs${query({ ...filter, after, limit })}`, { signal });
+export function searchJobs(filter: JobFilter, after: string, signal: AbortSignal, limit?: number) {
+  const { state = filter.state, retrying = "" } = BY_ATTEMPTS[filter.state] ?? {};
+  return call<FoundJobs>(`/jobs${query({ ...filter, state, retrying: String(retrying), after, limit })}`, { signal });
+}
 
 /** In whichever queue of the group it is. */
 export const findJob = (group: string, uuid: string, signal: AbortSignal) =>
   call<Pick<FoundJob, "topic" | "id">>(`/groups/${segment(group)}/jobs/${segment(uuid)}`, { signal });
 
-function changeOf({ state: _, ...filter }: JobFilter, states: TaskState[]) {
-  return { ...Object.fromEntries(Object.entries(filter).filter(([, value]) => value !== "")), states };
+function changeOf({ state, ...filter }: JobFilter, states: TaskState[]) {
+  return { ...Object.fromEntries(Object.entries(filter).filter(([, value]) => value !== "")), states, retrying: BY_ATTEMPTS[state]?.retrying };
 }
 
 /** How many jobs `changeJobs` would change, and the preview that limits it to those. */

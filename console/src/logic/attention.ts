@@ -3,8 +3,8 @@
 import type { Outbox } from "../api/outboxes";
 import type { Schedule } from "../api/schedules";
 import type { GroupRow, QueueRow } from "../api/types";
-import { duration, plural } from "./format";
-import { isTaskQueue, queueName } from "./jobs";
+import { count, duration, plural } from "./format";
+import { isTaskQueue, OTHER_TASKS, queueName } from "./jobs";
 import { lagText } from "./lag";
 
 /** A worker that polls is not counted between two requests, so a shorter wait says nothing. */
@@ -14,7 +14,7 @@ const LAG_RECORDS = 1000;
 const LAG_BYTES = 1024 * 1024;
 
 /** The most urgent first. */
-const KINDS = ["problem", "dead", "put-off", "unattended", "paused", "backlog", "lag"] as const;
+const KINDS = ["problem", "failing", "dead", "put-off", "unattended", "paused", "backlog", "lag"] as const;
 
 export interface Concern {
   kind: (typeof KINDS)[number];
@@ -46,6 +46,11 @@ function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
     ({ kind, title, detail, size, place, path: ["queues", queue.group, queue.topic, tab] });
   const add = (...fields: Parameters<typeof concern>) => concerns.push(concern(...fields));
   for (const problem of queue.problems) add("problem", "Queue problem", problem, 0);
+  for (const { task, attempts, failed } of queue.failing_tasks) {
+    const detail = `${count(failed)} of its last ${plural(attempts, "attempt")} failed`;
+    const query = { group: queue.group, queue: queueName(queue), task: task === OTHER_TASKS ? "" : task };
+    concerns.push({ kind: "failing", title: "Mostly fails", place: `${task} in ${queue.group}`, detail, size: failed, path: ["tasks"], query });
+  }
   const advice = queue.dead === 1 ? "it does not run again until you retry it" : "they do not run again until you retry them";
   const failures = isTaskQueue(queue) ? { path: ["tasks"], query: { group: queue.group, queue: queueName(queue) } } : {};
   if (queue.dead > 0) concerns.push({ ...concern("dead", plural(queue.dead, "failed job"), advice, queue.dead, "dead"), ...failures });

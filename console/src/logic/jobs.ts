@@ -9,6 +9,9 @@ export const TASK_GROUP = "tasks";
 /** Whether a queue is named as those of LogMQ's, Django's and Celery's tasks are. */
 export const isTaskQueue = ({ group, topic }: QueueName) => topic.startsWith(`${group}.queue.`);
 
+/** The broker's name for the tasks beyond those that it counts one by one. */
+export const OTHER_TASKS = "(other)";
+
 /** The name by which an application knows a queue: `tasks.queue.default` -> `default`. */
 export const queueName = (queue: QueueName) => (isTaskQueue(queue) ? queue.topic.slice(`${queue.group}.queue.`.length) : queue.topic);
 

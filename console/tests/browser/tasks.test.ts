@@ -140,7 +140,7 @@ test("only the failures that are new in a release are retried", async () => {
   await click(view, "Retry 3 jobs");
   await view.page.getByRole("heading", { name: "1 failed job in release v42" }).waitFor();
 
-  await view.page.getByRole("link", { name: "List jobs" }).click();
+  await view.page.getByRole("link", { name: "List failed jobs" }).click();
   await view.rows("Jobs").first().click();
   await expect.poll(() => view.page.getByRole("dialog").innerText()).toMatch(/Release\s+v42/);
 });
@@ -160,8 +160,29 @@ test("jobs with attempts left and jobs that never ran are pointed out", async ()
   await click(view, "Retry those…");
   await click(view, "Retry 1 job");
   await view.page.getByText("Made 1 job ready").waitFor();
-  await view.page.getByRole("link", { name: "delayed jobs" }).click();
+  await view.page.getByRole("link", { name: "Show all releases" }).click();
+  await view.page.getByRole("link", { name: "List retrying jobs" }).click();
   await view.rows("Jobs").getByText("not yet").waitFor();
+});
+
+test("the overview leads from a task that mostly fails to its cause, and to its retrying jobs", async () => {
+  const queue = "/groups/feeds/queues/feeds.queue.default";
+  const job = { value: { task: "feeds.load" } };
+  const delayed = { ...job, headers: [{ name: "logmq-job-delay", value: "1h" }] };
+  const reason = "ImportFailed\nKeyError: 'id'\n\nThe above exception was the direct cause of the following exception:\n\nImportFailed";
+  await broker.call("POST", "/topics/feeds.queue.default/records", { records: [...Array(5).fill(job), delayed] });
+  const taken = await broker.call<{ jobs: { receipt: string }[] }>("POST", `${queue}/take?count=5`);
+  for (const { receipt } of taken.jobs) await broker.call("POST", `${queue}/retry`, { receipt, reason, delay_ms: 600_000 });
+  const view = await openConsole({ url: broker.url });
+  await view.goto("#/");
+
+  await view.page.getByRole("link", { name: /Mostly fails feeds.load in feeds 5 of its last 5/ }).click();
+  await expect.poll(() => view.rows("Failures").innerText()).toMatch(/ImportFailed caused by KeyError.*5\s+5\s+0$/s);
+  await view.page.getByRole("link", { name: "List retrying jobs" }).click();
+  await click(view, "Retry matches…");
+  await click(view, "Retry 5 jobs");
+  await view.page.getByText("Made 5 jobs ready").waitFor();
+  expect(await broker.call("GET", queue)).toMatchObject({ ready: 5, delayed: 1 });
 });
 
 test("workers are listed across queues, their group is not empty, and the queues fit a phone", async () => {

@@ -55,7 +55,7 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
   return (
     <Page title={task || TABS[shown]} {...above} facts={queues.length > 0 && task === "" && <Counts scope={scope} queues={chosen} outboxes={outboxes} />} actions={choices}>
       <Tabs label="Parts of the application" tabs={Object.entries(TABS).map(([each, title]) => ({ href: tasksLink(each, scope, each === "jobs" ? { task } : {}), title, current: each === shown }))} />
-      {shown === "" && <TaskOverview key={`${key} ${task}`} scope={scope} task={task} release={query.get("release") ?? ""} hasDelayed={chosen.some((row) => row.delayed > row.waiting)} />}
+      {shown === "" && <TaskOverview key={`${key} ${task}`} scope={scope} task={task} release={query.get("release") ?? ""} />}
       {shown === "jobs" && <JobSearch key={key} scope={scope} query={query} />}
       {shown === "workers" && outboxes.map((outbox) => <OutboxSection key={`${key} ${outbox.name}`} outbox={outbox} onChange={allOutboxes.reload} />)}
       {shown === "workers" && <WorkerTable key={key} scope={scope} />}

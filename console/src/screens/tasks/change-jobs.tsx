@@ -3,7 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { getGroup } from "../../api/broker";
 import type { JobAction } from "../../api/queues";
-import { changeJobs, countJobs, type JobFilter, type TaskState } from "../../api/tasks";
+import { BY_ATTEMPTS, changeJobs, countJobs, type JobFilter, type TaskState } from "../../api/tasks";
 import { plural, timestamp } from "../../logic/format";
 import { useResource } from "../../resource";
 import { FormDialog } from "../../ui/form-dialog";
@@ -14,8 +14,8 @@ const USUAL: Record<JobAction, TaskState[]> = { retry: ["failed"], cancel: ["rea
 
 const labelOf = (state: TaskState) => state.charAt(0).toUpperCase() + state.slice(1);
 
-/** Of the jobs that a queue holds, only the failed ones have a release or a failure. */
-const stateOf = ({ state, release, failure }: JobFilter) => state || (release || failure ? "failed" : "");
+/** Empty if the filter allows several. A release or a failure means the failed jobs, unless the retrying ones are chosen. */
+const stateOf = ({ state, release, failure }: JobFilter) => BY_ATTEMPTS[state]?.state ?? (state || (release || failure ? "failed" : ""));
 
 /** The states of the jobs that are shown. Delayed jobs are often not meant to run yet, so a retry prefers failed ones. */
 function firstStates(action: JobAction, shown: TaskState[]): TaskState[] {
@@ -41,7 +41,9 @@ interface Props {
 
 export function ChangeJobs({ filter, failureName, shown = [], action, onDone, onClose }: Props) {
   const onlyState = stateOf(filter) as TaskState | "";
-  const states = useSignal(onlyState ? [onlyState] : firstStates(action, shown));
+  const isRetrying = filter.state === "retrying";
+  const states = useSignal(onlyState ? [onlyState] : firstStates(action, isRetrying ? ["ready", "delayed"] : shown));
+  const offered = OFFERED[action].filter((state) => !isRetrying || state !== "failed");
   const toggle = (state: TaskState) => (states.value = states.value.includes(state) ? states.value.filter((each) => each !== state) : [...states.value, state]);
 
   // A count is only ever used with the states for which it was made.
@@ -72,11 +74,11 @@ export function ChangeJobs({ filter, failureName, shown = [], action, onDone, on
       onDone={onDone}
       onClose={onClose}
     >
-      <Facts facts={factsOf(filter, failureName ?? filter.failure, onlyState)} />
+      <Facts facts={factsOf(filter, failureName ?? filter.failure, filter.state || onlyState)} />
       {onlyState === "" && (
         <fieldset class="task-states">
           <legend class="unseen">States</legend>
-          {OFFERED[action].map((state) => (
+          {offered.map((state) => (
             <label key={state}>
               <input type="checkbox" checked={chosen.includes(state)} onChange={() => toggle(state)} /> {labelOf(state)}
             </label>
@@ -84,7 +86,7 @@ export function ChangeJobs({ filter, failureName, shown = [], action, onDone, on
         </fieldset>
       )}
       {error.value !== null ? <Problem error={error.value} onRetry={reload} /> : <p role="status">{effectOf(action, counted?.count)}</p>}
-      {action === "retry" && (filter.release || filter.failure) && (
+      {action === "retry" && !isRetrying && (filter.release || filter.failure) && (
         <p class="field-note">A job that has failed because of its parent has no release, and is in a group of its own. Retry that group after the parents.</p>
       )}
     </FormDialog>

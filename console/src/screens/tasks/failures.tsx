@@ -1,4 +1,4 @@
-/** The failed jobs of an application, grouped by their causes, with the buttons that retry and cancel them. */
+/** The failed attempts of an application, grouped by their causes, with the buttons that retry and cancel their jobs. */
 
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
@@ -6,7 +6,7 @@ import { brokerNow } from "../../api/clock";
 import type { JobAction } from "../../api/queues";
 import { NO_FILTER, type FailureGroup, type FailureList, type Scope } from "../../api/tasks";
 import { ago, count, plural, timestamp } from "../../logic/format";
-import { partsOfError } from "../../logic/jobs";
+import { OTHER_TASKS, partsOfError } from "../../logic/jobs";
 import { Button } from "../../ui/controls";
 import { Dialog } from "../../ui/dialog";
 import { Grid, type Column } from "../../ui/grid";
@@ -14,7 +14,6 @@ import { Badge, Facts, Notice } from "../../ui/page";
 import { ChangeJobs } from "./change-jobs";
 import { keyOf } from "./found-jobs";
 import { tasksLink } from "./links";
-import { OTHER_TASKS } from "./task-table";
 
 const SHOWN_FIRST = 5;
 
@@ -38,7 +37,7 @@ interface Change {
 }
 
 export function Failures({ scope, task, release, failures, allGroups, mayChange, onChange }: Props) {
-  const { groups, total, job_count } = failures;
+  const { groups, total, job_count, retrying_count = 0 } = failures;
   const showsAll = useSignal(false);
   const openId = useSignal<string | null>(null);
   const changing = useSignal<Change | null>(null);
@@ -54,9 +53,16 @@ export function Failures({ scope, task, release, failures, allGroups, mayChange,
   };
   const buttons = (group?: FailureGroup) => (
     <>
-      <a class="button" href={tasksLink("jobs", scope, filtersOf(group ? [group] : []))}>
-        List jobs
-      </a>
+      {Boolean(group ? group.retrying : retrying_count) && (
+        <a class="button" href={tasksLink("jobs", scope, { ...filtersOf(group ? [group] : []), state: "retrying" })}>
+          List retrying jobs
+        </a>
+      )}
+      {(group ? group.count : job_count) > 0 && (
+        <a class="button" href={tasksLink("jobs", scope, filtersOf(group ? [group] : []))}>
+          List failed jobs
+        </a>
+      )}
       {mayChange && (group ? [group] : groups).some(({ retryable }) => retryable > 0) && (
         <>
           <Button onClick={() => ask("cancel", group ? [group] : [])}>{group ? "Cancel jobs…" : "Cancel all…"}</Button>
@@ -82,13 +88,13 @@ export function Failures({ scope, task, release, failures, allGroups, mayChange,
     <section class="task-section" aria-label="Failed jobs">
       <header>
         <h2>
-          {job_count === 0 ? "No failed jobs" : plural(job_count, "failed job")}
+          {titleOf(job_count, retrying_count)}
           {release && ` in release ${release}`}
         </h2>
         {release && <a href={tasksLink("", scope, { task })}>Show all releases</a>}
-        {job_count > 0 && <div class="actions">{buttons()}</div>}
+        <div class="actions">{buttons()}</div>
       </header>
-      {job_count > 0 && (
+      {total > 0 && (
         <Grid
           name="failures"
           label="Failures"
@@ -126,18 +132,26 @@ export function Failures({ scope, task, release, failures, allGroups, mayChange,
   );
 }
 
+function titleOf(failed: number, retrying: number): string {
+  const parts = [retrying > 0 && plural(retrying, "retrying job"), failed > 0 && plural(failed, "failed job")];
+  return parts.filter(Boolean).join(" and ") || "No failed jobs";
+}
+
 const nameOf = ({ exception, place }: FailureGroup) => (exception || "No reason given") + (place === null ? "" : ` at ${place}`);
 
-/** The message of the group's latest job. The others may have different ones. */
-function exampleOf({ exception, example }: FailureGroup): string {
+/** The original exception, or else the message of the group's latest job. The others may have different ones. */
+function detailOf({ exception, example, causes = [] }: FailureGroup): string {
+  if (causes.length > 0) return `caused by ${causes.at(-1)}`;
   const { summary } = partsOfError(example?.error ?? "");
-  return summary.startsWith(`${exception}: `) ? summary.slice(exception.length + 2) : "";
+  return summary.startsWith(`${exception}: `) ? `for example: ${summary.slice(exception.length + 2)}` : "";
 }
 
 const releasesOf = ({ releases }: FailureGroup) =>
   releases.length === 1 ? (releases[0]!.release ?? "") : releases.map((one) => `${one.release ?? "unknown"} (${count(one.count)})`).join(", ");
 
 const when = (time_ms: number) => <time title={timestamp(time_ms)}>{ago(time_ms, brokerNow())}</time>;
+
+const number = (value = 0) => <span class={value === 0 ? "quiet" : undefined}>{count(value)}</span>;
 
 const COLUMNS: Column<FailureGroup>[] = [
   {
@@ -146,7 +160,7 @@ const COLUMNS: Column<FailureGroup>[] = [
     cell: (group) => (
       <div class="two-lines">
         <span>
-          <span class="name">{group.exception || "No reason given"}</span> {exampleOf(group) && <span class="quiet">for example: {exampleOf(group)}</span>}
+          <span class="name">{group.exception || "No reason given"}</span> <span class="quiet">{detailOf(group)}</span>
         </span>
         <span class="quiet">
           {group.new_in !== null && <Badge tone="bad">new in {group.new_in}</Badge>} {[group.task, group.place].filter(Boolean).join(" · ")}
@@ -157,19 +171,23 @@ const COLUMNS: Column<FailureGroup>[] = [
   { title: "Release", name: "releases", cell: (group) => <span title={releasesOf(group)}>{releasesOf(group) || "–"}</span> },
   { title: "First", name: "first", end: true, cell: (group) => when(group.first_ms) },
   { title: "Last", name: "last", end: true, cell: (group) => when(group.last_ms) },
-  { title: "Jobs", name: "failed", end: true, cell: (group) => <span>{count(group.count)}</span> },
+  { title: "Attempts", name: "attempts", end: true, cell: (group) => number(group.attempts) },
+  { title: "Retrying", name: "retrying", end: true, cell: (group) => number(group.retrying) },
+  { title: "Failed", name: "failed", end: true, cell: (group) => number(group.count) },
 ];
 
 function GroupDialog({ scope, group, actions, onClose }: { scope: Scope; group: FailureGroup; actions: ComponentChildren; onClose: () => void }) {
   const { example } = group;
   const error = partsOfError(example?.error ?? "");
   const call = example && (
-    <a href={tasksLink("jobs", scope, { state: "failed", failure: group.id, job: keyOf(example) })}>
+    <a href={tasksLink("jobs", scope, { state: group.count > 0 ? "failed" : "retrying", failure: group.id, job: keyOf(example) })}>
       {example.task ?? `job ${example.id}`}({example.arguments ?? "…"})
     </a>
   );
   const facts: [string, ComponentChildren][] = [
-    ["Jobs", count(group.count)],
+    ["Caused by", group.causes?.join(", caused by ")],
+    ["Jobs", `${count(group.retrying ?? 0)} retrying, ${count(group.count)} failed`],
+    ["Attempts", `${count(group.attempts ?? 0)} failed in the last 24 hours`],
     ["Task", group.task],
     ["Queue", group.queues.join(", ")],
     ["Release", releasesOf(group)],

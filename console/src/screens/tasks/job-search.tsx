@@ -4,10 +4,10 @@ import { useSignal } from "@preact/signals";
 import { useEffect, useId } from "preact/hooks";
 import { brokerNow } from "../../api/clock";
 import type { JobAction } from "../../api/queues";
-import { findJob, getTasks, type FoundJob, type JobFilter, type Scope } from "../../api/tasks";
+import { BY_ATTEMPTS, findJob, getTasks, type FoundJob, type JobFilter, type Scope } from "../../api/tasks";
 import type { Job, JobState } from "../../api/types";
 import { ago, count, span, timestamp } from "../../logic/format";
-import { isUuid, partsOfError, taskState } from "../../logic/jobs";
+import { isUuid, OTHER_TASKS, partsOfError, taskState } from "../../logic/jobs";
 import { parseTime } from "../../logic/time";
 import { useResource, useRested } from "../../resource";
 import { remember } from "../../router";
@@ -20,9 +20,8 @@ import { StateBadge } from "../queue/state-badge";
 import { Marked } from "../topic/payload-view";
 import { applies, ChangeJobs, useMayChange } from "./change-jobs";
 import { keyOf, useFoundJobs } from "./found-jobs";
-import { OTHER_TASKS } from "./task-table";
 
-const STATES = ["ready", "delayed", "waiting", "running", "done", "failed", "cancelled", "expired", "finished", "acknowledged"];
+const STATES = ["ready", "delayed", ...Object.keys(BY_ATTEMPTS), "waiting", "running", "done", "failed", "cancelled", "expired", "finished", "acknowledged"];
 const FIELDS = ["search", "argument", "task", "state", "since", "until", "release", "failure", "schedule"] as const;
 /** Only links set these two. */
 const LINKED_FIELDS = ["failure", "schedule"] as const;
@@ -78,7 +77,7 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
         </div>
       )}
       {fields.release !== "" && fields.state === "" && (
-        <Notice>Only jobs that have ended have a release. To find those with attempts left, clear the release and choose the state delayed.</Notice>
+        <Notice>These jobs have ended in the release. To find those with attempts left, choose the state retrying.</Notice>
       )}
       {error !== null && <Problem error={error} onRetry={resume} />}
       {jobs.length > 0 && (
@@ -200,6 +199,7 @@ function columnsOf(search: string): Column<FoundJob>[] {
 
 function noteOf({ state, ended, due_ms, waits_for, worker, attempts = 0 }: FoundJob): string {
   const notes = [
+    (state === "delayed" || state === "ready") && attempts > 0 && "retrying",
     ended?.outcome === "duplicate" && "as a duplicate",
     ended?.started_ms && `in ${span(ended.finished_ms - ended.started_ms)}`,
     due_ms && (!waits_for || due_ms > brokerNow()) && `due ${ago(due_ms, brokerNow())}`,

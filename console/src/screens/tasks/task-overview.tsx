@@ -1,9 +1,8 @@
-/** How an application or one of its tasks is doing: its history, its releases, its failed jobs, and its tasks. */
+/** How an application or one of its tasks is doing: its history, its releases, its failures, and its tasks. */
 
 import { useEffect } from "preact/hooks";
 import { Refusal } from "../../api/client";
 import { getFailures, getTaskHistory, type Scope } from "../../api/tasks";
-import { plural } from "../../logic/format";
 import { useResource } from "../../resource";
 import { Notice, Problem } from "../../ui/page";
 import { Activity } from "./activity";
@@ -20,11 +19,9 @@ interface Props {
   /** These two are empty for all. */
   task: string;
   release: string;
-  /** Whether some jobs wait for a time, as they do between two attempts. */
-  hasDelayed: boolean;
 }
 
-export function TaskOverview({ scope, task, release, hasDelayed }: Props) {
+export function TaskOverview({ scope, task, release }: Props) {
   const mayChange = useMayChange(scope.group);
   const history = useResource(task, (signal) => getTaskHistory(scope, task, signal), REFRESH_MS);
   // The releases are compared by all failures, also while the list is narrowed to one of them.
@@ -43,7 +40,6 @@ export function TaskOverview({ scope, task, release, hasDelayed }: Props) {
   const failure = failures.error.value;
   const isForbidden = failure instanceof Refusal && failure.status === 403;
   const hasRun = activity !== null && [activity.day.done, activity.day.retried, activity.day.failed].some((counts) => counts.some(Boolean));
-  const retried = activity?.day.retried.reduce((sum, count) => sum + count, 0) ?? 0;
   const unreadable = failed?.all.unreadable_queues ?? [];
   const releaseLink = (chosen: string) => tasksLink("", scope, { task, release: chosen === release ? "" : chosen });
   return (
@@ -51,18 +47,10 @@ export function TaskOverview({ scope, task, release, hasDelayed }: Props) {
       {history.error.value !== null && <Problem error={history.error.value} onRetry={history.reload} />}
       {hasRun && <Activity history={activity} withDurations={task !== ""} />}
       {hasRun && activity.releases.length > 0 && <Releases releases={activity.releases} failed={failed?.all.releases ?? null} chosen={release} linkOf={releaseLink} />}
-      {retried > 0 && hasDelayed && (
-        <Notice>
-          <p>
-            Retried in the last 24 hours: {plural(retried, "attempt")}. A job with attempts left has not failed yet. Search the{" "}
-            <a href={tasksLink("jobs", scope, { task, state: "delayed" })}>delayed jobs</a> for its error, and choose Retry matches to run those now.
-          </p>
-        </Notice>
-      )}
       {isForbidden && <Notice tone="warn">You may not read these queues, so their failed jobs are not shown.</Notice>}
       {unreadable.length > 0 && <Notice tone="warn">You may not read these queues, so their failed jobs are missing: {unreadable.join(", ")}</Notice>}
       {failure !== null && !isForbidden && <Problem error={failure} onRetry={failures.reload} />}
-      {failed !== null && (failed.all.job_count > 0 || failed.release !== "") && (
+      {failed !== null && (failed.all.total > 0 || failed.release !== "") && (
         <Failures scope={scope} task={task} release={failed.release} failures={failed.shown} allGroups={failed.all.groups} mayChange={mayChange} onChange={failures.reload} />
       )}
       <TaskTable scope={scope} task={task} />

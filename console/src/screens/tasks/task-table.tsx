@@ -3,6 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { getTasks, type Scope, type TaskRow } from "../../api/tasks";
 import { compact, span } from "../../logic/format";
+import { OTHER_TASKS } from "../../logic/jobs";
 import { sorted } from "../../logic/sorting";
 import { useResource } from "../../resource";
 import { go } from "../../router";
@@ -14,8 +15,6 @@ import { Empty, Problem, Waiting } from "../../ui/page";
 import { tasksLink } from "./links";
 
 const REFRESH_MS = 3000;
-/** The broker's name for the tasks beyond those that it counts one by one. */
-export const OTHER_TASKS = "(other)";
 
 const failingShare = (row: TaskRow) => (row.per_minute === 0 ? 0 : row.failures_per_minute / row.per_minute);
 

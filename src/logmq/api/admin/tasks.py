@@ -27,7 +27,7 @@ from logmq.wire.http.call import HttpRequest
 from logmq.wire.job_state import as_task_word
 
 A = TypeVar("A")
-C = TypeVar("C", calls.TaskList, calls.TaskHistory)
+C = TypeVar("C", calls.TaskList, calls.TaskHistory, calls.FailureList)
 
 _STATES = {"retry": calls.RetriedState, "cancel": calls.CancelledState}
 
@@ -119,7 +119,8 @@ class TaskAdmin:
         since_ms = self._time_ms(given.get("since"), "since") or 0
         attempts = checked(given.get("attempts", False), bool, "attempts")
         request = calls.LIST_FAILURES(calls.FailuresQuery(self._group, self._queue, task, release, since_ms, attempts))
-        return list(map(_failure_group, (await self._call("list failures", request)).groups))
+        found = await fully_counted(partial(self._call, "list failures"), request)
+        return list(map(_failure_group, found.groups))
 
     async def search(self, words: str, given: SearchArguments) -> list[FoundJob]:
         """The jobs that match, the newest first."""

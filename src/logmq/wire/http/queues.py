@@ -41,7 +41,7 @@ class QueueLine(QueueCounts, frozen=True):
     put_off: int
     waiting: int
     unattended_ms: Annotated[int, Meta(description="for how long it has had ready jobs and no worker; 0 if paused")]
-    failing_tasks: list[FailingTask]
+    failing_tasks: Annotated[list[FailingTask], Meta(description="those most of whose latest attempts have failed")]
 
 
 class QueuePage(Struct, frozen=True):

@@ -272,6 +272,7 @@ class FailureList(Struct, frozen=True):
     """The largest groups first. `total` counts all groups, and `job_count` and `releases` their failed jobs.
 
     `unreadable_queues` were left out, since the client may describe their topics but not read them.
+    `is_counting` is as in `TaskList`, and only concerns a query for `attempts`.
     """
 
     groups: list[FailureGroup]
@@ -280,6 +281,7 @@ class FailureList(Struct, frozen=True):
     releases: list[ReleaseCount]
     unreadable_queues: list[str]
     retrying_count: int = 0
+    is_counting: bool = False
 
 
 class JobChange(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -173,6 +173,7 @@ class _Grouping:
 
 async def list_failures(queues: Sequence[ServedQueue], query: FailuresQuery, now_ms: int) -> FailureList:
     """The largest groups of failures. Call `Results.update_failures` first. Raises: Unavailable."""
+    is_counting = query.attempts and any(served.results.summaries.is_counting for served in queues)
     grouping = _Grouping(query)
     for served in queues:
         await grouping.add_jobs(served)
@@ -188,6 +189,7 @@ async def list_failures(queues: Sequence[ServedQueue], query: FailuresQuery, now
         releases=_most_common(grouping.failed_by_release),
         unreadable_queues=[],
         retrying_count=sum([group.jobs["retrying"] for group in groups]),
+        is_counting=is_counting,
     )
 
 

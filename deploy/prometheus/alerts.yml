@@ -196,6 +196,14 @@ groups:
           summary: "Jobs of {{ $labels.consumergroup }} in {{ $labels.topic }} have failed"
           description: The console shows their errors. Fix the cause, then retry or cancel them.
 
+      - alert: LogMQTaskMostlyFails
+        expr: logmq_task_mostly_fails == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "Most attempts of {{ $labels.task }} in {{ $labels.consumergroup }} fail"
+          description: The console's overview leads to the cause, and so does `logmq task failures`.
+
       - alert: LogMQTaskFails
         expr: >-
           sum by (consumergroup, task) (rate(logmq_task_outcomes_total{outcome=~"retried|failed"}[15m]))

@@ -230,10 +230,14 @@ BROKER_TASK_NAMES_MAX = 1_000
 """The same for all queues of a broker together. A task that is in two queues counts twice."""
 
 QUEUE_ACTIVITY_CELLS_MAX = 50_000
-"""Counts of one task, release and interval that a queue keeps, at 500 bytes each. A busy task needs about 110."""
+"""Counts of one task, release, cause and interval that a queue keeps, at 900 bytes each in memory and 130 on disk. A
+busy task needs about 110."""
+
+FAILURE_KINDS_KEPT_MS = 30 * 24 * 3_600_000
+"""How long a queue remembers an error that no job has any more, so that it does not count as new when it returns."""
 
 QUEUE_FAILURE_KINDS_MAX = 2_000
-"""Pairs of a cause and a release that a queue tells apart among its failed jobs. Further ones share a group.
+"""Pairs of a cause and a release that a queue tells apart among its failures. Further ones share a group.
 
 It keeps as many more for tasks and releases without their causes, and as many again for releases alone.
 """

@@ -382,6 +382,9 @@ class Log(ABC):
     ) -> list[FailureGroup]:
         """Return the failed jobs, grouped by task, type of exception and place in the code: the 100 largest groups.
 
+        With `attempts=True` it groups all failed attempts, as `logmq task failures` does. That includes the jobs that
+        are still retrying, and makes a group for each chain of causes.
+
         The filters `task`, `release` and `since` are those of `search_jobs`, and the others are as in `list_tasks`.
         It covers the queues whose topics you may read, and raises `NotAuthorized` if you may read none.
         """
@@ -404,6 +407,8 @@ class Log(ABC):
         - `since` and `until` are a `datetime`, or a `timedelta` for an age.
         - `release` is that of the worker in which a job has ended, `failure` the `id` of one of `list_failures` or a
           list of such ids, and `schedule` the name of the schedule that has sent the job.
+        - `retrying=True` finds only the unfinished jobs whose last attempt has failed, and `False` only the others.
+          With `True`, `release` and `failure` are those of that attempt.
         - `limit` is the most jobs to return; 100 by default. `queue` and `group` are as in `list_tasks`.
         """
         return self._administer(lambda admin: task_admin(self, admin, group, queue).search(words, filters))

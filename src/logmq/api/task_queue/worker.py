@@ -144,7 +144,8 @@ def _work_on_tasks(
     for handler in handlers:
         topics.setdefault(handler.group, []).append(handler.topic)
 
-    options = _options_for_groups(topics, arguments, label)
+    names = [(one.group, one.topic, one.name[:TASK_NAME_LENGTH_MAX]) for one in handlers]
+    options = _options_for_groups(topics, arguments, label)._replace(handlers=names)
     runner = TaskRunner(tasks, handlers, options.plan.profile.instance)
     if tasks and all(handler.group != registry.group for handler in handlers):
         options = _listing_tasks(options, tasks)

@@ -12,6 +12,8 @@ from itertools import combinations, pairwise, permutations
 from math import inf
 from typing import NamedTuple
 
+from tests.simulation.product.jobs.application import GROUP
+from tests.simulation.product.jobs.orders import HANDLER_GROUP
 from tests.simulation.product.jobs.events import POLLER, READERS
 from tests.simulation.product.jobs.facts import ENDS, MOMENT_S, TURNS_S, Facts
 from tests.simulation.product.jobs.history import Answer, History, Job, Period, Run
@@ -19,6 +21,8 @@ from tests.simulation.product.jobs.questions import ASKER
 
 _PROMPT_S = 4
 """Whatever is woken at all is woken within this time."""
+_SUMMARIZED_S = 23 * 3600
+"""In a longer run, the summaries may have dropped its first attempts."""
 _FINAL = ("done", "cancelled", "expired", "duplicate")
 _UNFINISHED = ("ready", "delayed", "waiting", "running")
 

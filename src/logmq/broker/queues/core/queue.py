@@ -50,6 +50,7 @@ from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.waiting import KeyedWaiters
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
+from logmq.config.groups import is_task_queue
 from logmq.errors import LogMQError, Throttled, UnknownTopic
 from logmq.limits import (
     JOB_ATTEMPTS_MAX,
@@ -679,7 +680,8 @@ class Queue:
         lock.user = request.user
         lock.release = request.profile.release
         for topic, handler in request.profile.handlers:
-            if topic == self.state.topic and handler != self.state.summary.handler:
+            is_new = topic == self.state.topic and handler != self.state.summary.handler
+            if is_new and not is_task_queue(self.state.group, topic):
                 self.update_summary(SummaryUpdate(handler=handler))
         if request.workers:
             taken_count = request.count_max - credit

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import httpx
 import pytest
 from tests.integration.python.test_task_failures import _complete_counts, shell, suggested  # noqa: F401
 
@@ -69,3 +70,30 @@ def test_the_shell_shows_the_cause_and_how_to_retry_its_jobs(shell):  # noqa: F8
     assert [one["retrying"] for one in json.loads(shell("failures", "--format=json", "--attempts"))] == [5, 1]
     assert len(json.loads(shell("jobs", "--not-retrying", "--format=json"))) == 1
     assert shell(*suggested(text), "--yes") == "5 jobs made ready\n"
+
+
+def test_a_task_and_a_handler_that_mostly_fail_are_named_also_after_a_restart(shop):
+    broker, mq = shop
+    orders = mq.topic("orders", type=dict)
+
+    @orders.handler("billing", backoff=3000)
+    def bill(order: dict) -> None:
+        raise LookupError("no such customer")
+
+    for number in range(5):
+        orders.send({}, key=str(number))
+    mq.work(timeout=0)
+    broker.restart()
+
+    (group,) = mq.list_failures(group="billing", attempts=True)
+    assert (group.task.rpartition(".")[2], group.exception, group.retrying) == ("bill", "LookupError", 5)
+    assert len(mq.search_jobs(group="billing", task=group.task, failure=group.id, retrying=True)) == 5
+    assert [task.retried for task in mq.list_tasks()] == [6]
+
+    with httpx.Client(base_url=f"http://{broker.address}", verify=False) as http:
+        assert [queue["failing_tasks"] for queue in http.get("/queues").json()["queues"]] == [
+            [{"task": group.task, "attempts": 5, "failed": 5}],
+            [{"task": "shop.load", "attempts": 6, "failed": 6}],
+        ]
+        labels = 'consumergroup="shop",topic="shop.queue.default",task="shop.load"'
+        assert f"logmq_task_mostly_fails{{{labels}}} 1\n" in http.get("/metrics").text

@@ -13,10 +13,10 @@ from math import inf
 from typing import NamedTuple
 
 from tests.simulation.product.jobs.application import GROUP
-from tests.simulation.product.jobs.orders import HANDLER_GROUP
 from tests.simulation.product.jobs.events import POLLER, READERS
 from tests.simulation.product.jobs.facts import ENDS, MOMENT_S, TURNS_S, Facts
 from tests.simulation.product.jobs.history import Answer, History, Job, Period, Run
+from tests.simulation.product.jobs.orders import HANDLER_GROUP
 from tests.simulation.product.jobs.questions import ASKER
 
 _PROMPT_S = 4
@@ -762,3 +762,35 @@ def a_handler_gets_the_events_of_a_key_in_order(facts: Facts) -> Findings:
     for first, second in combinations(handled, 2):
         if first.key == second.key and second.handlings[0].began_s < min(one.ended_s for one in first.handlings):
             yield f"order {second.number} has overtaken order {first.number}", []
+
+
+# -- summaries ---------------------------------------------------------------------------------------------------------
+
+
+@rule
+def a_success_is_counted_once(facts: Facts) -> Findings:
+    """The counts of tasks and handlers survive restarts and failovers. (running/console.md#tasks)"""
+    history = facts.history
+    returned = [job for job in history.jobs if any(run.outcome == "return" for run in job.runs)]
+    done = [job for job in returned if any(answer.run in job.runs for answer in job.answers)]
+    handled = [order for order in history.orders if order.handlings and not order.has_failed]
+    bounds = {GROUP: (len(done), len(returned)), HANDLER_GROUP: (len(handled), len(handled))}
+    for group, summary in history.summaries.items():
+        least, most = bounds[group]
+        if summary.done > most or (summary.done < least and history.idle_s < _SUMMARIZED_S):
+            yield f"{group} counts {summary.done} successes instead of {least} to {most}", []
+
+
+@rule
+def failures_count_from_the_first_attempt(facts: Facts) -> Findings:
+    """Each failed attempt is in a group, and so is each failed job. (jobs/failures.md#handle-an-incident)"""
+    history = facts.history
+    if (summary := history.summaries.get(GROUP)) is None:
+        return
+    if summary.retrying_jobs or summary.dead_jobs != sum(history.dead_counts.values()):
+        yield f"the idle queues hold the failed jobs {history.dead_counts}, but the groups have {summary}", []
+
+    failed = [run for run in facts.runs if run.outcome in {"raise", "reject"} and not run.job.operations]
+    heard = [run for run in failed if facts.is_calm(run.started_s, run.ended_s + _PROMPT_S)]
+    if history.idle_s < _SUMMARIZED_S and not len(heard) <= summary.failed == summary.grouped:
+        yield f"at least {len(heard)} attempts have failed, but the tools have {summary}", [run.job for run in heard]

@@ -48,9 +48,9 @@ from logmq.broker.queues.state.summary import SummaryUpdate
 from logmq.broker.queues.state.values import JobEnd, Lock, Range
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.waiting import KeyedWaiters
+from logmq.config.groups import is_task_queue
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
-from logmq.config.groups import is_task_queue
 from logmq.errors import LogMQError, Throttled, UnknownTopic
 from logmq.limits import (
     JOB_ATTEMPTS_MAX,

@@ -21,13 +21,12 @@ from logmq.broker.queues.letters.dead_letters import DeadLetters, reason_in
 from logmq.broker.queues.state.job_list import NEVER, Columns, Entry, JobList
 from logmq.broker.queues.state.summary import Fate, Kind, SummaryUpdate
 from logmq.broker.queues.storing.stored_ends import StoredEnd
-from logmq.limits import QUEUE_FAILURE_KINDS_MAX, TASK_FAILURE_KINDS_MAX
+from logmq.limits import FAILURE_KINDS_KEPT_MS, QUEUE_FAILURE_KINDS_MAX, TASK_FAILURE_KINDS_MAX
 from logmq.runtime.turns import in_turns
 from logmq.wire.failure_causes import Cause, Chain, cause_of, chain_of
 from logmq.wire.job_records import identity_of, is_snooze
 from logmq.wire.jobs import OTHER_TASKS, JobId
 
-FAILURE_KINDS_KEPT_MS = 30 * 24 * 3_600_000
 _DESCRIBED_PER_TURN = 50
 _CHAINS_SHARE = 0.8
 _UNUSED_SHARE = 0.5

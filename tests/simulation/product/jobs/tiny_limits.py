@@ -90,7 +90,7 @@ _LIMITS = {
         "_UNFILTERED_COUNT": [0],
     },
     "broker.queues.tools.prefilter": {"_SPAN_COUNT": [4], "_READS_MAX": [1]},
-    "broker.queues.tools.search_records": {"_INDEX_PRECISION_COUNT": [1], "_SKIPPED_COUNT": [2]},
+    "broker.queues.tools.search_records": {"_INDEX_PRECISION_COUNT": [1], "_PREFILTERED_COUNT": [2]},
     "broker.queues.serving.served": {"_LOCKS_PER_TURN": [1]},
     "broker.queues.storing.snapshots": {
         "_ITEMS_PER_ROW": [2],

@@ -53,7 +53,7 @@ async def test_it_finds_the_same_jobs(rig: Rig, monkeypatch: pytest.MonkeyPatch)
     assert all(expected)
 
     monkeypatch.setattr(search_logs, "_UNFILTERED_COUNT", 0)
-    monkeypatch.setattr(search_records, "_SKIPPED_COUNT", 2)
+    monkeypatch.setattr(search_records, "_PREFILTERED_COUNT", 2)
     monkeypatch.setattr(prefilter, "_SPAN_COUNT", 7)
     assert [await ids_of(rig, one) for one in searches] == expected
 

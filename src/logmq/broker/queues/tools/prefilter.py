@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import suppress
-from operator import itemgetter
+from itertools import compress
 from typing import NamedTuple
+
+import msgspec
 
 from logmq.broker.consuming.chunks import read
 from logmq.broker.queues.core.queue import Queue
@@ -36,7 +38,9 @@ _VERBATIM = re.compile(r"[a-z0-9_@.+-]+")
 _PART_OF_UUID = re.compile(r"[0-9a-f-]+")
 _BARE_UUID = re.compile(r"[0-9a-f]{32}")
 _JOB_ID = re.compile(r"[0-9]+-[0-9]+")
-_RECORD_ID = re.compile(rb'\{"id":"([0-9]{1,9})-([0-9]{1,18})"')
+_RECORD_ID = re.compile(rb'\{"id":"((?:0|[1-9][0-9]{0,8})-(?:0|[1-9][0-9]{0,17}))","outcome"')
+_ERROR = re.compile(rb'rror":"(?:[^"\\]++|\\.)*+')
+"""These two find the fields of a `JobRecord`. The second begins with a rare letter, which makes it faster."""
 
 _ASCII = bytes(range(128))
 _FOLDED_TO_ASCII = (0xDF, 0x130, 0x149, 0x17F, 0x1F0, *range(0x1E96, 0x1E9B), 0x1E9E, 0x212A, *range(0xFB00, 0xFB07))
@@ -72,7 +76,7 @@ class Needle(NamedTuple):
         lowered = folded = data.lower()
         if self.text in lowered:
             return True
-        if b"\\u" in lowered:
+        if _ESCAPE.search(lowered):
             folded = _ESCAPE.sub(_unescaped, lowered)
         for letter in set(_FOLDED.findall(data.translate(None, _ASCII))):
             folded = folded.replace(letter, letter.decode().casefold().encode())
@@ -107,43 +111,64 @@ class Prefilter:
     def __init__(self, queue: Queue, needle: Needle) -> None:
         self.needle = needle
         self._queue = queue
-        self._candidates: dict[tuple[int, int], set[int]] = {}
-        """By partition and span, the offsets of the messages that may have the needle."""
+        self._candidates: dict[tuple[int, int, int], set[int]] = {}
+        """By topic, partition and span, the offsets of the messages that may have the needle."""
 
-    async def candidates(self, index: int, offsets: Sequence[int]) -> set[int]:
-        """Those of these jobs of a partition whose messages may have the needle."""
+    async def candidates(self, index: int, offsets: Sequence[int], topic: TopicMetadata | None = None) -> set[int]:
+        """Those of these messages of a partition that may have the needle. The default topic is the queue's."""
+        topic = topic or self._queue.topic()
         found = set[int]()
         for span in {offset // _SPAN_COUNT for offset in offsets}:
-            if (index, span) not in self._candidates:
+            if (key := (topic.id, index, span)) not in self._candidates:
                 if len(self._candidates) >= _SPANS_KEPT_MAX:
                     self._candidates.clear()
-                self._candidates[index, span] = await self._scan(index, span * _SPAN_COUNT)
-            if of_span := self._candidates[index, span]:
+                self._candidates[key] = await self._scan(topic, index, span * _SPAN_COUNT)
+            if of_span := self._candidates[key]:
                 found |= of_span.intersection(offsets)
         return found
 
-    async def rule_out_records(self, topic: TopicMetadata, offsets: Range) -> batches.BatchHeader | None:
-        """The first batch of a range of the results topic, if no record from its start on can match."""
+    async def records(self, topic: TopicMetadata, offsets: Range) -> tuple[list[int], batches.BatchHeader | None]:
+        """The records in a range of the results topic that may match, and its first batch, which is examined whole."""
         first = None
+        found: list[int] = []
+        start = offsets.start
         async for data, end in self._chunks(topic, 0, offsets):
-            if await self._may_have_match(data):
-                return None
             first = first or batches.header_at(data, 0)
-            if end >= offsets.end:
-                return first
-        return None
+            jobs = await self._candidate_jobs(_RECORD_ID.findall(data))
+            if jobs or self._is_in_error(data):
+                found += self._records_of(data, jobs)
+            start = end
+        return [*[offset for offset in found if offset < offsets.end], *range(start, offsets.end)], first
 
-    async def _may_have_match(self, records: bytes) -> bool:
-        if not self.needle.is_argument and self.needle.is_in(records):
-            return True
-        ids = _RECORD_ID.findall(records)
-        for index in sorted(set(map(itemgetter(0), ids))):
-            if await self.candidates(int(index), [int(offset) for partition, offset in ids if partition == index]):
-                return True
-        return False
+    async def _candidate_jobs(self, ids: list[bytes]) -> set[bytes]:
+        """Those of these jobs whose messages may have the needle. It is faster to parse all ids in one call."""
+        numbers = msgspec.json.decode(b"[%s]" % b",".join(ids).replace(b"-", b","))
+        indexes, offsets = numbers[::2], numbers[1::2]
+        found = set[bytes]()
+        for index in (distinct := set(indexes)):
+            of_partition = offsets if len(distinct) == 1 else list(compress(offsets, map(index.__eq__, indexes)))
+            found.update([b"%d-%d" % (index, offset) for offset in await self.candidates(index, of_partition)])
+        return found
 
-    async def _scan(self, index: int, start: int) -> set[int]:
-        topic = self._queue.topic()
+    def _is_in_error(self, records: bytes) -> bool:
+        if self.needle.is_argument or b',"error":"' not in records:
+            return False
+        return self.needle.is_in(b" ".join(_ERROR.findall(records)))
+
+    def _records_of(self, data: bytes, jobs: set[bytes]) -> Iterator[int]:
+        """The offsets of the records of these jobs, and of those whose errors may have the needle."""
+        for position, header in batches.headers(data):
+            _, *parts = _RECORD_ID.split(data[position : position + header.size])
+            ids, texts = parts[::2], parts[1::2]
+            offsets = range(header.base_offset, header.next_offset)
+            if len(ids) == len(offsets):
+                for offset, id, text in zip(offsets, ids, texts, strict=True):
+                    if id in jobs or self._is_in_error(text):
+                        yield offset
+            elif ids:  # the batch has other messages too
+                yield from offsets
+
+    async def _scan(self, topic: TopicMetadata, index: int, start: int) -> set[int]:
         span = Range(start, start + _SPAN_COUNT)
         found = set[int]()
         async for data, end in self._chunks(topic, index, span):

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
+from bisect import bisect_left
 from collections import deque
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Sequence
 from heapq import nlargest
 from itertools import groupby
 from operator import itemgetter
@@ -41,6 +42,8 @@ _BLOCK_COUNT_MAX = 256
 """Jobs in a block, which takes some 3 ms. Blocks begin small, and grow while they have less than `READ_SIZE` bytes."""
 _UNFILTERED_COUNT = 200
 """A page uses the prefilter after so many jobs, since a search for something common ends sooner without it."""
+_SPARSE_DISTANCE = 200
+"""Jobs that are further apart are read sooner than the messages between them are scanned."""
 _LETTERS_AT_ONCE = 50
 _SIZE_PER_MESSAGE = KIB
 _PLAIN_OFFSETS_PER_JOB = 50
@@ -108,13 +111,14 @@ class SearchedLog(ABC):
     @abstractmethod
     async def _search(self, count: int) -> None: ...
 
-    async def _read(self, topic: TopicMetadata, index: int, offsets: Range) -> AsyncIterator[BatchRecord]:
-        """The committed messages in a range, in ascending order. The rest of a large batch is not decoded."""
+    async def _read(self, topic: TopicMetadata, index: int, offsets: Sequence[int]) -> AsyncIterator[BatchRecord]:
+        """The committed messages at ascending offsets. The rest of a large batch is not decoded."""
         reader = self.served.queue.context.reader
-        start = offsets.start
-        while start < offsets.end:
+        start = 0
+        while offsets := offsets[bisect_left(offsets, start) :]:
+            start = offsets[0]
             await asyncio.sleep(0)
-            size = min(READ_SIZE, (offsets.end - start) * _SIZE_PER_MESSAGE)
+            size = min(READ_SIZE, (offsets[-1] + 1 - start) * _SIZE_PER_MESSAGE)
             try:
                 window = await reader.read(topic, index, start, size, uncommitted=False)
             except OffsetOutOfRange as error:
@@ -123,7 +127,7 @@ class SearchedLog(ABC):
             if window.chunk.next_offset <= start:
                 return
 
-            wanted = self._offsets_in(window, Range(start, offsets.end))
+            wanted = self._offsets_in(window, offsets)
             selection = Selection(READ_SIZE)
             await window.select(wanted, selection)
             self._block_size += selection.size
@@ -132,13 +136,13 @@ class SearchedLog(ABC):
                 yield message
             start = wanted[len(messages)] if len(messages) < len(wanted) else window.chunk.next_offset
 
-    def _offsets_in(self, window: Window, offsets: Range) -> list[int]:
-        """The offsets in a range at which a window can have matches."""
+    def _offsets_in(self, window: Window, offsets: Sequence[int]) -> list[int]:
+        """Those of these offsets at which a window can have matches."""
         if window.is_plain:
-            return [offset for offset in window.offsets if offsets.start <= offset < offsets.end]
+            return sorted(set(window.offsets).intersection(offsets))
         wanted: list[int] = []
         for position, header in window.headers:
-            within = range(max(header.base_offset, offsets.start), min(header.next_offset, offsets.end))
+            within = offsets[bisect_left(offsets, header.base_offset) : bisect_left(offsets, header.next_offset)]
             if within and self._is_worth_decoding(header, window.chunk.data[position : position + header.size]):
                 wanted += within
         return wanted
@@ -185,13 +189,12 @@ class Unfinished(SearchedLog):
         messages: AsyncIterator[tuple[JobId, BatchRecord | None]]
         if unread is not None and (not known or known[0] < unread.end):
             start = unread.start
-            if self._prefilter is not None and not await self._prefilter.candidates(self.number, range(*unread)):
-                unread = Range(start, start + 1)  # for the time that the search has reached
-            messages = ((JobId(self.number, one.offset), one) async for one in self._read(topic, self.number, unread))
+            offsets = await self._prefiltered(range(*unread))
+            messages = ((JobId(self.number, one.offset), one) async for one in self._read(topic, self.number, offsets))
         else:
             known = [offset for offset in known if unread is None or offset >= unread.end]
             start = known[-1] if known else self._start
-            known = await self._prefiltered(list(filter(self._has_wanted_failure, known)))
+            known = list(filter(self._has_wanted_failure, await self._prefiltered(known[::-1])))
             errors = await self._errors_of_dead(known) if self._wanted.words else {}
             messages = self._messages_of([JobId(self.number, offset) for offset in known])
         async for id, message in messages:
@@ -214,20 +217,33 @@ class Unfinished(SearchedLog):
         offsets += jobs.failed if JobState.DEAD in states else ()
         return nlargest(count, [offset for offset in offsets if self._start <= offset < self._end])
 
-    async def _prefiltered(self, offsets: list[int]) -> list[int]:
-        """Those of these jobs that may match, and the last, which tells the time that the search has reached."""
-        if self._prefilter is None or not offsets:
+    async def _prefiltered(self, offsets: Sequence[int]) -> Sequence[int]:
+        """Those of these ascending offsets that may match, and the first, which tells how far back the search is."""
+        prefilter = self._prefilter
+        if prefilter is None or not offsets or offsets[-1] - offsets[0] > len(offsets) * _SPARSE_DISTANCE:
             return offsets
-        kept = await self._prefilter.candidates(self.number, offsets) | {offsets[-1]}
-        if not self._prefilter.needle.is_argument:  # it may be in an error
-            state = self.served.queue.state
-            jobs = state.partitions[self.number]
-            kept.update(
-                [offset for offset in offsets if (self.number, offset) in state.errors or offset in jobs.failed]
-            )
-            for dead in jobs.dead.values():
-                kept.update(dead.get_many(offsets[::-1]).offsets)
-        return list(kept)
+        kept = await prefilter.candidates(self.number, offsets) | {offsets[0]}
+        if not prefilter.needle.is_argument:
+            kept |= await self._candidates_by_error(prefilter, list(offsets))
+        return sorted(kept)
+
+    async def _candidates_by_error(self, prefilter: Prefilter, offsets: list[int]) -> set[int]:
+        state = self.served.queue.state
+        jobs = state.partitions[self.number]
+        kept = jobs.failed.keys() & offsets
+        for offset in offsets if state.errors else ():
+            if (error := state.errors.get(JobId(self.number, offset))) and prefilter.needle.is_in(error.encode()):
+                kept.add(offset)
+
+        for destination, dead in list(jobs.dead.items()):
+            by_letter = {letter: offset for offset, letter, _ in dead.get_many(offsets).entries()}
+            topic = await self.served.dead_letters.lookup.topic_of(destination)
+            if topic is None or destination.is_lost:
+                kept.update(by_letter.values())
+            else:
+                letters = await prefilter.candidates(destination.partition, list(by_letter), topic)
+                kept.update([by_letter[letter] for letter in letters])
+        return kept
 
     def _has_wanted_failure(self, offset: int) -> bool:
         """A job that has failed since the search began has no known failure yet, and is left out."""

@@ -7,6 +7,7 @@ offset, so no record is skipped or found twice.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import aclosing, suppress
 from operator import itemgetter
 from typing import NamedTuple
@@ -34,8 +35,8 @@ from logmq.wire.jobs import JobId, JobState
 _MOVE_DELAY_MS = 5_000
 _INDEX_PRECISION_COUNT = 1_000
 """Records of a time can follow the offset that is found for it by this much time, and by so many offsets."""
-_SKIPPED_COUNT = 1_500
-"""So many records are ruled out together."""
+_PREFILTERED_COUNT = 1_500
+"""Records in a block, of which the prefilter leaves only a few to decode."""
 
 
 class _Unmoved(NamedTuple):
@@ -62,8 +63,6 @@ class Ended(SearchedLog):
         self._replaced: set[bytes] = set()
         """The keys of the acknowledgements whose reports this page has seen, which saves looking each of them up."""
         self._expired_ms = served.results.expired_ms()
-        self._decoded_from = NEVER
-        """The records from this offset on could not be ruled out together."""
 
     @property
     def is_exhausted(self) -> bool:
@@ -108,10 +107,7 @@ class Ended(SearchedLog):
         self._end = min(NEVER if end is None else end, records.bounds(partition).high_watermark)
 
     async def _search(self, count: int) -> None:
-        if self._unmoved:
-            await self._search_unmoved(count)
-        elif not await self._skip_records():
-            await self._search_topic(count)
+        await (self._search_unmoved(count) if self._unmoved else self._search_topic(count))
 
     # -- unmoved records ---------------------------------------------------------------------------------------------
 
@@ -163,33 +159,26 @@ class Ended(SearchedLog):
 
     # -- the results topic -------------------------------------------------------------------------------------------
 
-    async def _skip_records(self) -> bool:
-        """Pass over the next records if none of them can match. Returns whether it has."""
-        if self._prefilter is None or self._topic is None or self._end > self._decoded_from:
-            return False
-        start = max(self._start, self._end - _SKIPPED_COUNT)
-        if (first := await self._prefilter.rule_out_records(self._topic, Range(start, self._end))) is None:
-            self._decoded_from = start
-            return False
-        self._end = first.base_offset
-        self._reached_ms = min(self._reached_ms, first.max_timestamp_ms)
-        return True
+    async def _next_records(self, topic: TopicMetadata, count: int) -> tuple[int, Sequence[int]]:
+        """The start of the next block, and the ascending offsets of up to `count` records in it that may match."""
+        if self._prefilter is None:
+            start = max(self._start, self._end - count)
+            return start, range(start, self._end)
 
-    async def _prefiltered(self, ends: list[StoredEnd]) -> list[JobId]:
-        """The jobs that may match, of those with these records."""
-        if (prefilter := self._prefilter) is None:
-            return [end.id for end in ends]
-        kept = set() if prefilter.needle.is_argument else {end.id for end in ends if end.record and end.record.error}
-        for index in {end.id.partition for end in ends}:
-            offsets = [end.id.offset for end in ends if end.id.partition == index]
-            kept.update([JobId(index, offset) for offset in await prefilter.candidates(index, offsets)])
-        return list(kept)
+        start = max(self._start, self._end - _PREFILTERED_COUNT)
+        offsets, first = await self._prefilter.records(topic, Range(start, self._end))
+        if len(offsets) > count:
+            return offsets[-count], offsets[-count:]
+        if first is not None:
+            start = first.base_offset
+            self._reached_ms = min(self._reached_ms, first.max_timestamp_ms)
+        return start, offsets
 
     async def _search_topic(self, count: int) -> None:
         assert self._topic is not None
-        start = max(self._start, self._end - count)
+        start, offsets = await self._next_records(self._topic, count)
         last: dict[JobId, tuple[int, StoredEnd]] = {}
-        async for stored in self._read(self._topic, 0, Range(start, self._end)):
+        async for stored in self._read(self._topic, 0, offsets):
             if (end := stored_end_of(stored)) is not None:
                 self._reached_ms = min(self._reached_ms, end.time_ms)
                 if end.is_reported:
@@ -199,7 +188,7 @@ class Ended(SearchedLog):
                     last[end.id] = stored.offset, end
 
         found: list[tuple[Place, FoundJob]] = []
-        current = await self._prefiltered([end for _, end in last.values() if end.key not in self._replaced])
+        current = [id for id, (_, end) in last.items() if end.key not in self._replaced]
         async for id, message in self._messages_of(current):
             offset, end = last[id]
             if (job := self._match(end, message)) is not None and await self._is_last(end, message):

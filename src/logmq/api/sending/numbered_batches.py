@@ -26,6 +26,7 @@ from logmq.errors import LogMQError
 from logmq.limits import KIB
 from logmq.records.records import encode_headers
 from logmq.runtime.clock import SystemClock
+from logmq.wire.refusal_causes import RefusalCause
 
 _BATCH_SIZE_MAX = 768 * KIB
 _BATCH_COUNT_MAX = 16_000
@@ -111,9 +112,13 @@ class NumberedBatches:
 
         topic = self._route.topic
         batch = encode_batch(bodies, times_ms, producer, self._numbering.sequence, transactional=False)
-        request = produce_request({topic: [(self._partition, batch, 0)]}, self._cluster.timeout_s)
+        versions = {(topic, 0): 1} if self._is_placed_by_key else None  # that of a topic with one partition
+        batches = {topic: [(self._partition, batch, 0)]}
+        request = produce_request(batches, self._cluster.timeout_s, layout_versions=versions)
         try:
             (result,) = produce_results(await link.exchange(PRODUCE_KEY, PRODUCE_VERSION, request, _ANSWER_TIMEOUT_S))
+            if result.cause == RefusalCause.KEYS_MOVED:
+                return None
             if result.code:
                 raise refusal(result.code, f"topic {topic!r}", result.reason, result.cause)
         except (ConnectionLost, ServerError) as error:

@@ -148,8 +148,13 @@ class OrderedHistory:
             return OrderedPage(list(page.records.items()), page.next)
 
         runs = []
+        exhausted = set()
         async for span in in_turns(KeyPaths(topic, self._logs.epochs).spans(self._key, start)):
+            if span.partition in exhausted:
+                continue
             page = await history.page(Place(span.partition, span.start), span.partition, count_left, size_left)
+            if page.next is None and not page.records:
+                exhausted.add(span.partition)
             if records := [one for one in page.records.get(span.partition, ()) if one.offset < span.end]:
                 runs.append((span.partition, records))
                 count_left -= len(records)

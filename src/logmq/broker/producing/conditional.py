@@ -140,7 +140,7 @@ class ConditionalAppends:
         paths = KeyPaths(topic, self._logs.epochs)
         if isinstance(condition, LastIs):
             newest = Place(condition.partition, condition.offset)
-        elif lasts := await self._find(self._lookup(topic, key), topic.partitions()):
+        elif lasts := await self._find(self._lookup(topic, key), topic.partitions(), is_final=False):
             newest = max([Place(index, one.offset) for index, one in lasts.items()], key=partial(paths.position, key))
         else:
             topic = await self._placement.settle(topic.name)
@@ -166,7 +166,7 @@ class ConditionalAppends:
         if not topic.key_layout.boundaries:
             return None
         others = _others(topic, TopicPartition(topic.name, index))
-        for other in await self._find(self._lookup(topic, condition.key), others):
+        for other in await self._find(self._lookup(topic, condition.key), others, is_final=False):
             with suppress(RequestError):  # a broker before 0.8 cannot tell
                 if stored := await self._at_leader(self.find_attempt, request, other):
                     return stored
@@ -333,7 +333,7 @@ class ConditionalAppends:
         lookup = self._lookup(topic, condition.key)
         lasts: Lasts = {}
         if request.partition is None and topic.partition_count > 1:
-            lasts = await self._find(lookup, _others(topic, partition))
+            lasts = await self._find(lookup, _others(topic, partition), is_final=True)
 
         guard = await judge.of_key(condition, lookup)
         expects_other = isinstance(condition, LastIs) and condition.partition != partition.index
@@ -346,15 +346,15 @@ class ConditionalAppends:
     def _lookup(self, topic: TopicMetadata, key: bytes) -> KeyLookup:
         return KeyLookup(self._logs, key, self._indexes.ensure(topic))
 
-    async def _find(self, lookup: KeyLookup, partitions: list[TopicPartition]) -> Lasts:
-        """Raises: Undecided."""
+    async def _find(self, lookup: KeyLookup, partitions: list[TopicPartition], *, is_final: bool) -> Lasts:
+        """Raises: Undecided, if a transaction may hide that a partition has the key, or with `is_final` any record."""
         await self._logs.refresh_bounds(partitions)
         lasts = {}
         async for partition in in_turns(partitions):
             bounds = self._logs.records.bounds(partition)
             if (record := await lookup.last_in(partition)) is not None:
                 lasts[partition.index] = record
-            if await lookup.may_be_hidden(partition, bounds):
+            if (is_final or record is None) and await lookup.may_be_hidden(partition, bounds):
                 raise Undecided(partition)
         return lasts
 

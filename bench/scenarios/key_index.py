@@ -126,7 +126,7 @@ def key_index(run: Run) -> Rows:
 
 
 def downloads(server: ServerProcess) -> tuple[float, int]:
-    """The GET requests of a broker, and the bytes that it has read from files and sockets."""
+    """The GET requests of a broker, and the bytes that it has read. A read of a file takes at least 4 KiB."""
     metrics = httpx.get(f"http://{server.address}/metrics").text
     requests = re.search(r'object_requests_total\{kind="get"\} (\S+)', metrics)
     size = re.search(r"rchar: (\d+)", Path(f"/proc/{server.pid}/io").read_text())

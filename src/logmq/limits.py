@@ -627,19 +627,19 @@ PARTITIONER_TOPICS_MAX = 10_000
 over."""
 
 KEY_INDEXES_SIZE_MAX = 64 * MIB
-"""Memory for those entries of all indexes of keys that are not stored yet. On a full disk that is enough for up to two
+"""Memory for those entries of all indexes of keys that are not stored yet. On a full disk that is enough for up to 1.5
 million records. Those that do not fit are scanned instead."""
 
 KEY_INDEX_CACHE_SIZE_MAX = 48 * MIB
 """Memory for the stored parts of those indexes: the filters of 25 million records. Without its filter, a lookup reads
-4 KiB of a run."""
+5 KiB of a run."""
 
 KEY_MEMTABLE_COUNT_MAX = 8192
 KEY_MEMTABLE_LOG_SIZE_MAX = 8 * MIB
-"""The records and bytes of a partition after which its index is stored. A start reads so much again, in some 30 ms."""
+"""The records and bytes of a partition after which its index is stored. A start reads so much again."""
 
 KEY_RUN_COUNT_MAX = 600_000
-"""Entries in one file of an index of keys. A merge has them in memory twice, at 32 bytes each."""
+"""Entries in one file of an index of keys. A merge has them in memory twice, at 40 bytes each."""
 
 CONDITIONAL_APPENDS_MAX = 100
 """Conditional appends in one request of the Python API, which are judged in one turn of the event loop."""

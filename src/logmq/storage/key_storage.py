@@ -29,7 +29,7 @@ class KeyStorageFailed(Exception):
 
 
 class BatchPlace(NamedTuple):
-    """Where the batch with an offset was when it was indexed."""
+    """Where the batch with an offset, or a part of it, was when it was indexed."""
 
     offset: int
     position: int

@@ -12,6 +12,7 @@ from logmq.storage.key_storage import SUFFIX
 _LIMITS = {
     "history._HITS_MAX": [1, 3, 1000],
     "index.fetching._SIZE_MAX": [1, 1 << 20],
+    "index.fetching._WASTED_SIZE_MAX": [0, 1 << 14],
     "index.indexing.READ_SIZE": [1, 400, 1 << 20],
     "index.indexing._NOWAIT_SIZE": [1, 400, 1 << 20],
     "index.indexing._PORTION_COUNT": [1, 2, 500],

@@ -96,7 +96,7 @@ async def test_a_topic_without_lookups_has_no_index(simulation, indexed):
 
 @pytest.mark.parametrize(
     "spoil",
-    [lambda data: None, lambda data: data[:-1], lambda data: flipped(data, 9), lambda data: flipped(data, -32)],
+    [lambda data: None, lambda data: data[:-1], lambda data: flipped(data, 9), lambda data: flipped(data, -40)],
     ids=["lost", "cut", "header", "entry"],
 )
 @on_one_broker
@@ -186,13 +186,15 @@ async def test_lookups_go_on_while_the_disk_is_full(simulation, monkeypatch, cap
     assert host.broker.key_indexes.size == 0
 
 
+@pytest.mark.slow
 @on_a_cluster(cluster_lease_ms=2000, checkpoint_interval_ms=5000)
 async def test_a_history_downloads_little_more_than_its_batches(simulation, monkeypatch):
     """Also behind the markers of transactions, after its batches have moved into segments, and through any broker."""
     mq = simulation.client()
-    topic = await fill(simulation, "x")
+    await fill(simulation, "x")
     for number in range(10):
-        await topic.send("tiny", key="k")
+        large = [Random(number).randbytes(50_000)] * (number % 2)
+        await mq.topic("t").send_many([*large, b"tiny"], key=lambda value: "k" if value == b"tiny" else "other")
         async with mq.transaction() as transaction:
             transaction.send(mq.topic("t"), Random(number).randbytes(200_000), key="other")
     await asyncio.sleep(12)

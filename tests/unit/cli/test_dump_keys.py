@@ -9,7 +9,8 @@ from click.testing import CliRunner
 from logmq.broker.consuming.index.entries import entries_of
 from logmq.broker.consuming.index.runs import CompactionMark, Coverage, Run
 from logmq.cli.commands.dump import dump
-from logmq.records.batches import header_at
+from logmq.records.batches import HEADER_SIZE, header_at
+from logmq.records.checksum import crc32c
 from logmq.records.records import BatchRecord, encode
 
 
@@ -25,6 +26,8 @@ def test_entries_are_shown_unless_they_are_damaged(tmp_path):
         "batch_position": 7,
         "batch_size": len(batch),
         "record_position": 0,
+        "record_size": len(batch) - HEADER_SIZE,
+        "record_crc": crc32c(batch),
     }
 
     path.write_bytes(b"".join(run.parts)[:-1])

@@ -33,6 +33,9 @@ T = TypeVar("T")
 
 _UPKEEP_INTERVAL_S = 1.0
 
+_STEPS_MAX = 50
+"""After so many steps for one index, the others have their turn."""
+
 _SURVEY_DELAY_S = 60.0
 """In a cluster, the files are listed so long after topics or leaders have changed."""
 
@@ -186,8 +189,7 @@ class KeyIndexes:
                     await self._survey()
                 async for upkeep in in_turns(list(self._led.values())):
                     with suppress(LogMQError, KeyStorageFailed):
-                        if self._is_open(upkeep) and await upkeep.step():
-                            self._has_work = True
+                        await self._take_steps(upkeep)
                 await asyncio.sleep(0)
 
     async def delete_dropped(self) -> None:
@@ -202,6 +204,12 @@ class KeyIndexes:
         if self._timer is not None:
             self._timer.cancel()
         await self._tasks.cancel()
+
+    async def _take_steps(self, upkeep: Upkeep) -> None:
+        for _ in range(_STEPS_MAX):
+            if not self._is_open(upkeep) or not await upkeep.step():
+                return
+        self._has_work = True
 
     def _schedule_upkeep(self) -> None:
         is_needed = bool(self._topics) or self._survey_due_s < inf

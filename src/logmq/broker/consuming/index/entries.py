@@ -1,9 +1,10 @@
 """An entry says where one record with a key is. Its numbers are big-endian, so entries sort by key and then by offset.
 
-    digest, 12 bytes | offset u64 | position of the batch u32 | size of the batch u32 | position of the record u32
+    digest, 12 bytes | offset u64 | batch: position u32, size u32 | record: position u32, size u32, crc32c u32
 
 The digest is the key's BLAKE2s hash. Among a billion keys, two share one with a probability of 10^-11. The record's
-position counts in the batch's records, after decompression.
+position counts in the batch's records, after decompression. Its checksum also covers the batch's header, so that the
+two can be read without the rest of the batch. In a compressed batch they cannot, and its size is given as 0.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import NamedTuple
 
 from logmq.limits import DECOMPRESSED_SIZE_MAX
 from logmq.records.batches import HEADER_SIZE, BatchHeader
+from logmq.records.checksum import crc32c
 from logmq.records.compacting import keys_in
 from logmq.records.compression import decompress
 from logmq.records.records import varint_at
@@ -24,10 +26,10 @@ SORT_KEY_SIZE = DIGEST_SIZE + 8
 OFFSET_END = 1 << 63
 """Beyond all offsets."""
 
-_ENTRY = struct.Struct(">12sQIII")
-_HIT = struct.Struct(">12xQIII")
+_ENTRY = struct.Struct(">12sQIIIII")
+_HIT = struct.Struct(">12xQIIIII")
 ENTRY_SIZE = _ENTRY.size
-assert ENTRY_SIZE == 32
+assert ENTRY_SIZE == 40
 
 
 class Hit(NamedTuple):
@@ -37,6 +39,8 @@ class Hit(NamedTuple):
     batch_position: int
     batch_size: int
     record_position: int
+    record_size: int
+    record_crc: int
 
 
 def digest_of(key: bytes) -> bytes:
@@ -64,9 +68,13 @@ def entries_of(header: BatchHeader, batch: bytes, position: int, start: int) -> 
     body = decompress(header.compression, batch[HEADER_SIZE:], DECOMPRESSED_SIZE_MAX)
     batch_size = len(batch)
     pack = _ENTRY.pack
-    record_position = 0
+    header_crc = crc32c(batch[:HEADER_SIZE])
+    is_compressed = header.compression
+    begin = 0
     for offset, key, _ in keys_in(batch):
+        length, end = varint_at(body, begin)
+        end += length
         if key is not None and offset >= start:
-            yield pack(digest_of(key), offset, position, batch_size, record_position)
-        size, record_position = varint_at(body, record_position)
-        record_position += size
+            size = 0 if is_compressed else end - begin
+            yield pack(digest_of(key), offset, position, batch_size, begin, size, crc32c(body[begin:end], header_crc))
+        begin = end

@@ -104,6 +104,7 @@ async def _has_last_batch(
         return True  # its records are deleted, so none of its entries is used
     except Damaged:
         return False
-    header = batches.header_at(chunk.data, 0)
-    is_thinned = header.record_count <= header.last_offset_delta
-    return header.crc == last.crc or is_thinned
+    for _, header in batches.headers(chunk.data):
+        is_thinned = header.record_count <= header.last_offset_delta
+        return header.crc == last.crc or is_thinned
+    return False

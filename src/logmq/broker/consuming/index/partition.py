@@ -29,7 +29,7 @@ _ROUNDS_MAX = 3
 with what arrived meanwhile, but not for as long as producers keep sending."""
 
 _FAR_BEHIND = 100_000
-"""Indexing so many records takes about a third of a second."""
+"""Indexing so many records takes about half a second."""
 
 _RUNS_AT_ONCE = 16
 """Runs that a lookup reads together from an object store."""

@@ -13,7 +13,7 @@ This module does no I/O.
 from __future__ import annotations
 
 import re
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
@@ -100,7 +100,7 @@ class Header(Struct, frozen=True):
     coverage: Coverage
     count: int
     block_size: int
-    fences: bytes
+    fences: tuple[bytes, ...]
     block_crcs: bytes
     filter_crc: int
 
@@ -122,7 +122,7 @@ class Run:
         self.coverage = header.coverage
         self.parts = parts
         """None once it is stored."""
-        self.blocks = range(len(header.fences) // SORT_KEY_SIZE)
+        self.blocks = range(len(header.fences))
         self.filter_size = header.count * FINGERPRINT_SIZE
         self.wasted_size = 0
         """Bytes that were read in vain, for lack of the filter."""
@@ -132,7 +132,7 @@ class Run:
         """A new run with these sorted entries."""
         block_size = _BLOCK_COUNT * ENTRY_SIZE
         starts = range(0, len(entries), block_size)
-        fences = b"".join([entries[start : start + SORT_KEY_SIZE] for start in starts])
+        fences = tuple([entries[start : start + SORT_KEY_SIZE] for start in starts])
         pairs = memoryview(entries).cast("H")
         fingerprints = pairs[DIGEST_SIZE // FINGERPRINT_SIZE - 1 :: ENTRY_SIZE // FINGERPRINT_SIZE].tobytes()
 
@@ -159,12 +159,7 @@ class Run:
     def blocks_between(self, low: bytes, high: bytes) -> range:
         """The blocks that may have entries with sort keys in `[low, high)`."""
         fences = self.header.fences
-        end = count_below(fences, high, SORT_KEY_SIZE)
-        if not end:
-            return range(0)
-        if fences[(end - 1) * SORT_KEY_SIZE : end * SORT_KEY_SIZE] <= low:  # the usual case needs no second search
-            return range(end - 1, end)
-        return range(max(0, count_below(fences, low, SORT_KEY_SIZE) - 1), end)
+        return range(max(0, bisect_right(fences, low) - 1), bisect_left(fences, high))
 
     def check(self, blocks: range, data: bytes) -> None:
         """Verify some blocks. Raises: RunDamaged."""
@@ -173,9 +168,9 @@ class Run:
             raise RunDamaged("its entries are missing or damaged")
 
 
-def count_below(items: bytes, key: bytes, size: int = ENTRY_SIZE) -> int:
-    """How many of these sorted items, of `size` bytes each, come before `key`."""
-    return bisect_left(range(0, len(items), size), key, key=lambda start: items[start : start + size])
+def count_below(entries: bytes, key: bytes) -> int:
+    """How many of these sorted entries come before a sort key."""
+    return bisect_left(range(0, len(entries), ENTRY_SIZE), key, key=lambda start: entries[start : start + ENTRY_SIZE])
 
 
 def merged(inputs: Sequence[bytes], start: int | None) -> Iterator[bytes]:

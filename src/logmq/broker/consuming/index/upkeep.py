@@ -18,6 +18,7 @@ from logmq.broker.consuming.index.memtable import Portion
 from logmq.broker.consuming.index.partition import PartitionIndex, Shared
 from logmq.broker.consuming.index.runs import CompactionMark, Coverage, Run, RunDamaged, merged
 from logmq.diagnostics.log_relay import logger
+from logmq.errors import UnknownTopic
 from logmq.limits import KEY_RUN_COUNT_MAX
 from logmq.runtime.clock import Clock
 from logmq.storage.key_storage import KeyStorageFailed
@@ -149,6 +150,8 @@ class Upkeep:
         count = 0
         memtable = index.new_memtable(start)
         while memtable.coverage.end < end and count <= KEY_RUN_COUNT_MAX:
+            if self._logs.led.bounds(index.partition).last_stable_offset < end:  # deleted, and created again
+                raise UnknownTopic(index.partition.topic)
             reading = read_portions(self._logs, index.partition, memtable.coverage.end, memtable.coverage.end_position)
             async with aclosing(reading) as portions:
                 async for portion in portions:

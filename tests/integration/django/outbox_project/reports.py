@@ -1,0 +1,71 @@
+"""What the broker's tools see of the outboxes of `mq` and of a backend, for Django's test runner."""
+
+from unittest.mock import patch
+
+from django.core.management import call_command
+from django.tasks import default_task_backend
+from django.test import TestCase, TransactionTestCase
+from orders import ship, shipped
+
+import logmq.testing
+from logmq.django.client import ProjectClient
+from logmq.django.outbox.models import OutboxJob
+
+TOO_LARGE = "x" * 2_000_000
+
+
+def work():
+    call_command("logmq_worker", timeout=0, verbosity=0)
+    return shipped
+
+
+class ClientCases:
+    def setUp(self):
+        self.broker = self.enterContext(logmq.testing.Broker())
+        shipped.clear()
+
+    def application(self, name):
+        mq = self.enterContext(ProjectClient({"APPLICATION": name, "OUTBOX": "default"}))
+        self.enterContext(self.broker.attach(mq))
+        return mq, mq.task(name="echo")(lambda text: text)
+
+    def test_a_refused_job_is_shown_and_cancelled(self):
+        mq, echo = self.application("shop")
+        self.application("blog")[1].enqueue("stays")
+        job = echo.enqueue(TOO_LARGE)
+        mq.work(timeout=0)
+
+        (outbox,) = mq.list_outboxes()
+        self.assertEqual((outbox.name, outbox.backlog, outbox.refused), ("default", 0, 1))
+        self.assertIn("MESSAGE_TOO_LARGE", job.status().wait_reason)
+        self.assertTrue(job.cancel())
+        self.assertEqual((job.status().state, OutboxJob.objects.count()), ("cancelled", 1))
+
+
+class InTransaction(ClientCases, TestCase):
+    pass
+
+
+class Committed(ClientCases, TransactionTestCase):
+    def project(self, namespace):
+        options = {"URL": f"logmq://{self.broker.address}/{namespace}", "OUTBOX": "default"}
+        return self.settings(TASKS={"default": {"BACKEND": "logmq.django.TaskBackend", "OPTIONS": options}})
+
+    def test_backends_with_the_same_alias_keep_to_their_own_rows(self):
+        with self.project("blog"):
+            ship.enqueue("blog")
+        with self.project("shop"):
+            ship.enqueue("shop")
+            self.assertEqual(default_task_backend._outbox.relay()._table.survey().backlog_count, 1)
+            self.assertEqual((work(), OutboxJob.objects.count()), (["shop"], 1))
+        with self.project("blog"):
+            self.assertEqual(work(), ["shop", "blog"])
+
+    @patch("logmq.api.outbox_reports.OUTBOX_REPORT_INTERVAL_S", 0.05)
+    def test_an_operator_cancels_a_refused_task_of_a_backend(self):
+        with self.project("shop"):
+            result = ship.enqueue(TOO_LARGE)
+            work()
+            with default_task_backend._outbox.relay().running():
+                self.assertEqual(self.broker.cancel_refused(result.id, group="shop"), 1)
+            self.assertEqual((work(), OutboxJob.objects.count()), ([], 0))

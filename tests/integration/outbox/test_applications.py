@@ -1,0 +1,86 @@
+"""Applications that share an outbox table relay their own rows, and those that nobody else would."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+import sqlalchemy as sa
+from tests.integration.outbox.shop import new_shop
+from tests.integration.python.programs import add_root
+
+import logmq.testing
+from logmq.api.outbox import OWNER, decode_message
+from logmq.client import Client as TextClient
+from logmq.wire.acl import parse_rule
+
+
+@pytest.fixture
+def shops(logmq_own_broker, engine):
+    address = logmq_own_broker.address
+    with logmq.Client(address, application="shop") as one, logmq.Client(address, application="shop2") as other:
+        yield new_shop(one, engine), new_shop(other, engine)
+
+
+def send(shop, topic: str, value: str) -> None:
+    with shop.engine.begin() as connection:
+        shop.outbox.send(connection, shop.log.topic(topic, str), value)
+
+
+def test_each_relays_only_its_own_jobs_and_events(shops):
+    one, other = shops
+    other.work()
+    other.order(1)
+    send(other, "events", "other")
+    one.order(2)
+    send(one, "events", "one")
+
+    assert (one.work(), one.row_count(), one.log.list_outboxes()[0].backlog) == ([2], 2, 0)
+    assert (other.work(), other.row_count()) == ([1], 0)
+    events = list(one.log.topic("events", str).read())
+    assert [(event.value, OWNER in event.headers) for event in events] == [("one", False), ("other", False)]
+
+
+def test_the_rows_of_an_application_without_workers_are_still_relayed(shops):
+    with_workers, without = shops
+    send(without, "events", "adopted")
+    with_workers.work()
+    assert [event.value for event in without.log.topic("events", str).read()] == ["adopted"]
+
+
+def test_a_row_of_an_earlier_release_is_relayed_by_any(shops):
+    one, other = shops
+    other.work()
+    other.order(1)
+    table = one.outbox._table
+    with one.engine.begin() as connection:
+        without_owner = msgspec.msgpack.encode(decode_message(connection.scalar(sa.select(table.c.message))))
+        connection.execute(table.update().values(message=without_owner))
+    assert (one.work(), one.row_count(), other.work()) == ([], 0, [1])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
+def test_with_separate_rights_no_job_is_delayed(engine, tmp_path):
+    """The first worker starts before the broker has heard of the other application."""
+    add_root(tmp_path / "data")
+    with (
+        logmq.testing.Broker(tmp_path / "data", authentication="required") as broker,
+        TextClient(f"logmq://root:correct%20horse@{broker.address}") as admin,
+        logmq.Client(broker.address, application="shop", user="shop", password="another horse") as one,
+        logmq.Client(broker.address, application="blog", user="blog", password="another horse") as other,
+    ):
+        for name in ("shop", "blog"):
+            admin.add_user(name, "another horse")
+            admin.add_acl(parse_rule(f"allow User:{name} all topic:{name}.*"))
+            admin.add_acl(parse_rule(f"allow User:{name} all group:{name}"))
+        shop, blog = new_shop(one, engine), new_shop(other, engine)
+        for number in range(20):
+            shop.order(number)
+            blog.order(number)
+        assert shop.work() == blog.work() == list(range(20))
+
+        send(shop, "blog.events", "forbidden")
+        blog.work()
+        shop.work()
+        assert [(outbox.refused, outbox.refused_rows) for outbox in one.list_outboxes()] == [(1, [])]
+        assert [outbox.refused for outbox in other.list_outboxes()] == [0]

@@ -1,0 +1,15 @@
+"""The tools see the outboxes of Django too. The cases are in django/outbox_project/reports.py."""
+
+from __future__ import annotations
+
+import pytest
+from tests.integration.outbox import test_django
+
+pytestmark = pytest.mark.needs("django-6")
+
+
+def test_reports(tmp_path, database_url):
+    if database_url.startswith("sqlite"):
+        test_django.check_cases(tmp_path, ["reports"], None)
+    else:
+        test_django.test_on_a_server(tmp_path, database_url, "reports")

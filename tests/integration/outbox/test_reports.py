@@ -36,7 +36,7 @@ def task_command(logmq_own_broker, capsys):
     def run(*words: str, code: int = 0) -> str:
         capsys.readouterr()
         with pytest.raises(SystemExit) as ended:
-            raise SystemExit(main(["task", *words, "--server", logmq_own_broker.address]))
+            main(["task", *words, "--server", logmq_own_broker.address])
         printed = "".join(capsys.readouterr())
         assert (ended.value.code or 0) == code, printed
         return printed

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from logmq.api.admin.tasks import found_jobs, fully_counted
 from logmq.api.task_queue.merging import Original, merged_into
-from logmq.cli import group_queues, task_failures
+from logmq.cli import group_queues, task_failures, task_outboxes
 from logmq.cli.app import CommandGroup
 from logmq.cli.broker_options import server_option
 from logmq.cli.details import local_time
@@ -32,12 +32,13 @@ from logmq.cli.options import (
     format_option,
     yes_option,
 )
+from logmq.cli.task_applications import application_option, name_others, name_others_with_workers
 from logmq.cli.terminal import Cell, is_too_wide, print_json, print_table
 from logmq.client.address import Address
+from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.listings import needing_http
 from logmq.client.older_brokers import needing_records
-from logmq.config.groups import is_task_queue
 from logmq.errors import InvalidJobId, UnknownGroup, UnknownJob
 from logmq.records.job_headers import AFTER, UNIQUE
 from logmq.runtime.clock import monotonic
@@ -50,7 +51,6 @@ from logmq.wire.http.queues import (
     DESCRIBE_JOB,
     FIND_JOB,
     LIST_PARENTS,
-    LIST_QUEUES,
     LIST_QUEUES_OF_GROUP,
     RETRY_JOBS,
     JobAnswer,
@@ -60,7 +60,6 @@ from logmq.wire.http.queues import (
     ParentAnswer,
     ParentsQuery,
     QueueAnswer,
-    QueuesQuery,
 )
 from logmq.wire.job_records import as_uuid
 from logmq.wire.job_state import as_task_word
@@ -75,14 +74,6 @@ _PARENTS_SHOWN = 10
 _MAIN_COLUMNS = {"TASK", "DONE", "RETRIED", "FAILED", "PER MINUTE", "DURATION"}
 """Those of `task list` that a narrow terminal shows."""
 
-_group_option = click.option(
-    "group",
-    "--group",
-    "--application",
-    default=calls.DEFAULT_GROUP,
-    metavar="NAME",
-    help="The application's name, or a group such as django or celery.",
-)
 _queue_option = click.option("--queue", metavar="NAME", help="Only this queue, such as default.")
 _uuid_argument = argument("uuid", metavar="UUID", help="The job's uuid, or its id together with --queue.")
 _target_argument = argument(
@@ -153,7 +144,7 @@ def task() -> None:
 
 
 @task.command("list")
-@_group_option
+@application_option
 @_queue_option
 @server_option
 @format_option
@@ -171,16 +162,15 @@ def list_tasks(group: str, queue: str | None, server: Address, output: OutputFor
         rows = [[cell for header, cell in zip(headers, row, strict=True) if header in _MAIN_COLUMNS] for row in rows]
         headers = [header for header in headers if header in _MAIN_COLUMNS]
     _print(output, tasks, headers, rows, "no job of a task has ended yet")
-    if not tasks and output is not OutputFormat.JSON:
-        _name_other_applications(server, group)
+    _advise(server, group, output, is_empty=not tasks)
 
 
-def _name_other_applications(server: Address, group: str) -> None:
-    queues = call(server, LIST_QUEUES(QueuesQuery())).queues
-    others = {one.group for one in queues if is_task_queue(one.group, one.topic)} - {group}
-    if others:
-        names = visible_line(", ".join(sorted(others)))
-        click.echo(f"for another application, pass --application with its name: {names}", err=True)
+def _advise(server: Address, group: str, output: OutputFormat, *, is_empty: bool) -> None:
+    """Tell a person where the jobs may be that a list lacks."""
+    if output is not OutputFormat.JSON:
+        task_outboxes.warn_of_stalls(server, group)
+        if is_empty:
+            name_others(server, group)
 
 
 def _task_row(one: calls.TaskLine) -> list[Cell]:
@@ -204,7 +194,7 @@ def _duration(duration_ms: float) -> str:
     default=None,
     help="Group all failed attempts, or only the failed jobs. The default is attempts, except in the JSON format.",
 )
-@_group_option
+@application_option
 @_queue_option
 @server_option
 @format_option
@@ -262,7 +252,8 @@ def _print_failures(server: Address, query: calls.FailuresQuery, limit: int) -> 
     task_failures.advise_on_failed(query, found)
     task_failures.advise_on_unfinished(query, found, history, queues)
     if not everything.job_count and not any(history.day.retried):
-        _name_other_applications(server, query.group)
+        name_others(server, query.group)
+    task_outboxes.warn_of_stalls(server, query.group)
     return found
 
 
@@ -275,18 +266,55 @@ def _queues_of(server: Address, query: calls.ApplicationQuery) -> list[QueueAnsw
 
 
 @task.command()
-@_group_option
+@click.option("--outboxes", is_flag=True, help="List the outboxes that they relay, with backlogs and refused rows.")
+@click.option("--forget-outbox", metavar="NAME", help="Stop expecting a worker for an outbox that is no longer used.")
+@application_option
 @_queue_option
 @server_option
 @format_option
-def workers(group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
+def workers(
+    outboxes: bool, forget_outbox: str | None, group: str, queue: str | None, server: Address, output: OutputFormat
+) -> None:
     """List the workers with their queues, slots, tasks and releases.
 
-    The table counts the tasks of each worker, and the JSON format has their names.
+    The table counts the tasks of each worker, and the JSON format has their names. It also warns of an outbox or a
+    queue that has had no worker for 30 seconds.
     """
+    if forget_outbox is not None:
+        _forget_outbox(server, group, forget_outbox)
+    elif outboxes:
+        _list_outboxes(server, group, output)
+    else:
+        _list_workers(server, group, queue, output)
+
+
+def _forget_outbox(server: Address, group: str, name: str) -> None:
+    if not task_outboxes.forget(server, group, name):
+        click.echo(visible_line(f"logmq: {group} has no outbox {name!r}"), err=True)
+        name_others(server, group)
+        raise SystemExit(ExitCode.REFUSED)
+    click.echo(f"forgot the outbox {name}", err=True)
+
+
+def _list_outboxes(server: Address, group: str, output: OutputFormat) -> None:
+    found = task_outboxes.outboxes_of(server, group)
+    if output is OutputFormat.JSON:
+        print_json(msgspec.to_builtins(found))
+    elif found:
+        task_outboxes.print_outboxes(found)
+    else:
+        click.echo("no worker has reported an outbox", err=True)
+    _advise(server, group, output, is_empty=not found)
+
+
+def _list_workers(server: Address, group: str, queue: str | None, output: OutputFormat) -> None:
     found = _call(server, calls.LIST_WORKERS(calls.ApplicationQuery(group, queue))).workers
     titles = ["WORKER", "QUEUES", "RUNNING", "SINCE", "SLOTS", "TASKS", "RELEASE"]
     _print(output, found, titles, list(map(_worker_row, found)), "there are no workers")
+    if output is not OutputFormat.JSON:
+        task_outboxes.warn_of_stalls(server, group)
+        if not found:
+            name_others_with_workers(server, group)
 
 
 def _worker_row(worker: calls.WorkerLine) -> list[Cell]:
@@ -303,7 +331,7 @@ def _worker_row(worker: calls.WorkerLine) -> list[Cell]:
 @click.option("--since", type=Position(), metavar="TIME", help=_SINCE_HELP)
 @click.option("--until", type=Position(), metavar="TIME", help=_UNTIL_HELP)
 @click.option("--limit", type=CountParameter(min=1), default=20, help="Maximum number of jobs.")
-@_group_option
+@application_option
 @_queue_option
 @server_option
 @format_option
@@ -337,6 +365,7 @@ def jobs(
             _print_found(one)
     else:
         _print(output, found, headers, rows, "no job matches")
+    _advise(server, group, output, is_empty=not found)
     if page.next is not None:
         click.echo(f"stopped after {counted_jobs(limit)}; there may be more, so raise --limit to see them", err=True)
     if query.release is not None and state is None and query.retrying is None:
@@ -369,7 +398,7 @@ def _job_row(job: calls.FoundJob) -> list[Cell]:
 
 @task.command()
 @_uuid_argument
-@_group_option
+@application_option
 @_queue_option
 @server_option
 @format_option
@@ -445,7 +474,7 @@ def _parent_row(group: str, parent: ParentAnswer) -> list[Cell]:
 @task.command()
 @_uuid_argument
 @group_queues.wait_timeout_option
-@_group_option
+@application_option
 @_queue_option
 @server_option
 @format_option
@@ -492,7 +521,7 @@ def _merged_into(server: Address, group: str, topic: str, job: JobAnswer) -> Ori
 @_since_option
 @_until_option
 @_dry_run_option
-@_group_option
+@application_option
 @_queue_option
 @yes_option
 @server_option
@@ -511,6 +540,8 @@ def retry(server: Address, yes: bool, **options: Any) -> None:
         return
 
     click.echo(f"{counted_jobs(count)} made ready", err=True)
+    if not count:
+        name_others(server, change.group)
     if count and (change.release or change.failure):
         query = calls.FailuresQuery(change.group)  # a child can be in another queue than its parent
         task_failures.advise_on_unstarted(query, _call(server, calls.LIST_FAILURES(query)))
@@ -523,20 +554,42 @@ def retry(server: Address, yes: bool, **options: Any) -> None:
 @_filter_options
 @_since_option
 @_until_option
+@click.option("--refused", is_flag=True, help="Drop the rows of the outbox that the broker refuses, 100 at a time.")
 @_dry_run_option
-@_group_option
+@application_option
 @_queue_option
 @yes_option
 @server_option
-def cancel(server: Address, yes: bool, **options: Any) -> None:
+def cancel(server: Address, yes: bool, refused: bool, **options: Any) -> None:
     """Drop jobs that have yet to run, by task, filter or uuid.
 
     It says how many jobs match and asks first. With --release or --failure, it drops failed jobs, unless you add
     --retrying.
     """
-    count = _change(server, calls.TaskToCancel(**_change_fields(**options)), yes)
+    change = calls.TaskToCancel(**_change_fields(**options))
+    count = _cancel_refused(server, change, yes) if refused else _change(server, change, yes)
     if count is not None:
         click.echo(f"{counted_jobs(count)} cancelled", err=True)
+    if count == 0:
+        name_others(server, change.group)
+
+
+def _cancel_refused(server: Address, change: calls.TaskToCancel, yes: bool) -> int | None:
+    if change.states or change.filters().keys() - {"task"}:
+        raise click.UsageError("--refused can be narrowed only by a task, the id of a row, or --queue")
+    rows = task_outboxes.refused_rows(server, change.group, change.task, change.queue)
+    if change.dry_run:
+        _print_count(server, change.group, len(rows))
+        return None
+    if rows and not yes:
+        ask_to_delete(f"{len(rows)} of the refused rows of the outbox")
+    return task_outboxes.cancel(server, change.group, rows)
+
+
+def _print_count(server: Address, group: str, count: int) -> None:
+    click.echo(count)
+    if not count:
+        name_others(server, group)
 
 
 def _change_fields(
@@ -563,7 +616,7 @@ def _change(server: Address, change: _Change, yes: bool) -> int | None:
         return _change_one(server, change, change.task)
 
     if change.dry_run:
-        click.echo(_send(server, change).count)
+        _print_count(server, change.group, _send(server, change).count)
         return None
     is_whole_task = filters.keys() == {"task"}
     if yes or (is_whole_task and isinstance(change, calls.TaskToRetry)):
@@ -614,6 +667,9 @@ def _change_one(server: Address, change: _Change, job: str) -> int:
         raise click.UsageError("--state selects among the jobs of a task; leave it out for a single job")
     if change.dry_run or change.filters().keys() != {"task"}:
         raise click.UsageError("filters and --dry-run select among many jobs; leave them out for a single job")
+    if isinstance(change, calls.TaskToCancel) and (row := task_outboxes.refused_job(server, change.group, job)):
+        return task_outboxes.cancel(server, change.group, [row])
+
     topic, id = _located(server, change.group, change.queue, job)
     if isinstance(change, calls.TaskToRetry):
         return _call(server, RETRY_JOBS(JobsToRetry([id]), group=change.group, topic=topic)).count
@@ -640,7 +696,14 @@ def _located(server: Address, group: str, queue: str | None, job: str) -> tuple[
         topics = [one.topic for one in call(server, LIST_QUEUES_OF_GROUP(group=group)).queues]
         return next((topic for topic in topics if calls.queue_name(group, topic) == queue), queue), job
 
-    found = _call(server, FIND_JOB(group=group, job=job))
+    try:
+        found = _call(server, FIND_JOB(group=group, job=job))
+    except (UnknownGroup, UnknownJob) as error:
+        if (row := task_outboxes.refused_job(server, group, job)) is None:
+            task_outboxes.warn_of_stalls(server, group)
+            raise
+        problem = f"job {job} is still in the outbox, since the broker refuses it"
+        raise ServerError("UNKNOWN_JOB", f"{problem}: {task_outboxes.reason_of(row)}") from error
     assert found.topic is not None
     return found.topic, found.id
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overloa
 from logmq.api.arguments.positions import Position
 from logmq.api.arguments.values import Duration
 from logmq.api.async_topic import INTERRUPTIONS, AsyncBuffer, AsyncSubscription, AsyncTopic, AsyncTransaction
-from logmq.api.log import Log, Settings, add_handler, new_registry, scheduled_calls, task_admin
+from logmq.api.log import Log, Settings, add_handler, new_registry, outbox_admin, scheduled_calls, task_admin
 from logmq.api.record import GroupInfo, TopicInfo
 from logmq.api.session.connector import ClientArguments, Connector
 from logmq.api.session.runner import Runners, SessionThread
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from logmq.api.failure_reports import FailureGroup
     from logmq.api.job_reports import FoundJob, QueueInfo, ScheduleInfo, TaskInfo, WorkerInfo
     from logmq.api.jobs.asynchronous import AsyncQueue, AsyncWorker
+    from logmq.api.outbox_info import OutboxInfo
     from logmq.api.task_queue.definition import TaskRegistry
     from logmq.api.task_queue.enqueueing import BoundTask
     from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
@@ -392,6 +393,24 @@ class AsyncLog:
     async def list_workers(self, *, queue: str | None = None, group: str | None = None) -> list[WorkerInfo]:
         """Return the workers with their queues, slots, tasks and releases. The arguments are those of `list_tasks`."""
         return await task_admin(self, self._session().admin, group, queue).workers()
+
+    async def list_outboxes(self, *, group: str | None = None) -> list[OutboxInfo]:
+        """Return the outboxes with their backlogs and refused rows. `group` is as in `list_tasks`.
+
+        The broker knows an outbox once a worker has relayed it.
+        """
+        return await outbox_admin(self, self._session().admin, group).outboxes()
+
+    async def cancel_refused(self, *ids: str, group: str | None = None) -> int:
+        """Delete some of the `refused_rows` of `list_outboxes`, and return how many there were.
+
+        A worker does that within five seconds. Raises `RequestError` if none is running.
+        """
+        return await outbox_admin(self, self._session().admin, group).cancel(ids)
+
+    async def forget_outbox(self, name: str, *, group: str | None = None) -> None:
+        """Stop expecting a relay for an outbox that is no longer used. This does not touch its table."""
+        await outbox_admin(self, self._session().admin, group).forget(name)
 
     async def search_jobs(
         self, words: str = "", *, queue: str | None = None, group: str | None = None, **filters: Unpack[SearchArguments]

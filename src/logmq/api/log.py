@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from datetime import tzinfo
     from uuid import UUID
 
+    from logmq.api.admin.outboxes import OutboxAdmin
     from logmq.api.admin.tasks import ChangeArguments, FailureArguments, SearchArguments, TaskAdmin
     from logmq.api.admin.topics import Admin
     from logmq.api.arguments.positions import Position
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from logmq.api.failure_reports import FailureGroup
     from logmq.api.job_reports import FoundJob, QueueInfo, ScheduleInfo, TaskInfo, WorkerInfo
     from logmq.api.jobs.blocking import Queue, Worker
+    from logmq.api.outbox_info import OutboxInfo
     from logmq.api.record import GroupInfo, TopicInfo
     from logmq.api.session.runner import SessionThread
     from logmq.api.session.session import ClientSession
@@ -394,6 +396,24 @@ class Log(ABC):
         """Return the workers with their queues, slots, tasks and releases. The arguments are those of `list_tasks`."""
         return self._administer(lambda admin: task_admin(self, admin, group, queue).workers())
 
+    def list_outboxes(self, *, group: str | None = None) -> list[OutboxInfo]:
+        """Return the outboxes with their backlogs and refused rows. `group` is as in `list_tasks`.
+
+        The broker knows an outbox once a worker has relayed it.
+        """
+        return self._administer(lambda admin: outbox_admin(self, admin, group).outboxes())
+
+    def cancel_refused(self, *ids: str, group: str | None = None) -> int:
+        """Delete some of the `refused_rows` of `list_outboxes`, and return how many there were.
+
+        A worker does that within five seconds. Raises `RequestError` if none is running.
+        """
+        return self._administer(lambda admin: outbox_admin(self, admin, group).cancel(ids))
+
+    def forget_outbox(self, name: str, *, group: str | None = None) -> None:
+        """Stop expecting a relay for an outbox that is no longer used. This does not touch its table."""
+        self._administer(lambda admin: outbox_admin(self, admin, group).forget(name))
+
     def search_jobs(
         self, words: str = "", *, queue: str | None = None, group: str | None = None, **filters: Unpack[SearchArguments]
     ) -> list[FoundJob]:
@@ -486,6 +506,13 @@ def scheduled_calls(log: TaskClient, session: ClientSession) -> ScheduledCalls:
     from logmq.api.task_queue.scheduled_calls import ScheduledCalls  # noqa: PLC0415 - most programs only send and read
 
     return ScheduledCalls(log, session)
+
+
+def outbox_admin(log: TaskClient, admin: Admin, group: str | None) -> OutboxAdmin:
+    """The calls about the outboxes of a group, which by default is the client's application."""
+    from logmq.api.admin.outboxes import OutboxAdmin  # noqa: PLC0415 - few programs need it
+
+    return OutboxAdmin(admin, log._tasks.group if group is None else group)
 
 
 def task_admin(log: TaskClient, admin: Admin, group: str | None, queue: str | None) -> TaskAdmin:

@@ -218,7 +218,8 @@ def failures(
         attempts = output is not OutputFormat.JSON
     query = calls.FailuresQuery(group, queue, name, release, _time_ms(since) or 0, attempts)
     if output is OutputFormat.JSON:
-        found = _call(server, calls.LIST_FAILURES(query))
+        with needing_records(), needing_http():
+            found = over_http(server, lambda link: fully_counted(link.call, calls.LIST_FAILURES(query)))
         print_json(msgspec.to_builtins(found.groups[:limit]))
     else:
         found = _print_failures(server, query, limit)

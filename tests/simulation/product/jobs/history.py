@@ -134,7 +134,7 @@ class Order:
 
 
 class Summary(NamedTuple):
-    """What the tools say about all attempts of a group in the last day."""
+    """What the tools say about the attempts and the jobs of a group."""
 
     done: int
     failed: int

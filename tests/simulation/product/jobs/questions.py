@@ -177,7 +177,7 @@ class Questions:
                     self._history.answer(job, "search", asked_s, one.state, remark=_first_line(one.error))
 
     async def _by_summary(self, group: str) -> None:
-        groups = await self._process.mq.list_failures(group=group, attempts=True, since=timedelta(days=1))
+        groups = await self._process.mq.list_failures(group=group, attempts=True, since=timedelta(days=100))
         tasks = await self._process.mq.list_tasks(group=group)
         self._history.summaries[group] = Summary(
             done=sum(task.done for task in tasks),

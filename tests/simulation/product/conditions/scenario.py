@@ -9,7 +9,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from tests.simulation.parties import Party
+from tests.simulation.parties import Party, current_party
 from tests.simulation.product.conditions.history import Call, Entry, History
 from tests.simulation.product.foreign import send_by_crc32
 from tests.simulation.product.index_files import IndexFiles, shrink_index
@@ -156,6 +156,8 @@ class _Scenario:
         for _ in range(self._random.randint(1, 3)):
             call = self._begin(topic, key, 1, "no value" if last is None else (last.partition, last.offset))
             value = None if self._random.random() < 0.2 else b"value"
+            if self._random.random() < 0.1:
+                self._simulation.network.lose_answers(current_party(), 0.3)
             try:
                 last = await mq.topic(topic).send(value, key=key, headers={"name": call.names[0]}, if_last=last)
             except logmq.Conflict as conflict:

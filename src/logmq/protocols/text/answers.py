@@ -20,6 +20,7 @@ from logmq.records.batches import CorruptBatch, InvalidBatch, UnsupportedMagic
 from logmq.records.compression import CannotDecompress, ExpandsTooMuch
 from logmq.records.records import MalformedRecord
 from logmq.wire.fencing import TokenRevoked
+from logmq.wire.key_layouts import KeysMoved
 from logmq.wire.refusal_causes import BrokerReplaced
 
 REASON_SIZE_MAX = 512
@@ -103,6 +104,7 @@ CODES: Mapping[type[LogMQError], str] = {
     errors.ProducerError: "INTERNAL",
     errors.OutOfOrderSequence: "INTERNAL",
     errors.ProducerFenced: "INTERNAL",
+    KeysMoved: "THROTTLED",
     TokenRevoked: "INTERNAL",
     # Text clients have no transactions.
     errors.TransactionFenced: "INTERNAL",

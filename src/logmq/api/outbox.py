@@ -233,9 +233,6 @@ class Table(ReportedTable, Protocol):
     def is_disconnect(self, error: Exception) -> bool:
         """Whether a statement has raised this error because its connection was open, but has been lost."""
 
-    def disconnect(self) -> None:
-        """Close the relay's connection. A later call connects again."""
-
     def driver_connection(self) -> object:
         """For any thread: the driver's object for the relay's connection, or None."""
 

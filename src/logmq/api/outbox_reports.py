@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from uuid import UUID
 
-from logmq.api.admin.outboxes import record_cancellation
+from logmq.api.admin.outboxes import record_cancellations
 from logmq.client.errors import CannotConnect, ClientClosed, ServerError, TimedOut
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, NotAuthorized
@@ -75,6 +75,9 @@ class ReportedTable(Protocol):
     def adopt(self, foreign: Sequence[ForeignRows] | None) -> None:
         """From now on, treat these rows of other applications as its own; with None, all of them."""
 
+    def disconnect(self) -> None:
+        """Close the relay's connection. A later call connects again."""
+
     def delete(self, ids: Sequence[int], claimed_until_ms: int) -> int:
         """Delete those of the rows that still have this claim. After TRUNCATE, new rows may have their ids."""
 
@@ -122,6 +125,7 @@ class Reporter:
                 return self._report(is_idle)
             except Exception as error:
                 failure = error
+                self._table.disconnect()
         with suppress(LogMQError, TimeoutError):
             self._send(RelayReport(error=_shortened(f"{type(failure).__name__}: {failure}")))
         return False
@@ -189,9 +193,11 @@ class Reporter:
             row = resting.get((one.id, one.topic))
             if row is not None and self._execute(self._table.delete, [row.id], row.claimed_until_ms):
                 self._cancelled.append(one.id)
-                self._reported_ms = 0  # a client is waiting for the confirmation
-                runner = self._runner()
-                runner.call(record_cancellation(runner.session.admin, self._group, one))
+
+        if deleted := [one for one in wanted if one.id in self._cancelled]:
+            self._reported_ms = 0  # a client is waiting for the confirmation
+            runner = self._runner()
+            runner.call(record_cancellations(runner.session.admin, self._group, deleted))
 
 
 def _id_of(row: PostponedRow) -> str:

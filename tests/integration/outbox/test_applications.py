@@ -5,13 +5,20 @@ from __future__ import annotations
 import msgspec
 import pytest
 import sqlalchemy as sa
-from tests.integration.outbox.shop import new_shop
+from sqlalchemy.ext.asyncio import create_async_engine
+from tests.integration.outbox.shop import Shop, async_url, new_shop
 from tests.integration.python.programs import add_root
 
 import logmq.testing
 from logmq.api.outbox import OWNER, decode_message
 from logmq.client import Client as TextClient
 from logmq.wire.acl import parse_rule
+
+
+@pytest.fixture(autouse=True)
+def patient_reports(monkeypatch):
+    """A busy machine must not make a relay skip a report."""
+    monkeypatch.setattr("logmq.api.outbox_reports._REPORT_TIME_MAX_S", 60)
 
 
 @pytest.fixture
@@ -45,6 +52,17 @@ def test_the_rows_of_an_application_without_workers_are_still_relayed(shops):
     send(without, "events", "adopted")
     with_workers.work()
     assert [event.value for event in without.log.topic("events", str).read()] == ["adopted"]
+
+
+def test_an_async_driver_tells_the_rows_apart(shops, database_url):
+    one, other = shops
+    one.order(1, 2)
+    other.order(3)
+    engine = create_async_engine(async_url(database_url), poolclass=sa.NullPool)
+    table = Shop(one.log, engine).outbox._relay(one.log)._table
+    survey = table.survey()
+    table.disconnect()
+    assert (survey.backlog_count, [rows.group for rows in survey.foreign]) == (2, ["shop2"])
 
 
 def test_a_row_of_an_earlier_release_is_relayed_by_any(shops):

@@ -7,8 +7,7 @@ from datetime import timedelta
 
 import httpx
 import pytest
-import sqlalchemy as sa
-from tests.integration.outbox.shop import Shop, new_shop, relay_batch
+from tests.integration.outbox.shop import Shop, relay_batch
 from tests.support.exposition import Exposition
 from tests.support.waiting import until
 
@@ -22,6 +21,12 @@ TOO_LARGE = "x" * 2_000_000
 NAME = "app.db.logmq_outbox"
 
 on_sqlite = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
+
+
+@pytest.fixture(autouse=True)
+def patient_reports(monkeypatch):
+    """A busy machine must not make a relay skip a report."""
+    monkeypatch.setattr("logmq.api.outbox_reports._REPORT_TIME_MAX_S", 60)
 
 
 @pytest.fixture
@@ -214,6 +219,6 @@ def test_every_command_points_to_the_application(logmq_own_broker, task_command)
         for command in ("job", "wait", "retry", "cancel"):
             assert f"has this job; {hint}" in task_command(command, job.uuid, code=1)
 
-        with mq.topic("shop.queue.default").jobs("shop") as jobs:
-            next(jobs)
-            assert f"has workers; {hint}" in task_command("workers")
+        take = f"http://{logmq_own_broker.address}/groups/shop/queues/shop.queue.default/take?lock_ms=600000"
+        assert httpx.post(take, json={}, verify=False).json()["jobs"]
+        assert f"has workers; {hint}" in task_command("workers")

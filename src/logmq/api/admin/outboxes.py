@@ -19,7 +19,7 @@ from logmq.records.job_headers import EXPIRES
 from logmq.values.arguments import checked
 from logmq.wire.http import outboxes as calls
 from logmq.wire.http.call import HttpRequest
-from logmq.wire.http.producing import PRODUCE_RECORDS, NewRecords
+from logmq.wire.http.producing import PRODUCE_RECORDS, NewRecord, NewRecords
 from logmq.wire.job_records import as_uuid
 from logmq.wire.jobs import JobId
 
@@ -77,24 +77,25 @@ async def cancel_rows(
     return count
 
 
-async def record_cancellation(admin: Admin, group: str, row: calls.RefusedRow) -> None:
-    """Give a deleted row the record of a cancelled job, for its status and its children, if its queue allows that.
+async def record_cancellations(admin: Admin, group: str, rows: Sequence[calls.RefusedRow]) -> None:
+    """Give deleted rows the records of cancelled jobs, for their handles and children, if their queues allow that."""
+    jobs = [row for row in rows if row.task is not None and is_task_queue(group, row.topic)]
+    for topic in sorted({job.topic for job in jobs}):
+        stand_ins = [_stand_in(job, admin._now_ms()) for job in jobs if job.topic == topic]
+        with suppress(LogMQError):
+            request = PRODUCE_RECORDS(NewRecords(records=stand_ins), topic=topic)
+            stored = await admin.caller("record a cancellation").call_at_most_once(request)
+            ids = [str(JobId(place.partition, place.offset)) for place in stored.offsets]
+            await QueueAdmin(admin, group, topic).change_jobs("cancel", ids)
 
-    A job without arguments stands in for it. That can never run, since it expires long before it is due.
-    """
-    if row.task is None or not is_task_queue(group, row.topic):
-        return
-    stand_in = NewRecords(
+
+def _stand_in(row: calls.RefusedRow, now_ms: int) -> NewRecord:
+    """The job without its arguments. It can never run, since it expires long before it is due."""
+    return NewRecord(
         value=msgspec.Raw(msgspec.json.encode({"task": row.task, "id": row.id})),
-        headers={EXPIRES: str(admin._now_ms() + _STAND_IN_LIFETIME_MS)},
+        headers={EXPIRES: str(now_ms + _STAND_IN_LIFETIME_MS)},
         delay_ms=_STAND_IN_DELAY_MS,
     )
-    with suppress(LogMQError):
-        stored = await admin.caller("record a cancellation").call_at_most_once(
-            PRODUCE_RECORDS(stand_in, topic=row.topic)
-        )
-        ids = [str(JobId(place.partition, place.offset)) for place in stored.offsets]
-        await QueueAdmin(admin, group, row.topic).change_jobs("cancel", ids)
 
 
 def _outbox_info(line: calls.OutboxLine) -> OutboxInfo:

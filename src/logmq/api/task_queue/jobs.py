@@ -13,7 +13,7 @@ from uuid import UUID
 
 from msgspec import Raw
 
-from logmq.api.admin.outboxes import OutboxAdmin, record_cancellation
+from logmq.api.admin.outboxes import OutboxAdmin, record_cancellations
 from logmq.api.admin.queues import QueueAdmin
 from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.job_reports import JobInfo, JobRecord
@@ -333,7 +333,7 @@ class _JobOfTask(Generic[R_co]):
     async def _cancel_row(self, admin: Admin, row: Refused) -> bool:
         if not await asyncio.to_thread(row.delete):
             return False
-        await record_cancellation(admin, group_of(row.topic), RefusedRow(self.uuid, row.topic, self._task.name))
+        await record_cancellations(admin, group_of(row.topic), [RefusedRow(self.uuid, row.topic, self._task.name)])
         return True
 
     async def _at_place(self, admin: Admin, id: str) -> JobInfo[bytes]:

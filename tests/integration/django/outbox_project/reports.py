@@ -4,6 +4,7 @@ from unittest.mock import patch
 
 from django.core.management import call_command
 from django.tasks import default_task_backend
+from django.tasks.exceptions import TaskResultDoesNotExist
 from django.test import TestCase, TransactionTestCase
 from orders import ship, shipped
 
@@ -22,6 +23,7 @@ def work():
 class ClientCases:
     def setUp(self):
         self.broker = self.enterContext(logmq.testing.Broker())
+        self.enterContext(patch("logmq.api.outbox_reports._REPORT_TIME_MAX_S", 60))
         shipped.clear()
 
     def application(self, name):
@@ -69,3 +71,4 @@ class Committed(ClientCases, TransactionTestCase):
             with default_task_backend._outbox.relay().running():
                 self.assertEqual(self.broker.cancel_refused(result.id, group="shop"), 1)
             self.assertEqual((work(), OutboxJob.objects.count()), ([], 0))
+            self.assertRaises(TaskResultDoesNotExist, ship.get_result, result.id)

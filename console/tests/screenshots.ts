@@ -202,7 +202,7 @@ const INCIDENT: Shot[] = [
   ["tasks", "#/tasks", (view) => view.rows("Failures").first().waitFor()],
   ["task", "#/tasks?task=shop.charge_card"],
   ["failure", "#/tasks", (view) => view.rows("Failures").first().click()],
-  ["retry-release", "#/tasks?release=v42", clickButton("Retry new failures…")],
+  ["retry-release", "#/tasks?release=v42", clickButton("Retry failed…")],
 ];
 
 test("an incident", async () => {

@@ -209,6 +209,16 @@ export interface components {
         PartitionerAnswer: {
             partitioner: "crc32" | "murmur2";
         };
+        KeysToPlace: {
+            keys: string[];
+        };
+        PlacementAnswer: {
+            partitions: number[];
+            partition_count: number;
+            partitioner: "crc32" | "murmur2";
+            has_strays: boolean;
+            version: number;
+        };
         NewTransaction: {
             records?: components["schemas"]["TopicRecord"][];
             offsets?: components["schemas"]["GroupOffset"][];

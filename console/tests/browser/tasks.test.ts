@@ -111,7 +111,7 @@ test("a bad release is found, and only the failures that were counted are retrie
 
   await view.rows("Releases").getByRole("link", { name: "v42" }).click();
   await view.page.getByRole("heading", { name: "7 failed jobs in release v42" }).waitFor();
-  await click(view, "Retry all…");
+  await click(view, "Retry failed…");
   await view.page.getByRole("button", { name: "Retry 7 jobs" }).waitFor();
   await deploy(broker, "shop", "v42", { good: 0, declined: 0, broken: 1 });
   await click(view, "Retry 7 jobs");
@@ -121,7 +121,7 @@ test("a bad release is found, and only the failures that were counted are retrie
   await view.page.getByRole("link", { name: "Show all releases" }).click();
   await view.rows("Failures").getByText("CardDeclined").click();
   await view.page.getByRole("dialog").getByText("raise CardDeclined").waitFor();
-  await click(view, "Cancel jobs…");
+  await click(view, "Cancel failed jobs…");
   await click(view, "Cancel 2 jobs");
   await view.page.getByRole("heading", { name: "1 failed job", exact: true }).waitFor();
   await expectUsable(view);

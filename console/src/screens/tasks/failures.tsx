@@ -65,9 +65,9 @@ export function Failures({ scope, task, release, failures, allGroups, mayChange,
       )}
       {mayChange && (group ? [group] : groups).some(({ retryable }) => retryable > 0) && (
         <>
-          <Button onClick={() => ask("cancel", group ? [group] : [])}>{group ? "Cancel jobs…" : "Cancel all…"}</Button>
+          <Button onClick={() => ask("cancel", group ? [group] : [])}>{group ? "Cancel failed jobs…" : "Cancel failed…"}</Button>
           <Button look={group ? "primary" : "plain"} onClick={() => ask("retry", group ? [group] : [])}>
-            {group ? "Retry jobs…" : "Retry all…"}
+            {group ? "Retry failed jobs…" : "Retry failed…"}
           </Button>
           {!group && fresh.length > 0 && (
             <Button look="primary" onClick={() => ask("retry", fresh)}>
@@ -169,7 +169,6 @@ const COLUMNS: Column<FailureGroup>[] = [
     ),
   },
   { title: "Release", name: "releases", cell: (group) => <span title={releasesOf(group)}>{releasesOf(group) || "–"}</span> },
-  { title: "First", name: "first", end: true, cell: (group) => when(group.first_ms) },
   { title: "Last", name: "last", end: true, cell: (group) => when(group.last_ms) },
   { title: "Attempts", name: "attempts", end: true, cell: (group) => number(group.attempts) },
   { title: "Retrying", name: "retrying", end: true, cell: (group) => number(group.retrying) },

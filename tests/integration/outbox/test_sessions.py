@@ -10,10 +10,10 @@ from sqlalchemy import orm
 from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker, create_async_engine
 from sqlalchemy.ext.horizontal_shard import ShardedSession
 from tests.integration.outbox.shop import async_url, new_shop
+from tests.support.ports import refusing_address
 
 import logmq
 from logmq.sqlalchemy import Outbox
-from tests.support.ports import refusing_address
 
 
 class Base(orm.DeclarativeBase):

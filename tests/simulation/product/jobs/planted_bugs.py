@@ -210,7 +210,7 @@ def a_stopping_worker_uses_up_attempts(patch: Patch) -> None:
     patch.setattr(Runner, "decide", fail_if_interrupted)
 
 
-@planted("a_success_is_counted_once", seed=0)
+@planted("a_success_is_counted_once", seed=7)
 def the_counts_of_a_move_are_not_stored(patch: Patch) -> None:
     row_of = state_log.row_of
 

@@ -20,6 +20,8 @@ from logmq.wire.job_records import identity_of
 from logmq.wire.jobs import JobId
 
 _LETTERS_PER_TURN = 100
+_PAUSE_S = 0.025
+"""Between two steps while no lookup waits. Otherwise each turn of another request would wait for one such step."""
 _ROW_WIDTH = 4
 _UNREAD_COUNT_MAX = 5_000
 """So many letters delay a lookup by some tenths of a second."""
@@ -54,13 +56,18 @@ class DeadUuids:
         self._letters = letters
         self._index: _Index | None = None
         self._reading = asyncio.Lock()
+        self._lookup_count = 0
         self._indexing = queue.chore("indexing failed jobs", self._catch_up)
         queue.owner.after(Buried, self._note_buried)
 
     async def find(self, uuids: Collection[str]) -> dict[str, JobId]:
         """Those of these jobs that have dead letters. Raises: Unavailable."""
-        async with self._reading:
-            index = await self._complete_index()
+        self._lookup_count += 1
+        try:
+            async with self._reading:
+                index = await self._complete_index()
+        finally:
+            self._lookup_count -= 1
         return {uuid: id for uuid in uuids if (id := self._job_with(uuid, index)) is not None}
 
     def tidy(self) -> None:
@@ -74,7 +81,8 @@ class DeadUuids:
 
     async def _catch_up(self) -> None:
         with suppress(LogMQError):  # the next round tries again
-            await self.find(())
+            async with self._reading:
+                await self._complete_index()
 
     def _drop_if_outdated(self) -> None:
         """Drop the index if most of its jobs are finished, or if it may be wrong."""
@@ -135,7 +143,7 @@ class DeadUuids:
             for offset, letter in (await self._letters.read(partition, destination, places)).items():
                 if (uuid := identity_of(letter).uuid) is not None:
                     index.row_count += index.rows.add((*_halves(uuid), partition, offset))
-        await asyncio.sleep(0)
+        await asyncio.sleep(0 if self._lookup_count else _PAUSE_S)
 
 
 def _halves(uuid: str) -> Row:

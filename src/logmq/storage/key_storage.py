@@ -7,12 +7,9 @@ batches are stored one after another: a segment on a single broker, and a range 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from logmq.model import Octets, TopicPartition
-
-if TYPE_CHECKING:
-    from logmq.storage.compaction.due import Compacted
 
 SUFFIX = ".keys"
 """A file's name begins with the id of its log and a hyphen, and ends with this."""
@@ -26,6 +23,13 @@ PositionOf = Callable[[int], int | None]
 
 class KeyStorageFailed(Exception):
     """A file cannot be listed, read, written or deleted at the moment, which says nothing about its contents."""
+
+
+class CompactionMark(NamedTuple):
+    """The fields of `Compacted` that change when compaction has removed records."""
+
+    next_offset: int = 0
+    expiring_from: int = 0
 
 
 class BatchPlace(NamedTuple):
@@ -59,7 +63,7 @@ class KeyStorage(Protocol):
         """Delete files; missing ones are no error."""
         ...
 
-    def compacted(self, partition: TopicPartition) -> Compacted | None:
+    def compaction_mark(self, partition: TopicPartition) -> CompactionMark | None:
         """How far a log is compacted; None if it never was."""
         ...
 

@@ -7,11 +7,12 @@ import json
 from click.testing import CliRunner
 
 from logmq.broker.consuming.index.entries import entries_of
-from logmq.broker.consuming.index.runs import CompactionMark, Coverage, Run
+from logmq.broker.consuming.index.runs import Coverage, Run
 from logmq.cli.commands.dump import dump
 from logmq.records.batches import HEADER_SIZE, header_at
 from logmq.records.checksum import crc32c
 from logmq.records.records import BatchRecord, encode
+from logmq.storage.key_storage import CompactionMark
 
 
 def test_entries_are_shown_unless_they_are_damaged(tmp_path):

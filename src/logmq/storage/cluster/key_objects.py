@@ -13,8 +13,7 @@ from logmq.storage.cluster.lane import LaneLog
 from logmq.storage.cluster.pages import Pages
 from logmq.storage.cluster.partitions import Partitions
 from logmq.storage.cluster.services.services import ObjectMissing, Objects, ServiceTimeout
-from logmq.storage.compaction.due import Compacted
-from logmq.storage.key_storage import BatchPlace, KeyStorageFailed, PositionOf
+from logmq.storage.key_storage import BatchPlace, CompactionMark, KeyStorageFailed, PositionOf
 
 KEYS = "keys/"
 
@@ -75,9 +74,10 @@ class KeyObjects:
         with _translating_errors():
             await self._objects.delete([_object_of(name) for name in names])
 
-    def compacted(self, partition: TopicPartition) -> Compacted | None:
-        """See `KeyStorage.compacted`."""
-        return self._log(partition).compacted
+    def compaction_mark(self, partition: TopicPartition) -> CompactionMark | None:
+        """See `KeyStorage.compaction_mark`."""
+        state = self._log(partition).compacted
+        return None if state is None else CompactionMark(state.next_offset, state.expiring_from)
 
     async def extent_offsets(self, partition: TopicPartition, start: int, end: int) -> list[int]:
         """See `KeyStorage.extent_offsets`."""

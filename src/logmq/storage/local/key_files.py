@@ -5,17 +5,14 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from logmq.model import Octets, TopicPartition
-from logmq.storage.key_storage import SUFFIX, BatchPlace, KeyStorageFailed, PositionOf
+from logmq.storage.key_storage import SUFFIX, BatchPlace, CompactionMark, KeyStorageFailed, PositionOf
 from logmq.storage.local.files import Files
 from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.maintenance import LocalMaintenance
 from logmq.storage.local.opened import OpenFiles
-
-if TYPE_CHECKING:
-    from logmq.storage.compaction.due import Compacted
 
 T = TypeVar("T")
 
@@ -85,10 +82,13 @@ class KeyFiles:
         await self._in_thread(delete)
         self._names.difference_update(names)
 
-    def compacted(self, partition: TopicPartition) -> Compacted | None:
-        """See `KeyStorage.compacted`."""
+    def compaction_mark(self, partition: TopicPartition) -> CompactionMark | None:
+        """See `KeyStorage.compaction_mark`."""
         log = self._find(partition)
-        return self._maintenance.compaction.state_of(log) if log.was_compacted else None
+        if not log.was_compacted:
+            return None
+        state = self._maintenance.compaction.state_of(log)
+        return CompactionMark(state.next_offset, state.expiring_from)
 
     async def extent_offsets(self, partition: TopicPartition, start: int, end: int) -> list[int]:
         """See `KeyStorage.extent_offsets`."""

@@ -10,14 +10,14 @@ import asyncio
 from typing import NamedTuple
 
 from logmq.broker.consuming.chunks import read
-from logmq.broker.consuming.index.runs import CompactionMark, Coverage, Run, RunDamaged, RunName
+from logmq.broker.consuming.index.runs import Coverage, Run, RunDamaged, RunName
 from logmq.broker.topic_logs import TopicLogs
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import COLD_READS_AT_ONCE
 from logmq.model import TopicPartition
 from logmq.records import batches
-from logmq.storage.key_storage import BatchPlace, PositionOf
+from logmq.storage.key_storage import BatchPlace, CompactionMark, PositionOf
 
 _log = logger(__name__)
 
@@ -67,8 +67,7 @@ def report_discarded(partition: TopicPartition, name: RunName, reason: str) -> N
 
 def compaction_mark(logs: TopicLogs, partition: TopicPartition) -> CompactionMark:
     """How far a log is compacted now."""
-    compacted = logs.key_storage.compacted(partition)
-    return CompactionMark() if compacted is None else CompactionMark(compacted.next_offset, compacted.expiring_from)
+    return logs.key_storage.compaction_mark(partition) or CompactionMark()
 
 
 async def _doubt(logs: TopicLogs, partition: TopicPartition, coverage: Coverage, position_of: PositionOf) -> str | None:

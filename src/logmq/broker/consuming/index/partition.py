@@ -214,7 +214,7 @@ class PartitionIndex:
             while self.end < end:
                 if not await self.advance():
                     return end
-            if self._logs.key_storage.compacted(self.partition) is None:
+            if self._logs.key_storage.compaction_mark(self.partition) is None:
                 break
         return end
 

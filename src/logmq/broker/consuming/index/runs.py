@@ -22,7 +22,7 @@ from msgspec import Struct
 
 from logmq.broker.consuming.index.entries import DIGEST_SIZE, ENTRY_SIZE, SORT_KEY_SIZE, offset_in
 from logmq.records.checksum import crc32c
-from logmq.storage.key_storage import SUFFIX
+from logmq.storage.key_storage import SUFFIX, CompactionMark
 
 FINGERPRINT_SIZE = 2
 
@@ -64,13 +64,6 @@ class LastBatch(NamedTuple):
     offset: int
     position: int
     crc: int
-
-
-class CompactionMark(NamedTuple):
-    """Changes when compaction has removed records. See `Compacted`."""
-
-    next_offset: int = 0
-    expiring_from: int = 0
 
 
 class Coverage(Struct):

@@ -16,12 +16,12 @@ from logmq.broker.consuming.index.indexing import read_portions
 from logmq.broker.consuming.index.loading import compaction_mark
 from logmq.broker.consuming.index.memtable import Portion
 from logmq.broker.consuming.index.partition import PartitionIndex, Shared
-from logmq.broker.consuming.index.runs import CompactionMark, Coverage, Run, RunDamaged, merged
+from logmq.broker.consuming.index.runs import Coverage, Run, RunDamaged, merged
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import UnknownTopic
 from logmq.limits import KEY_RUN_COUNT_MAX
 from logmq.runtime.clock import Clock
-from logmq.storage.key_storage import KeyStorageFailed
+from logmq.storage.key_storage import CompactionMark, KeyStorageFailed
 
 _log = logger(__name__)
 

@@ -16,8 +16,9 @@ from logmq.load.plan import Load, LoadPlan
 from logmq.load.result import Result
 from logmq.load.run import run
 
-_START_TIMEOUT_S = 60.0
-_STOP_TIMEOUT_S = 30.0
+_START_TIMEOUT_S = 600.0
+"""After a crash, NATS may need more than a minute for ten million subjects."""
+_STOP_TIMEOUT_S = 120.0
 _KIB = 1024
 _SCHEDULER_CLOCK = 2
 

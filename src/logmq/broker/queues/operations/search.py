@@ -33,6 +33,7 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.tools.admin import bring_up_to_date
 from logmq.broker.queues.tools.chosen_jobs import changeable_states
+from logmq.broker.queues.tools.prefilter import Needle, Prefilter
 from logmq.broker.queues.tools.search_logs import Place, SearchedLog, Unfinished
 from logmq.broker.queues.tools.search_records import Ended
 from logmq.broker.queues.tools.selection import JobSelection
@@ -319,11 +320,13 @@ def _logs_of(served: ServedQueue, wanted: JobSelection) -> list[SearchedLog]:
     if wanted.task == served.queue.state.summary.handler:  # all jobs of its queue are the handler's
         wanted = replace(wanted, task=None)
 
+    needle = Needle.of(wanted.words, wanted.argument)
+    prefilter = None if needle is None else Prefilter(served.queue, needle)
     logs: list[SearchedLog] = []
     if wanted.job_states():
-        logs += [Unfinished(served, index, wanted) for index in range(served.queue.topic().partition_count)]
+        logs += [Unfinished(served, index, wanted, prefilter) for index in range(served.queue.topic().partition_count)]
     if wanted.outcomes() and (served.queue.state.unmoved_results or served.results.index() is not None):
-        logs.append(Ended(served, wanted))
+        logs.append(Ended(served, wanted, prefilter))
     return logs
 
 

@@ -39,8 +39,9 @@ _PART_OF_UUID = re.compile(r"[0-9a-f-]+")
 _BARE_UUID = re.compile(r"[0-9a-f]{32}")
 _JOB_ID = re.compile(r"[0-9]+-[0-9]+")
 _RECORD_ID = re.compile(rb'\{"id":"((?:0|[1-9][0-9]{0,8})-(?:0|[1-9][0-9]{0,17}))","outcome"')
-_ERROR = re.compile(rb'rror":"(?:[^"\\]++|\\.)*+')
-"""These two find the fields of a `JobRecord`. The second begins with a rare letter, which makes it faster."""
+_ERROR = b',"error":"'
+"""These two find the fields of a `JobRecord`."""
+_STRING = re.compile(rb'(?:[^"\\]+|\\.)*')
 
 _ASCII = bytes(range(128))
 _FOLDED_TO_ASCII = (0xDF, 0x130, 0x149, 0x17F, 0x1F0, *range(0x1E96, 0x1E9B), 0x1E9E, 0x212A, *range(0xFB00, 0xFB07))
@@ -151,9 +152,10 @@ class Prefilter:
         return found
 
     def _is_in_error(self, records: bytes) -> bool:
-        if self.needle.is_argument or b',"error":"' not in records:
+        if self.needle.is_argument:
             return False
-        return self.needle.is_in(b" ".join(_ERROR.findall(records)))
+        errors = {_STRING.match(rest)[0] for rest in records.split(_ERROR)[1:]}  # type: ignore[index]  # it always matches
+        return bool(errors) and self.needle.is_in(b" ".join(errors))
 
     def _records_of(self, data: bytes, jobs: set[bytes]) -> Iterator[int]:
         """The offsets of the records of these jobs, and of those whose errors may have the needle."""

@@ -25,7 +25,7 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.tools.admin import lists_of
 from logmq.broker.queues.tools.arguments import arguments_of, shown, unshortened_arguments
-from logmq.broker.queues.tools.prefilter import Needle, Prefilter
+from logmq.broker.queues.tools.prefilter import Prefilter
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import OffsetOutOfRange
 from logmq.limits import KIB, READ_SIZE
@@ -40,7 +40,7 @@ from logmq.wire.jobs import JobId, JobState
 _BLOCK_COUNT_MIN = 16
 _BLOCK_COUNT_MAX = 256
 """Jobs in a block, which takes some 3 ms. Blocks begin small, and grow while they have less than `READ_SIZE` bytes."""
-_UNFILTERED_COUNT = 200
+_UNFILTERED_COUNT = 100
 """A page uses the prefilter after so many jobs, since a search for something common ends sooner without it."""
 _SPARSE_DISTANCE = 200
 """Jobs that are further apart are read sooner than the messages between them are scanned."""
@@ -57,7 +57,7 @@ Place: TypeAlias = tuple[int, ...]
 class SearchedLog(ABC):
     """The place of a search in one log. Not thread-safe. Its coroutines raise Damaged, Unavailable and UnknownTopic."""
 
-    def __init__(self, served: ServedQueue, number: int, wanted: JobSelection) -> None:
+    def __init__(self, served: ServedQueue, number: int, wanted: JobSelection, prefilter: Prefilter | None) -> None:
         self.served = served
         self.number = number
         """A partition of the queue's topic, or `RESULTS_LOG`."""
@@ -73,8 +73,11 @@ class SearchedLog(ABC):
         self._block_count = _BLOCK_COUNT_MIN
         self._block_size = 0
         self._examined_count = 0
-        self._needle = Needle.of(wanted.words, wanted.argument)
-        self._prefilter: Prefilter | None = None
+        self._shared_prefilter = prefilter
+
+    @property
+    def _prefilter(self) -> Prefilter | None:
+        return self._shared_prefilter if self._examined_count >= _UNFILTERED_COUNT else None
 
     @property
     def is_exhausted(self) -> bool:
@@ -100,8 +103,6 @@ class SearchedLog(ABC):
         count = self._block_count
         self._block_size = 0
         self.is_started = True
-        if self._needle is not None and self._examined_count >= _UNFILTERED_COUNT:
-            self._prefilter = self._prefilter or Prefilter(self.served.queue, self._needle)
         await self._search(count)
         self._examined_count += count
         following = 2 * count if self._block_size < READ_SIZE else count // 2

@@ -21,6 +21,7 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import RESULTS_LOG, Range
 from logmq.broker.queues.storing.stored_ends import REPORTED, StoredEnd, stored_end_of
 from logmq.broker.queues.tools.arguments import arguments_of, shown, unshortened_arguments
+from logmq.broker.queues.tools.prefilter import Prefilter
 from logmq.broker.queues.tools.search_logs import Place, SearchedLog
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import Damaged, Unavailable
@@ -54,8 +55,8 @@ class _Unmoved(NamedTuple):
 class Ended(SearchedLog):
     """The jobs that have records."""
 
-    def __init__(self, served: ServedQueue, wanted: JobSelection) -> None:
-        super().__init__(served, RESULTS_LOG, wanted)
+    def __init__(self, served: ServedQueue, wanted: JobSelection, prefilter: Prefilter | None) -> None:
+        super().__init__(served, RESULTS_LOG, wanted, prefilter)
         self._outcomes = wanted.outcomes()
         self._unmoved: list[_Unmoved] = []
         """Those that may match and have not been searched, the oldest first."""

@@ -208,6 +208,7 @@ class AsyncTopic(TopicHandle[T]):
         until: Position = "latest",
         partition: int | None = None,
         key: Key | None = None,
+        key_order: bool = False,
     ) -> AsyncSubscription[T]:
         """Return an async iterator over the messages that the topic has now, one partition after the other.
 
@@ -219,12 +220,14 @@ class AsyncTopic(TopicHandle[T]):
         - a negative number, such as `-10` for the last ten messages of each partition
         - a `datetime`, or a `timedelta` that counts back from now
 
+        `key_order=True` keeps each key in order if the topic has grown, by reading all partitions up to there first.
+
         With `key`, it returns only the messages with that key, tombstones included. The broker finds them by an index.
         A negative number then counts the key's messages, and an offset is one of the partition that has the key.
 
         The iteration raises `UnknownTopic`, `UnknownPartition`, or `OffsetOutOfRange` if `start` is not in the log.
         """
-        plan = self._plan_read(start, until, partition)
+        plan = self._plan_read(start, until, partition, key_order)
         if key is None:
             return self._open(plan, None, True)
 

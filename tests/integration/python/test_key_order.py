@@ -55,3 +55,24 @@ def test_events_from_before_a_growth_come_first(broker, name, is_foreign):
     else:
         assert 4 in {topic.send(1, key=key).partition for key in KEYS}
     check_order(topic)
+
+
+@pytest.mark.parametrize("key_hash", ["auto", "murmur2"])
+def test_a_rebuild_reads_each_key_in_order(broker, name, key_hash):
+    broker.create_topic(name, 2, {"key.hash": key_hash})
+    topic = broker.topic(name, int)
+    admin = AdminClient({"bootstrap.servers": broker.address})
+    keys = KEYS[:20]
+    for number in range(6):
+        if number in {2, 4}:
+            admin.create_partitions([NewPartitions(name, number + 1)])[name].result(60)
+        for key in keys:
+            condition = {"if_last": list(topic.read(key=key))[-1]} if number == 2 else {}
+            topic.send(number, key=key, **condition)
+
+    def histories(**options) -> set[tuple[int, ...]]:
+        messages = [one for batch in topic.read(**options).batches(7) for one in batch]
+        return {tuple(one.value for one in messages if one.key == key) for key in keys}
+
+    assert histories(key_order=True) == {(0, 1, 2, 3, 4, 5)} != histories()
+    assert set(topic.read(start=-15, key_order=True)) == set(topic.read(start=-15))

@@ -30,7 +30,7 @@ from logmq.wire.http.broker import LIST_SETTINGS
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.groups import DELETE_GROUP, DESCRIBE_GROUP, SET_OFFSETS, NewOffset, NewOffsets, OffsetAnswer
 from logmq.wire.http.queues import LIST_QUEUES_OF_GROUP, QueueAnswer
-from logmq.wire.http.records import KeyQuery, KeyRecordsQuery, RecordAnswer, bytes_of
+from logmq.wire.http.records import SHOW_PARTITIONER, KeyQuery, KeyRecordsQuery, RecordAnswer, bytes_of
 from logmq.wire.http.topics import (
     ALTER_TOPIC,
     CONVERT_TOPIC,
@@ -93,6 +93,10 @@ class Admin:
         caller = RetryingCaller(self._cluster, f"look up a key in {topic}", spent_s)
         found = await newest_record(caller, topic, text, KeyQuery(base64=not is_simple))
         return None if found is None or found.value is None else record_of(topic, found)
+
+    async def boundaries(self, topic: str) -> list[list[int]]:
+        """Where the partitions of a topic ended each time that its keys moved."""
+        return (await self.call(f"read {topic}", SHOW_PARTITIONER(topic=topic))).boundaries
 
     async def history(
         self, topic: str, key: bytes, partition: int | None, cursor: str | None, count: int

@@ -61,6 +61,7 @@ class ReadPlan(NamedTuple):
     idle_s: float | None = None
     committed_only: bool = True
     """If not, the messages of open and aborted transactions are read too, and those behind them."""
+    in_key_order: bool = False
 
     @property
     def skips_unreadable(self) -> bool:

@@ -138,8 +138,10 @@ class TopicHandle(Generic[T]):
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.name!r}, type={self._codec.type_name})"
 
-    def _plan_read(self, start: object, until: object, partition: int | None) -> ReadPlan:
-        return self._plan(start, partition)._replace(until=positions.parse(until, "until", self._codec.now_ms()))
+    def _plan_read(self, start: object, until: object, partition: int | None, key_order: bool = False) -> ReadPlan:
+        plan = self._plan(start, partition)
+        end = positions.parse(until, "until", self._codec.now_ms())
+        return plan._replace(until=end, in_key_order=checked(key_order, bool, "key_order"))
 
     def _plan_subscription(
         self, group: str | None, start: object, timeout: Duration | None, partition: int | None, auto_commit: bool

@@ -14,6 +14,7 @@ from logmq.api.kafka.cluster import ClusterClient, ConnectTimeout
 from logmq.api.reading.direct import DirectLookup
 from logmq.api.reading.direct_watch import DirectWatch
 from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
+from logmq.api.reading.generation_feed import GenerationFeed
 from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.reading.history_feed import HistoryFeed
 from logmq.api.reading.key_watches import KeyWatches
@@ -230,6 +231,9 @@ class ClientSession:
 
     def feed(self, plan: ReadPlan, group: str | None = None, *, auto_commit: bool = True) -> RecordFeed:
         """A new feed, which begins to look up its start."""
+        if plan.in_key_order:
+            read = partial(self.admin.boundaries, plan.topic)
+            return GenerationFeed(self._cluster, plan, self._opening, self._feeds, read)
         if group is None:
             return RecordFeed(self._cluster, plan, self._opening, self._feeds)
 

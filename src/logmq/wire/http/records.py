@@ -201,10 +201,13 @@ class PlacementAnswer(Struct, frozen=True):
     version: Annotated[int, Meta(description="changes whenever keys are placed differently")]
 
 
-class PartitionerAnswer(Struct, frozen=True):
+class PartitionerAnswer(Struct, frozen=True, omit_defaults=True):
     """The hash of a key that, modulo the number of partitions, is its partition."""
 
     partitioner: Annotated[KeyHash, Meta(description="murmur2 as in Kafka's Java client, crc32 as in librdkafka")]
+    boundaries: Annotated[
+        list[list[int]], Meta(description="where the partitions ended each time that keys moved")
+    ] = []
 
 
 class SearchQuery(DecodingQuery, frozen=True):

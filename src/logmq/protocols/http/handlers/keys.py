@@ -38,8 +38,10 @@ _KEYS_TO_PLACE = msgspec.json.Decoder(KeysToPlace)
 async def partitioner(request: Request) -> Response:
     """Return the hash that assigns this topic's keys to partitions, for clients that choose partitions themselves."""
     broker = context_of(request).broker
-    key_hash = await broker.key_placement.hash_of(broker.topics.get(request.path_params["topic"]))
-    return answer_json(PartitionerAnswer(key_hash or "murmur2"))
+    topic = await broker.key_layouts.resumed(request.path_params["topic"])
+    key_hash = await broker.key_placement.hash_of(topic)
+    boundaries = [list(one.ends) for one in broker.epochs.boundaries_of(topic)]
+    return answer_json(PartitionerAnswer(key_hash or "murmur2", boundaries))
 
 
 async def place_keys(request: Request) -> Response:

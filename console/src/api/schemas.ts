@@ -208,6 +208,7 @@ export interface components {
         };
         PartitionerAnswer: {
             partitioner: "crc32" | "murmur2";
+            boundaries?: number[][];
         };
         KeysToPlace: {
             keys: string[];

@@ -164,7 +164,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The outbox {{ $labels.outbox }} of {{ $labels.consumergroup }} has had no relay for {{ $value | humanizeDuration }}"
-          description: New jobs stay in the database, because no worker runs or none can use the table. `logmq task workers` says which.
+          description: New jobs stay in the database, because no worker runs or none can use the table. `logmq task workers --application {{ $labels.consumergroup }}` says which.
 
       - alert: LogMQOutboxBehind
         expr: logmq_outbox_backlog_rows > 0 and logmq_outbox_oldest_age_seconds > 60
@@ -179,7 +179,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The broker refuses {{ $value }} rows of the outbox {{ $labels.outbox }} of {{ $labels.consumergroup }}"
-          description: The console and `logmq task workers` show the reasons. Remove the cause, or cancel the rows.
+          description: The console and `logmq task workers --application {{ $labels.consumergroup }}` show the reasons. Remove the cause, or cancel the rows.
 
       - alert: LogMQQueuePaused
         expr: logmq_queue_paused == 1
@@ -202,7 +202,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Most attempts of {{ $labels.task }} in {{ $labels.consumergroup }} fail"
-          description: The console's overview leads to the cause, and so does `logmq task failures`.
+          description: The console's overview leads to the cause, and so does `logmq task failures --application {{ $labels.consumergroup }}`.
 
       - alert: LogMQTaskFails
         expr: >-

@@ -81,4 +81,5 @@ def test_every_allowed_name_is_guarded() -> None:
     others |= {"_create_worker_context", "_initializer"}
     others |= {"_usock"}  # of pg8000, which the tests do not install
     others |= {"_ConnectionRecord__pool"}  # it is not spelled out; tests/integration/databases fails without it
+    others |= {"_Session__binds", "_ShardedSession__shards"}  # likewise, with tests/integration/outbox/test_sessions.py
     assert {name for names, _ in ALLOWED.values() for name in names} == {*OWNERS, *others}

@@ -59,7 +59,6 @@ class Survey(NamedTuple):
     refused_count: int
     refused: list[PostponedRow]
     """The oldest of them."""
-    foreign: list[ForeignRows]
 
 
 class ReportedTable(Protocol):
@@ -72,8 +71,12 @@ class ReportedTable(Protocol):
     def survey(self) -> Survey:
         """Count the rows. This takes several queries."""
 
-    def adopt(self, foreign: Sequence[ForeignRows] | None) -> None:
-        """From now on, treat these rows of other applications as its own; with None, all of them."""
+    @property
+    def undecided(self) -> Sequence[ForeignRows]:
+        """The rows of other applications at which the last poll has stopped: they are neither adopted nor declined."""
+
+    def adopt(self, foreign: Sequence[ForeignRows] | None, declined: Sequence[ForeignRows]) -> None:
+        """From now on, treat these rows of other applications as its own, or with None all, and pass the `declined`."""
 
     def disconnect(self) -> None:
         """Close the relay's connection. A later call connects again."""
@@ -106,6 +109,8 @@ class Reporter:
         """The task and the reason, by the id of the row."""
         self._cancelled: list[str] = []
         self._adopted: list[ForeignRows] | None = []
+        self._declined: list[ForeignRows] = []
+        self._was_answered = True
 
     def note_refusal(self, row_id: int, task: str | None, reason: str) -> None:
         """Remember why a row stays in the table, which has no column for that."""
@@ -115,10 +120,11 @@ class Reporter:
     def report_if_due(self, now_ms: int, failure: Exception | None, *, is_idle: bool) -> bool:
         """`failure` is that of the last batch. Returns whether the relay has more to do now. Never raises."""
         is_recent = 0 <= now_ms - self._reported_ms < self._interval_s * 1000
-        if is_recent and not (is_idle and self._has_news):
+        has_question = self._was_answered and bool(self._table.undecided)
+        if is_recent and not (is_idle and (self._has_news or has_question)):
             return False
         self._reported_ms = now_ms
-        self._has_news = False
+        self._has_news = self._was_answered = False
 
         if failure is None:
             try:
@@ -133,23 +139,29 @@ class Reporter:
     def _report(self, is_idle: bool) -> bool:
         survey: Survey = self._execute(self._table.survey)
         self._refusals = {row.id: self._refusals[row.id] for row in survey.refused if row.id in self._refusals}
+        report = self._report_of(survey)
         try:
-            orders = self._send(self._report_of(survey))
-        except (CannotConnect, ClientClosed, TimedOut, TimeoutError):
+            orders = self._send(report)
+        except (CannotConnect, ClientClosed):
             return False
+        except (TimedOut, TimeoutError):  # sending may still work, and must not wait for a decision
+            return bool(self._table.undecided) and self._adopt(None, [])
         except LogMQError as error:
             self._note_rejection(error)
-            return self._adopt(None)  # nobody can tell whether those rows have another relay
+            return self._adopt(None, [])  # nobody can tell whether those rows have another relay
 
         self._interval_s = OUTBOX_REPORT_INTERVAL_S
+        self._was_answered = True
         self._cancelled = []
-        self._has_news = survey.backlog_count > 0 and not is_idle
+        self._has_news = survey.backlog_count > 0 and (not is_idle or bool(self._table.undecided))
         self._cancel(orders.cancel, survey.refused)
-        return self._adopt(orders.adopt) or bool(self._cancelled)
+        declined = [rows for rows in report.foreign if rows not in orders.adopt]
+        is_complete = len(report.foreign) < OUTBOX_ROWS_LISTED_MAX
+        return self._adopt(orders.adopt if is_complete else None, declined) or bool(self._cancelled)
 
     def _report_of(self, survey: Survey) -> RelayReport:
-        # Those that it has adopted stay in the list while they have no rows, so that their next row need not wait.
-        foreign = list(dict.fromkeys([*survey.foreign, *(self._adopted or ())]))
+        # Those that are decided stay in the list while they have no rows, so that their next row need not wait.
+        foreign = list(dict.fromkeys([*self._table.undecided, *(self._adopted or ()), *self._declined]))
         return RelayReport(
             backlog=survey.backlog_count,
             oldest_age_ms=_age_ms(survey.oldest_uuid),
@@ -179,12 +191,12 @@ class Reporter:
             _log.warning("the outbox is being relayed, but the broker's tools and alerts cannot see it: %s", error)
             self._has_warned = True
 
-    def _adopt(self, foreign: list[ForeignRows] | None) -> bool:
+    def _adopt(self, foreign: list[ForeignRows] | None, declined: list[ForeignRows]) -> bool:
         """Returns whether that has changed anything."""
-        if foreign == self._adopted:
+        if (foreign, declined) == (self._adopted, self._declined):
             return False
-        self._adopted = foreign
-        self._table.adopt(foreign)
+        self._adopted, self._declined = foreign, declined
+        self._table.adopt(foreign, declined)
         return True
 
     def _cancel(self, wanted: list[RefusedRow], refused: list[PostponedRow]) -> None:

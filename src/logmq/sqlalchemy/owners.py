@@ -44,10 +44,10 @@ def is_foreign(table: sa.Table, group: str) -> sa.ColumnElement[bool]:
     return sa.and_(is_long_enough, owner_in(table) != encode_owner(group), has_owner)
 
 
-def is_relayed_by(table: sa.Table, group: str, adopted: Sequence[ForeignRows]) -> sa.ColumnElement[bool]:
-    """Whether a row is up to the relays of an application."""
-    others = [sa.and_(table.c.topic == rows.topic, owner_in(table) == encode_owner(rows.group)) for rows in adopted]
-    return sa.or_(~is_foreign(table, group), *others)
+def is_among(table: sa.Table, foreign: Sequence[ForeignRows]) -> sa.ColumnElement[bool]:
+    """Whether a row is one of these."""
+    others = [sa.and_(table.c.topic == rows.topic, owner_in(table) == encode_owner(rows.group)) for rows in foreign]
+    return sa.or_(sa.false(), *others)
 
 
 def _before_end(table: sa.Table, distance: int, size: int) -> sa.ColumnElement[bytes]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
+from itertools import takewhile
 from typing import Any
 from weakref import WeakSet
 
@@ -91,31 +92,38 @@ class OutboxTable:
         self._configuration = configuration_of(engine)
         self._connection = relay_connection(engine)
         self._has_substr = engine.dialect.name in owners.DIALECTS
-        self.adopt([])
+        self.undecided: list[ForeignRows] = []
+        self.adopt([], [])
 
-    def adopt(self, foreign: Sequence[ForeignRows] | None) -> None:
-        """Treat these rows of other applications as its own; with None, all of them."""
+    def adopt(self, foreign: Sequence[ForeignRows] | None, declined: Sequence[ForeignRows]) -> None:
+        """See `ReportedTable.adopt`."""
+        table, columns = self._table, self._table.c
         self._is_own: sa.ColumnElement[bool] = sa.true()
+        undecided_owner: sa.ColumnElement[Any] = sa.null()
+        is_visible = columns.retry_ms <= sa.bindparam("now_ms")
         if foreign is not None and self._has_substr:
-            self._is_own = owners.is_relayed_by(self._table, self._group, foreign)
+            self._is_own = ~owners.is_foreign(table, self._group) | owners.is_among(table, foreign)
+            undecided_owner = sa.case((~self._is_own, owners.owner_in(table)))
+            if declined:
+                is_visible &= self._is_own | ~owners.is_among(table, declined)
 
-        columns = self._table.c
         self._oldest = (  # built once, since an idle worker does nothing else
-            sa.select(columns.id, columns.claimed_until_ms)
-            .where(columns.retry_ms <= sa.bindparam("now_ms"), self._is_own)
+            sa.select(columns.id, columns.claimed_until_ms, columns.topic, undecided_owner.label("owner"))
+            .where(is_visible)
             .order_by(columns.id)
             .limit(sa.bindparam("count_max", type_=sa.Integer))
         )
 
     def oldest(self, now_ms: int, count_max: int) -> dict[int, int]:
-        """The claims on the oldest rows, by id."""
+        """The claims on the oldest rows, by id, up to the first that is `undecided`."""
         # Only here, at the start of a batch: with other settings, its ids might mean the rows of another table.
         if (configuration := configuration_of(self._engine)) != self._configuration:
             self._configuration = configuration
             self.disconnect()
 
         rows = self._connection.read(self._oldest, {"now_ms": now_ms, "count_max": count_max})
-        return {row.id: row.claimed_until_ms for row in rows}
+        self.undecided = [ForeignRows(owners.decode_owner(row.owner), row.topic) for row in rows if row.owner]
+        return {row.id: row.claimed_until_ms for row in takewhile(lambda row: not row.owner, rows)}
 
     def claim(self, ids: Sequence[int], seen_until_ms: int, now_ms: int, until_ms: int) -> int:
         """Claim the rows that have no later claim."""
@@ -161,7 +169,6 @@ class OutboxTable:
             uuid_in(oldest[0].head) if oldest else None,
             refused_count,
             [PostponedRow(row.id, uuid_in(row.head), row.topic, row.claimed_until_ms, row.retry_ms) for row in refused],
-            self._foreign() if self._has_substr else [],
         )
 
     def is_disconnect(self, error: Exception) -> bool:
@@ -195,11 +202,3 @@ class OutboxTable:
         count = sa.select(sa.func.count()).select_from(ids.limit(OUTBOX_ROWS_COUNTED_MAX).subquery())
         counted = self._connection.read(count, {})
         return counted[0][0] if counted else len(rows), rows
-
-    def _foreign(self) -> list[ForeignRows]:
-        table = self._table
-        rows = sa.select(owners.owner_in(table).label("owner"), table.c.topic).where(
-            owners.is_foreign(table, self._group)
-        )
-        select = sa.select(rows.limit(OUTBOX_ROWS_COUNTED_MAX).subquery()).distinct().limit(OUTBOX_ROWS_LISTED_MAX)
-        return [ForeignRows(owners.decode_owner(owner), topic) for owner, topic in self._connection.read(select, {})]

@@ -33,7 +33,7 @@ def send(shop, topic: str, value: str) -> None:
         shop.outbox.send(connection, shop.log.topic(topic, str), value)
 
 
-def test_each_relays_only_its_own_jobs_and_events(shops):
+def test_each_relays_only_its_own_jobs_and_a_shared_topic_keeps_its_order(shops):
     one, other = shops
     other.work()
     other.order(1)
@@ -41,17 +41,20 @@ def test_each_relays_only_its_own_jobs_and_events(shops):
     one.order(2)
     send(one, "events", "one")
 
-    assert (one.work(), one.row_count(), one.log.list_outboxes()[0].backlog) == ([2], 2, 0)
+    assert (one.work(), one.row_count(), one.log.list_outboxes()[0].backlog) == ([2], 1, 0)
     assert (other.work(), other.row_count()) == ([1], 0)
     events = list(one.log.topic("events", str).read())
-    assert [(event.value, OWNER in event.headers) for event in events] == [("one", False), ("other", False)]
+    assert [(event.value, OWNER in event.headers) for event in events] == [("other", False), ("one", False)]
 
 
 def test_the_rows_of_an_application_without_workers_are_still_relayed(shops):
     with_workers, without = shops
-    send(without, "events", "adopted")
+    for number in range(4):
+        send(shops[number % 2], "events", str(number))
+    without.order(1)
     with_workers.work()
-    assert [event.value for event in without.log.topic("events", str).read()] == ["adopted"]
+    assert [event.value for event in without.log.topic("events", str).read()] == ["0", "1", "2", "3"]
+    assert without.row_count() == 0
 
 
 def test_an_async_driver_tells_the_rows_apart(shops, database_url):
@@ -61,8 +64,9 @@ def test_an_async_driver_tells_the_rows_apart(shops, database_url):
     engine = create_async_engine(async_url(database_url), poolclass=sa.NullPool)
     table = Shop(one.log, engine).outbox._relay(one.log)._table
     survey = table.survey()
+    assert len(table.oldest(0, 10)) == 2
     table.disconnect()
-    assert (survey.backlog_count, [rows.group for rows in survey.foreign]) == (2, ["shop2"])
+    assert (survey.backlog_count, [rows.group for rows in table.undecided]) == (2, ["shop2"])
 
 
 def test_a_row_of_an_earlier_release_is_relayed_by_any(shops):

@@ -6,7 +6,7 @@ import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from typing import Any, NoReturn, TypeVar
 
 import msgspec
@@ -24,7 +24,14 @@ from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut, too_old
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import JobFinished, LockLost, LogMQError, MessageTooLarge, UnknownJob
-from logmq.limits import JOB_DELAY_MAX_MS, JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOB_PROGRESS_SIZE_MAX, JOBS_TAKEN_MAX
+from logmq.limits import (
+    JOB_ATTEMPTS_MAX,
+    JOB_DELAY_MAX_MS,
+    JOB_LOCK_MAX_MS,
+    JOB_LOCK_MIN_MS,
+    JOB_PROGRESS_SIZE_MAX,
+    JOBS_TAKEN_MAX,
+)
 from logmq.records import frames
 from logmq.values.arguments import check_count, checked
 from logmq.wire.job_records import identity_in
@@ -348,11 +355,8 @@ def _already_decided(attempt: Attempt) -> ServerError:
 def log_failure(attempt: Attempt, error: BaseException) -> None:
     """Log the exception with which an attempt has failed, and report it to Sentry."""
     observing.failed(error)
-    _log.error(
-        "%s failed in attempt %d of %d",
-        attempt,
-        attempt.number,
-        attempt.attempts_max,
-        exc_info=error,
-        extra=attempt.log_fields(),
-    )
+    log = partial(_log.error, exc_info=error, extra=attempt.log_fields())
+    if attempt.handler and attempt.attempts_max == JOB_ATTEMPTS_MAX:  # as with `never_skip`
+        log("%s failed in attempt %d", attempt, attempt.number)
+    else:
+        log("%s failed in attempt %d of %d", attempt, attempt.number, attempt.attempts_max)

@@ -166,9 +166,13 @@ class _RelayTable:
             backlog_count = 0 if oldest is None else waiting[:OUTBOX_ROWS_COUNTED_MAX].count()
             listed = list(map(_postponed, refused[:OUTBOX_ROWS_LISTED_MAX]))
             refused_count = refused[:OUTBOX_ROWS_COUNTED_MAX].count() if listed else 0
-        return Survey(backlog_count, as_uuid(oldest), refused_count, listed, [])
+        return Survey(backlog_count, as_uuid(oldest), refused_count, listed)
 
-    def adopt(self, foreign: Sequence[ForeignRows] | None) -> None:
+    @property
+    def undecided(self) -> Sequence[ForeignRows]:
+        return ()
+
+    def adopt(self, foreign: Sequence[ForeignRows] | None, declined: Sequence[ForeignRows]) -> None:
         """In this table, the rows of another application are always left to its own relays."""
 
     def is_disconnect(self, error: Exception) -> bool:

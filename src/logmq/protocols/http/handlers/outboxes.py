@@ -8,6 +8,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.groups.offsets import check_group_name
+from logmq.config.groups import is_task_queue
 from logmq.errors import InvalidJobRequest, UnknownJob
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.calls.auditing import about
@@ -50,7 +51,12 @@ async def report_outbox(request: Request) -> Response:
     access = access_of(request)
     allowed = [rows for rows in report.foreign if access.may(Operation.WRITE, ResourceType.TOPIC, rows.topic)]
     outboxes = context_of(request).broker.outboxes
-    return answer_json(await outboxes.report(*_outbox_of(request), replace(report, foreign=allowed)))
+    orders = await outboxes.report(*_outbox_of(request), replace(report, foreign=allowed))
+
+    # Only a common relay keeps a shared topic in order. But it must not lend its rights to a separate application.
+    events = [rows for rows in allowed if rows not in orders.adopt and not is_task_queue(rows.group, rows.topic)]
+    shared = [rows for rows in events if access.may(Operation.READ, ResourceType.GROUP, rows.group)]
+    return answer_json(replace(orders, adopt=[*orders.adopt, *shared]))
 
 
 async def cancel_rows(request: Request) -> Response:

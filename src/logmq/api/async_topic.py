@@ -209,6 +209,7 @@ class AsyncTopic(TopicHandle[T]):
         partition: int | None = None,
         key: Key | None = None,
         key_order: bool = False,
+        after: Record[T] | Receipt | None = None,
     ) -> AsyncSubscription[T]:
         """Return an async iterator over the messages that the topic has now, one partition after the other.
 
@@ -224,16 +225,18 @@ class AsyncTopic(TopicHandle[T]):
 
         With `key`, it returns only the messages with that key, tombstones included. The broker finds them by an index.
         A negative number then counts the key's messages, and an offset is one of the partition that has the key.
+        `after` takes one of the key's messages, or its receipt, and leaves out the history up to and including it.
 
         The iteration raises `UnknownTopic`, `UnknownPartition`, or `OffsetOutOfRange` if `start` is not in the log.
         """
         plan = self._plan_read(start, until, partition, key_order)
+        place = self._place_of(after, key, partition)
         if key is None:
             return self._open(plan, None, True)
 
         raw_key = bytes_of(key, "key")
         session = self._session()
-        return AsyncSubscription(session.history_feed(plan, raw_key), self._codec, session, self)
+        return AsyncSubscription(session.history_feed(plan, raw_key, place), self._codec, session, self)
 
     def table(self) -> AsyncTable[T]:
         """Return a read-only mapping of this compacted topic's keys to their newest values, which follows changes.

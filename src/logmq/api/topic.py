@@ -194,6 +194,7 @@ class Topic(TopicHandle[T]):
         partition: int | None = None,
         key: Key | None = None,
         key_order: bool = False,
+        after: Record[T] | Receipt | None = None,
     ) -> Subscription[T]:
         """Return an iterator over the messages that the topic has now, one partition after the other.
 
@@ -209,10 +210,12 @@ class Topic(TopicHandle[T]):
 
         With `key`, it returns only the messages with that key, tombstones included. The broker finds them by an index.
         A negative number then counts the key's messages, and an offset is one of the partition that has the key.
+        `after` takes one of the key's messages, or its receipt, and leaves out the history up to and including it.
 
         Raises `UnknownTopic`, `UnknownPartition`, or `OffsetOutOfRange` if `start` is not in the log.
         """
         plan = self._plan_read(start, until, partition, key_order)
+        place = self._place_of(after, key, partition)
         if key is None:
             return self._open(plan, None, True)
 
@@ -220,7 +223,7 @@ class Topic(TopicHandle[T]):
         runner = self._runner()
 
         async def opened() -> RecordFeed:
-            return await runner.session.history_feed(plan, raw_key).opened()
+            return await runner.session.history_feed(plan, raw_key, place).opened()
 
         return Subscription(runner.call(opened()), self._codec, runner, self)
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 
 import click
 
 from logmq.api.async_client import AsyncClient
 from logmq.api.record import time_of
+from logmq.broker.consuming.key_path import KeyPaths
 from logmq.broker.consuming.records import NO_TIME, records_in, size_of
 from logmq.broker.schedules.table import Definition, Entry, ScheduleTable
 from logmq.broker.schedules.timing import Cron
@@ -19,9 +20,9 @@ from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.http_link import HttpLink
 from logmq.client.schedules import set_request
 from logmq.config import TOPIC_SETTINGS, Config, parse_topic_settings, topic_settings
-from logmq.errors import Damaged
+from logmq.errors import Damaged, InvalidPartitionCount, NotAuthorized, UnknownTopic
 from logmq.limits import MIB
-from logmq.model import SCHEDULES_TOPIC, TopicMetadata, TopicPartition
+from logmq.model import SCHEDULES_TOPIC, Format, KeyHash, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.calls import all_stored
@@ -30,6 +31,7 @@ from logmq.storage.local.backup.format import BackupError
 from logmq.storage.local.engine import LocalEngine
 from logmq.storage.local.files import Directory
 from logmq.wire.http.call import HttpRequest
+from logmq.wire.http.records import PLACE_KEYS, KeysToPlace
 from logmq.wire.http.schedules import ScheduleAnswer
 from logmq.wire.http.topics import CREATE_TOPIC, NewTopic
 
@@ -102,29 +104,106 @@ async def _send_topic(store: LogStore, topic: TopicMetadata, server: Address, ch
         if name in TOPIC_SETTINGS
     }
     settings = {**own, **changes}
-    request = CREATE_TOPIC(NewTopic(topic.name, topic.partition_count, topic.format, {**settings}))
+    counts = KeyPaths(topic, store.epochs).partition_counts
+    has_moved_keys = topic.format is Format.BATCH and (len(counts) > 1 or bool(topic.key_layout.boundaries))
+    repeats_moves = has_moved_keys and await _can_move_keys(server, topic.name)
+    first_count = counts[0] if repeats_moves else topic.partition_count
+    request = CREATE_TOPIC(NewTopic(topic.name, first_count, topic.format, {**settings}))
     async with HttpLink(server, CONNECT_TIMEOUT_S) as link:  # the client's `create_topic` takes no format
         await link.call(request)
-    count = 0
     try:
-        async with AsyncClient(server) as client, client.topic(topic.name).buffered() as buffer:
+        async with AsyncClient(server) as client:
             created = await client.describe_topic(topic.name)  # the broker's defaults may limit its retention too
             await _warn_of_retention(store, topic, settings | created.settings)
 
             await client.alter_topic(topic.name, settings=dict.fromkeys(settings) | _ACCEPTING)
-            for partition in topic.partitions():
-                async for one in _records(store, topic, partition):
-                    time = None if one.timestamp_ms == NO_TIME else time_of(one.timestamp_ms)
-                    await buffer.send(
-                        one.value, key=one.key, headers=list(one.headers), timestamp=time, partition=partition.index
-                    )
-                    count += 1
-            await buffer.flush()
+            replay = _Replay(store, topic, client, server)
+            if repeats_moves:
+                await replay.send_generations(counts)
+            else:
+                await replay.send_up_to(replay.ends)
             await client.alter_topic(topic.name, settings=dict.fromkeys(_ACCEPTING) | settings)
     except BaseException:
         click.echo(f"topic {topic.name} is incomplete; delete it before you try again", err=True)
         raise
-    click.echo(f"created topic {topic.name} with {count:,} messages", err=True)
+    click.echo(f"created topic {topic.name} with {replay.count:,} messages", err=True)
+
+
+async def _can_move_keys(server: Address, name: str) -> bool:
+    """Whether this user may add partitions to a topic that is yet to be created. Warns if not."""
+    try:
+        async with AsyncClient(server) as client:
+            with suppress(UnknownTopic, InvalidPartitionCount):
+                await client.alter_topic(name, partitions=1)  # this never changes a topic
+    except NotAuthorized as error:
+        _warn_of_order(name, str(error))
+        return False
+    return True
+
+
+def _warn_of_order(name: str, reason: str) -> None:
+    click.echo(f"warning: keys that moved between partitions of topic {name} may lose their order: {reason}", err=True)
+
+
+class _Replay:
+    """Sends a topic's messages, and repeats its growths and changes of hash between them (decision 44)."""
+
+    def __init__(self, store: LogStore, topic: TopicMetadata, client: AsyncClient, server: Address) -> None:
+        self._store = store
+        self._topic = topic
+        self._client = client
+        self._server = server
+        self._starts = [0] * topic.partition_count
+        self._fixed_hash: KeyHash | None = None
+        self.ends = tuple([store.bounds(one).high_watermark for one in topic.partitions()])
+        self.count = 0
+
+    async def send_generations(self, counts: list[int]) -> None:
+        """Send everything to a topic that has the first of these numbers of partitions."""
+        name = self._topic.name
+        layout = self._topic.key_layout
+        has_layouts = "key.hash" in (await self._client.describe_topic(name)).settings
+        if not has_layouts:
+            _warn_of_order(name, "the broker is older than LogMQ 0.8")
+
+        generations = [(one.ends, one.key_hash) for one in self._store.epochs.boundaries_of(self._topic)]
+        generations.append((self.ends, layout.key_hash))
+        if layout.has_strays:  # the new topic does not know them, so what is sent later must come after a boundary
+            generations.append((self.ends, layout.key_hash))
+
+        present_count = counts[0]
+        for ends, key_hash in generations:
+            growths = [count for count in counts if present_count < count <= len(ends)]
+            for count in growths:
+                await self._client.alter_topic(name, partitions=count)
+            present_count = len(ends)
+
+            if has_layouts and key_hash is not None and present_count > 1:
+                if not growths and key_hash == self._fixed_hash:  # only a change of the setting makes a boundary
+                    await self._fix_hash("crc32" if key_hash == "murmur2" else "murmur2")
+                await self._fix_hash(key_hash)
+            await self.send_up_to(ends)
+        if self._fixed_hash is not None:
+            await self._client.alter_topic(name, settings={"key.hash": None})
+
+    async def send_up_to(self, ends: tuple[int, ...]) -> None:
+        """Send what is left of each partition before its end, and wait until it is stored."""
+        async with self._client.topic(self._topic.name).buffered() as buffer:
+            for index, end in enumerate(ends):
+                partition = TopicPartition(self._topic.name, index)
+                async for one in _records(self._store, self._topic, partition, self._starts[index], end):
+                    time = None if one.timestamp_ms == NO_TIME else time_of(one.timestamp_ms)
+                    await buffer.send(
+                        one.value, key=one.key, headers=list(one.headers), timestamp=time, partition=index
+                    )
+                    self.count += 1
+                self._starts[index] = max(self._starts[index], end)
+
+    async def _fix_hash(self, key_hash: KeyHash) -> None:
+        await self._client.alter_topic(self._topic.name, settings={"key.hash": key_hash})
+        async with HttpLink(self._server, CONNECT_TIMEOUT_S) as link:  # the topic adopts it when it next places keys
+            await link.call(PLACE_KEYS(KeysToPlace([]), topic=self._topic.name))
+        self._fixed_hash = key_hash
 
 
 async def _warn_of_retention(store: LogStore, topic: TopicMetadata, settings: Mapping[str, str]) -> None:
@@ -156,18 +235,21 @@ async def _warn_of_retention(store: LogStore, topic: TopicMetadata, settings: Ma
         warn("messages beyond", "retention.bytes")
 
 
-async def _records(store: LogStore, topic: TopicMetadata, partition: TopicPartition) -> AsyncIterator[BatchRecord]:
+async def _records(
+    store: LogStore, topic: TopicMetadata, partition: TopicPartition, start: int = 0, end: int = 1 << 63
+) -> AsyncIterator[BatchRecord]:
     """The committed records of a partition, without the damaged ones, which the restore has reported."""
     for one in await store.producers(partition):
         if one.transaction_offset >= 0:  # it would hide all later records
             abort = ProducerBatch(one.producer_id, one.epoch, -1, 1, Role.ABORT)
             all_stored(await store.append([marker_append(partition, abort, one.last_timestamp_ms)]))
     bounds = store.bounds(partition)
-    offset = bounds.log_start_offset
-    while offset < bounds.high_watermark:
+    offset = max(start, bounds.log_start_offset)
+    while offset < min(end, bounds.high_watermark):
         try:
             records, offset = records_in(topic, await store.read(partition, offset, MIB), offset)
         except Damaged as error:
             records, offset = [], error.next_offset
         for record in records:
-            yield record
+            if record.offset < end:
+                yield record

@@ -22,9 +22,17 @@ class HistoryFeed(RecordFeed):
     """Uses nothing of the fetching of its base class, only its life cycle."""
 
     def __init__(
-        self, cluster: ClusterClient, plan: ReadPlan, opening: Tasks, open_feeds: set[RecordFeed], read: ReadPage
+        self,
+        cluster: ClusterClient,
+        plan: ReadPlan,
+        opening: Tasks,
+        open_feeds: set[RecordFeed],
+        read: ReadPage,
+        after: tuple[int, int] | None,
     ) -> None:
         self._read = read
+        self._after = after
+        """The partition and offset of the message after which to begin."""
         self._partition = plan.partition
         self._wanted: dict[int, range] | None = None
         """The offsets to pass on, by partition; None for all."""
@@ -56,8 +64,10 @@ class HistoryFeed(RecordFeed):
 
     async def _open(self) -> None:
         plan = self.plan
+        # Begin at that message itself: the next offset may belong to a much later part of the history.
+        first = None if self._after is None else cursor_at(*self._after)
         if (plan.start, plan.until) == ("earliest", "latest"):  # the usual case takes a single request
-            await self._read_page(None)
+            await self._read_page(first)
             if self._following is not None:  # what is sent from now on is left out
                 extent = await extent_of(self._cluster, plan.topic, plan.partition)
                 self._wanted = {index: range(end) for index, end in extent.ends.items()}
@@ -72,11 +82,11 @@ class HistoryFeed(RecordFeed):
         self._wanted = {index: range(start, ends[index]) for index, start in starts.items() if start < ends[index]}
 
         partitions = await self._partitions_with_key({index: starts[index] for index in self._wanted})
-        if len(partitions) == 1:
+        if len(partitions) == 1 and first is None:
             (self._partition,) = partitions
             await self._read_page(cursor_at(self._partition, starts[self._partition]))
         elif partitions:  # only the broker knows their order
-            await self._read_page(None)
+            await self._read_page(first)
 
     async def _of_only_partition(self, extent: ReadRange) -> ReadRange:
         """The partition to which a plain offset refers, if the key has any. Raises: ValueError."""
@@ -84,7 +94,7 @@ class HistoryFeed(RecordFeed):
         if len(partitions) > 1:
             raise ValueError(
                 f"the key is in {len(partitions)} partitions of {extent.topic}, and each has its own offsets:"
-                " add partition=, or give a dict of offsets by partition"
+                " use after= with a message or a receipt, or add partition= to read only one"
             )
         return extent._replace(
             starts={index: extent.starts[index] for index in partitions},
@@ -119,6 +129,8 @@ class HistoryFeed(RecordFeed):
 
     async def _read_page(self, cursor: str | None) -> None:
         records, self._following = await self._read(self._partition, cursor, HTTP_READ_COUNT_MAX)
+        if records and (records[0].partition, records[0].offset) == self._after:
+            del records[0]
         wanted = self._wanted
         self._page = [one for one in reversed(records) if wanted is None or one.offset in wanted.get(one.partition, ())]
         if self._partition is not None and len(self._page) < len(records):

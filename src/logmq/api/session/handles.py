@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeAlias,
 from logmq.api import hooks
 from logmq.api.arguments import positions
 from logmq.api.arguments.conditions import ANY, Last
-from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds, with_job_headers
+from logmq.api.arguments.values import Duration, ValueCodec, bytes_of, group_name, wait_seconds, with_job_headers
 from logmq.api.reading.feed import Filling, PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
-from logmq.api.record import Record
+from logmq.api.record import Receipt, Record
 from logmq.api.sending.buffer import SendBuffer
 from logmq.api.sending.transactions import Draft
 from logmq.api.session.session import ClientSession
@@ -142,6 +142,19 @@ class TopicHandle(Generic[T]):
         plan = self._plan(start, partition)
         end = positions.parse(until, "until", self._codec.now_ms())
         return plan._replace(until=end, in_key_order=checked(key_order, bool, "key_order"))
+
+    def _place_of(self, after: object, key: Any, partition: int | None) -> Receipt | None:
+        """Check the argument `after` of `read`. Raises: TypeError, ValueError."""
+        if after is None:
+            return None
+        if not isinstance(after, Record | Receipt):
+            raise TypeError(f"after must be a message, a receipt or None, not {type(after).__name__}")
+        if key is None or partition is not None:
+            raise ValueError("after= follows a key through all partitions: it needs key=, and takes no partition=")
+        if isinstance(after, Record) and (after.topic, after.raw_key) != (self.name, bytes_of(key, "key")):
+            raise ValueError(f"after has the key {after.key!r} in topic {after.topic}, but another is being read")
+        index = check_count(after.partition, "the partition of after")
+        return Receipt(index, check_count(after.offset, "the offset of after"))
 
     def _plan_subscription(
         self, group: str | None, start: object, timeout: Duration | None, partition: int | None, auto_commit: bool

@@ -244,10 +244,10 @@ class ClientSession:
             self._cluster, plan, self._opening, self._feeds, group, auto_commit=auto_commit, leaving=self._leaving
         )
 
-    def history_feed(self, plan: ReadPlan, key: bytes) -> RecordFeed:
+    def history_feed(self, plan: ReadPlan, key: bytes, after: tuple[int, int] | None = None) -> RecordFeed:
         """A new feed with the messages of one key, which begins to read them."""
         read = partial(self.admin.history, plan.topic, key)
-        return HistoryFeed(self._cluster, plan, self._opening, self._feeds, read)
+        return HistoryFeed(self._cluster, plan, self._opening, self._feeds, read, after)
 
     def source_of(self, record: Record[Any]) -> tuple[GroupFeed, PartitionCursor]:
         """The feed and cursor that delivered a message. Thread-safe. Raises: TypeError, ValueError, PartitionLost."""

@@ -18,7 +18,7 @@ from logmq.broker.consuming.key_index import KeyIndexes
 from logmq.broker.consuming.records import size_of
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import KeyInSeveralPartitions
-from logmq.model import TopicMetadata, TopicPartition
+from logmq.model import KeyHash, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
 from logmq.runtime.turns import in_turns
 from logmq.storage.epochs import Epochs
@@ -45,13 +45,18 @@ class _Position(NamedTuple):
 class KeyPaths:
     """Orders the places of a key's records in one topic. It does no I/O."""
 
-    def __init__(self, topic: TopicMetadata, epochs: Epochs) -> None:
+    def __init__(self, topic: TopicMetadata, epochs: Epochs, sampled_hash: KeyHash | None = None) -> None:
         boundaries = epochs.boundaries_of(topic)
         self._name = topic.name
         self._ends = [*[one.ends for one in boundaries], (_NO_END,) * topic.partition_count]
-        self._hashes = [*[one.key_hash for one in boundaries], topic.key_layout.key_hash]
+        self._hashes = [*[one.key_hash for one in boundaries], topic.key_layout.key_hash or sampled_hash]
         self.partition_counts = sorted({*topic.partition_counts(), *map(len, self._ends)})
         """Those that the topic has had."""
+
+    @property
+    def has_unmarked_growth(self) -> bool:
+        """Whether the topic may have grown with records in it, and no boundary says where."""
+        return any(map(self._lacks_boundary, range(len(self._ends))))
 
     def is_current(self, place: Place) -> bool:
         """Whether a record is of the latest generation."""
@@ -104,7 +109,9 @@ class KeyPaths:
         counts = [count for count in self.partition_counts if count <= len(self._ends[generation])]
         if len(counts) == 1:
             return {}
-        place = PARTITIONERS[self._hashes[generation] or "murmur2"]
+        if (key_hash := self._hashes[generation]) is None:  # the lowest count with which either hash leads there
+            return {index: count for count in reversed(counts) for index in homes_of(key, [count])}
+        place = PARTITIONERS[key_hash]
         return {place(key, count): count for count in counts}
 
     def _lacks_boundary(self, generation: int) -> bool:
@@ -123,12 +130,21 @@ class OrderedPage(NamedTuple):
 class OrderedHistory:
     """The records of one key in a batch topic, or in one of its partitions."""
 
-    def __init__(self, logs: TopicLogs, indexes: KeyIndexes, topic: str, key: bytes, partition: int | None) -> None:
+    def __init__(
+        self,
+        logs: TopicLogs,
+        indexes: KeyIndexes,
+        topic: str,
+        key: bytes,
+        partition: int | None,
+        sampled_hash: KeyHash | None,
+    ) -> None:
         self._logs = logs
         self._indexes = indexes
         self._name = topic
         self._key = key
         self._partition = partition
+        self._sampled_hash = sampled_hash
 
     async def page(self, start: Place | None, count_max: int, size_max: int) -> OrderedPage:
         """As `KeyHistory.page`."""
@@ -149,7 +165,7 @@ class OrderedHistory:
 
         runs = []
         exhausted = set()
-        async for span in in_turns(KeyPaths(topic, self._logs.epochs).spans(self._key, start)):
+        async for span in in_turns(KeyPaths(topic, self._logs.epochs, self._sampled_hash).spans(self._key, start)):
             if span.partition in exhausted:
                 continue
             page = await history.page(Place(span.partition, span.start), span.partition, count_left, size_left)

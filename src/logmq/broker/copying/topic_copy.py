@@ -1,21 +1,47 @@
-"""A copy of a topic's records: partition by partition, each record after the one before it."""
+"""A copy of a topic's records: generation by generation, and within each partition by partition (decision 44)."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from logmq.broker.consuming.chunks import read
 from logmq.broker.copying.conversion import Conversion, CopyRange
 from logmq.broker.copying.window import AppendWindow
+from logmq.broker.key_layouts import next_generation
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import OffsetOutOfRange
 from logmq.limits import MIB
-from logmq.model import TopicPartition
+from logmq.model import Boundary, Format, KeyLayout, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.storage.engine import Append, Chunk
 
 _READ_SIZE = 1 * MIB
+
+
+class _Generation(NamedTuple):
+    spans: list[CopyRange]
+    boundary: Boundary | None
+    """What ends it in the source; None for the latest."""
+
+
+def _generations(spans: Sequence[CopyRange], boundaries: Sequence[Boundary]) -> list[_Generation]:
+    """Cut the spans, one for each partition, at the boundaries. Only the last generation can be empty."""
+    generations = []
+    left = list(spans)
+    for boundary in boundaries:
+        before = []
+        for index, end in enumerate(boundary.ends):
+            span = left[index]
+            if span.start < (cut := min(end, span.end)):
+                before.append(span._replace(end=cut))
+                left[index] = span._replace(start=cut)
+        if before:
+            generations.append(_Generation(before, boundary))
+    return [*generations, _Generation(left, None)]
 
 
 class TopicCopy:
@@ -24,7 +50,7 @@ class TopicCopy:
     def __init__(self, logs: TopicLogs, conversion: Conversion, spans: Sequence[CopyRange], clock: Clock) -> None:
         self._logs = logs
         self._conversion = conversion
-        self._spans = spans
+        self._generations = _generations(spans, logs.epochs.boundaries_of(conversion.source))
         self._clock = clock
         self.record_count = 0
         """Records that were appended."""
@@ -34,14 +60,45 @@ class TopicCopy:
         """How many of the `total` offsets were passed."""
         self.total = sum([span.end - span.start for span in spans])
 
-    async def steps(self) -> AsyncIterator[int]:
+    async def steps(self, *, is_new: bool) -> AsyncIterator[int]:
         """Copy everything; after each piece, the number of bytes read for it.
 
         What is deleted meanwhile is left out. Durability: as for an append, once this ends.
         Raises: LogMQError: from the store, or because a record does not fit into the target.
         """
+        conversion = self._conversion
+        keys_move = (
+            len(self._generations) > 1 and conversion.choose is None and conversion.target.format is Format.BATCH
+        )
+        if keys_move and not is_new:
+            await self._add_boundary(None)
+        for spans, boundary in self._generations:
+            async for size in self._copy(spans):
+                yield size
+            if keys_move and boundary is not None:
+                await self._add_boundary(boundary if is_new else None)
+
+    async def _add_boundary(self, original: Boundary | None) -> None:
+        """End a generation of the target. With the source's `original`, it also learns how keys were placed there."""
+        source = self._conversion.source.key_layout
+        layouts = self._logs.key_layouts
+        is_added = False
+
+        def add(layout: KeyLayout, boundary: Boundary) -> KeyLayout:
+            nonlocal is_added
+            is_added = True
+            if original is not None:
+                boundary = Boundary(boundary.ends[: len(original.ends)], original.key_hash, boundary.epoch)
+                layout = replace(layout, key_hash=layout.key_hash or source.key_hash)
+            has_strays = layout.has_strays or (source.has_strays and not layout.is_fixed)
+            return replace(next_generation(layout, boundary), has_strays=has_strays)
+
+        while not is_added:  # another change may come first
+            await layouts.change(await layouts.resumed(self._conversion.target.name), add)
+
+    async def _copy(self, spans: Sequence[CopyRange]) -> AsyncIterator[int]:
         window = AppendWindow(self._logs.records)
-        for span in self._spans:
+        for span in spans:
             offset = span.start
             while offset < span.end:
                 chunk = await self._read(span.partition, offset)

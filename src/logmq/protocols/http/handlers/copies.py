@@ -152,7 +152,7 @@ class RunningCopy:
     async def _run(self) -> None:
         """Copy, at the rates that the user may read and write. Raises: LogMQError."""
         try:
-            async for size in self._copy.steps():
+            async for size in self._copy.steps(is_new=self._is_new):
                 for bucket in (self._session.rates.fetch, self._session.rates.produce):
                     if bucket is not None:
                         bucket.spend(size)

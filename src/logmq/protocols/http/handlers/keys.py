@@ -109,7 +109,10 @@ async def key_history(request: Request) -> Response:
     if topic.format is Format.PLAIN:
         return answer_json(KeyRecordsAnswer([], None))
 
-    history = OrderedHistory(broker, broker.key_indexes, topic.name, key, query.partition)
+    sampled_hash = None
+    if topic.key_layout.key_hash is None and topic.settings.key_hash == "auto" and topic.growths():
+        sampled_hash = await broker.key_placement.hash_of(topic)  # only our own producers store one
+    history = OrderedHistory(broker, broker.key_indexes, topic.name, key, query.partition, sampled_hash)
     records: list[RecordAnswer] = []
     async with cancel_on_disconnect(context, request.receive):
         page = await history.page(start, query.count, query.bytes_max)

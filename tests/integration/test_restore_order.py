@@ -1,0 +1,51 @@
+"""`logmq restore --into` keeps the order of keys that have moved between partitions."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+
+import pytest
+
+import logmq
+from logmq.cli.broker_options import ServerAddress
+from logmq.cli.rescue import send_topics
+from logmq.storage.local.files import Directory
+
+KEYS = [f"key-{number}" for number in range(16)]
+CHANGES = [
+    {"partitions": 2},
+    {"partitions": 3},
+    {"settings": {"key.hash": "murmur2"}},
+    {"settings": {"key.hash": "crc32"}},
+    {"partitions": 4},
+]
+
+
+@pytest.mark.parametrize("changes", [CHANGES[:2], CHANGES], ids=["auto", "fixed"])
+def test_growths_and_changes_of_hash_are_repeated(changes, tmp_path, capsys):
+    with logmq.Broker(tmp_path / "old", port=0) as old:
+        old.create_topic("t", 1)
+        for key in KEYS:
+            old.topic("t", int).send(0, key=key)
+        for value, change in enumerate(changes, 1):
+            old.alter_topic("t", **change)
+            old.topic("t", int).send(value, key=KEYS[0], if_last=list(old.topic("t").read(key=KEYS[0]))[-1])
+            for key in KEYS[1:]:
+                old.topic("t", int).send(value, key=key)
+        settings = old.describe_topic("t").settings
+        places = [(one.partition, one.key, one.value) for one in old.topic("t", int).read()]
+
+    with logmq.Broker(tmp_path / "new", port=0) as new, closing(Directory(tmp_path / "old", 100)) as directory:
+        server = ServerAddress().convert(new.address, None, None)
+        asyncio.run(send_topics(directory, ["t"], server, {}, with_schedules=False))
+        assert "warning" not in capsys.readouterr().err
+
+        topic = new.topic("t", int)
+        assert new.describe_topic("t").settings == settings
+        assert [(one.partition, one.key, one.value) for one in topic.read()] == places
+        for key in KEYS:
+            history = list(topic.read(key=key))
+            assert [one.value for one in history] == list(range(len(changes) + 1))
+            topic.send(9, key=key, if_last=history[-1])
+            assert [one.value for one in topic.read(key=key, after=history[-1])] == [9]

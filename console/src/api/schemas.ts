@@ -113,6 +113,7 @@ export interface components {
             total: number;
             copied_records: number;
             copied_bytes: number;
+            warning?: string | null;
         };
         ConversionProgress: {
             done: number;

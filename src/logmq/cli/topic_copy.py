@@ -59,6 +59,8 @@ def copy(
     wanted = NewCopy(target, start, end, append, partitions, stored_as, dict(settings))
     copied = over_http(server, lambda link: _copy(link, topic, wanted))
     click.echo(f"copied {copied.copied_records:,} messages from {topic} to {target}", err=True)
+    if copied.warning:
+        click.echo(f"warning: {copied.warning}", err=True)
 
 
 async def _copy(link: HttpLink, source: str, wanted: NewCopy) -> CopyProgress:

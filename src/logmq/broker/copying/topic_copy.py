@@ -9,6 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from logmq.broker.consuming.chunks import read
+from logmq.broker.consuming.key_path import KeyPaths
 from logmq.broker.copying.conversion import Conversion, CopyRange
 from logmq.broker.copying.window import AppendWindow
 from logmq.broker.key_layouts import next_generation
@@ -59,6 +60,13 @@ class TopicCopy:
         self.done = 0
         """How many of the `total` offsets were passed."""
         self.total = sum([span.end - span.start for span in spans])
+        self.warning: str | None = None
+        source = conversion.source
+        if source.format is Format.BATCH and KeyPaths(source, logs.epochs).has_unmarked_growth:
+            self.warning = (
+                f"topic {source.name} has no record of where it grew, as is usual before LogMQ 0.8;"
+                " if it had messages then, their keys may be out of order in the copy"
+            )
 
     async def steps(self, *, is_new: bool) -> AsyncIterator[int]:
         """Copy everything; after each piece, the number of bytes read for it.

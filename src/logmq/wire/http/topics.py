@@ -147,13 +147,14 @@ class NewCopy(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=Tru
     settings: dict[str, str | int | float | bool | None] = {}
 
 
-class CopyProgress(Struct, frozen=True):
+class CopyProgress(Struct, frozen=True, omit_defaults=True):
     """The progress of a copy: `done` of `total` offsets, and the records and bytes copied so far."""
 
     done: int
     total: int
     copied_records: int
     copied_bytes: int
+    warning: str | None = None
 
 
 class ConversionProgress(Struct, frozen=True):

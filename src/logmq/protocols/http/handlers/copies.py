@@ -208,7 +208,7 @@ class RunningCopy:
 
     def _progress(self) -> CopyProgress:
         copy = self._copy
-        return CopyProgress(copy.done, copy.total, copy.record_count, copy.size_bytes)
+        return CopyProgress(copy.done, copy.total, copy.record_count, copy.size_bytes, copy.warning)
 
 
 _NEW_COPY = msgspec.json.Decoder(NewCopy)

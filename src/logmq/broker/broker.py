@@ -94,7 +94,7 @@ class BrokerCore(TopicLogs):
         self.queue_registry = QueueRegistry(meta)
         """Which groups have queues, and for which topics."""
         router = cluster.router
-        settings = GroupSettings(meta, config, self.queue_registry)
+        settings = GroupSettings(meta, config, self.queue_registry, self.cluster.membership)
         self.groups = Groups(
             store, self.topics, settings, self.queue_registry, lambda: self.queues, config, self.serving_clock, router
         )

@@ -20,6 +20,7 @@ from logmq.broker.cluster import ClusterAccess
 from logmq.broker.compressor import Compressor
 from logmq.broker.tables.routing import served
 from logmq.broker.topics import Topics
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, RequestError, Throttled
 from logmq.limits import BOUNDARY_ENDS_MAX, KEY_PAUSE_MAX_S
 from logmq.model import Boundary, Format, KeyLayout, TopicMetadata, TopicPartition
@@ -29,6 +30,8 @@ from logmq.runtime.turns import uninterrupted
 from logmq.storage.engine import LogStore, Node
 from logmq.storage.guards import wait_for_commits
 from logmq.wire.key_layouts import KeysMoved
+
+_log = logger(__name__)
 
 _POLL_S = 0.01
 _STEP_MAX_S = KEY_PAUSE_MAX_S / 4
@@ -125,6 +128,7 @@ class KeyLayouts:
                 return await self._topics.add_partitions(name, partition_count)
             await self.change(topic, next_generation, partition_count)
             if (topic := self._topics.get(name)).partition_count == partition_count:
+                _warn_of_unknown_hash(topic)
                 return topic
 
     async def change(self, topic: TopicMetadata, change: Change, partition_count: int | None = None) -> None:
@@ -224,6 +228,17 @@ class KeyLayouts:
                 for one, end in ends.items():
                     await self._store.wait_any({one: end - 1}, None, uncommitted=True)
         return {one.index: end for one, end in ends.items()}
+
+
+def _warn_of_unknown_hash(grown: TopicMetadata) -> None:
+    """Records in a single partition do not show how their producers hash keys."""
+    boundaries = grown.key_layout.boundaries
+    if boundaries and len(boundaries[-1].ends) == 1 and grown.settings.key_hash == "auto":
+        _log.warning(
+            "the topic had one partition, so the hash of its producers is unknown; if Kafka clients write keys to it,"
+            " set key.hash before they go on: crc32 for librdkafka, murmur2 for Java",
+            extra={"topic": grown.name},
+        )
 
 
 def _without_pause(pause_id: int, topic: TopicMetadata) -> KeyLayout:

@@ -740,6 +740,11 @@ class Membership(Protocol):
         ...
 
     @property
+    def orders_events(self) -> bool:
+        """Whether all running brokers know key layouts and `queue.never.skip`."""
+        ...
+
+    @property
     def outage(self) -> str | None:
         """Why this broker cannot serve at the moment, such as a service of its cluster being down; else None."""
         ...

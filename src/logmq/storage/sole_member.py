@@ -57,6 +57,11 @@ class SoleMember:
         return True
 
     @property
+    def orders_events(self) -> bool:
+        """See `Membership.orders_events`."""
+        return True
+
+    @property
     def is_upgraded(self) -> bool:
         """See `Membership.is_upgraded`."""
         return True

@@ -403,11 +403,11 @@ class QueueAdmin:
         """Turn `NEVER_SKIP` on for this queue. Without the right to do so, check that an operator has."""
         try:
             await self._alter({limit_name(NEVER_SKIP, self._topic): "true"})
-        except (NotAuthorized, InvalidSetting):
+        except (NotAuthorized, InvalidSetting) as error:
             texts = await self._setting_texts()
             if NEVER_SKIP not in texts:
                 raise too_old("run handlers with never_skip=True") from None
-            if texts[NEVER_SKIP] != "true":
+            if isinstance(error, InvalidSetting) or texts[NEVER_SKIP] != "true":
                 raise
 
     async def _alter(self, changes: dict[str, Any]) -> None:

@@ -23,7 +23,7 @@ from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.records import PLACE_KEYS, SHOW_PARTITIONER, KeysToPlace
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.key_layouts import KeysMoved
-from logmq.wire.partitioner import PARTITIONERS, crc32_partition_of, homes_of
+from logmq.wire.partitioner import PARTITIONERS, crc32_partition_of
 
 A = TypeVar("A")
 
@@ -64,7 +64,7 @@ class Route:
         self._known: dict[bytes, int] = {}
         self._known_size = 0
         self._left_behind: dict[bytes, int] = {}
-        """As `_known`, for keys that are where the topic had them before it grew. They may move on at any time."""
+        """As `_known`, for keys that are not where the hash leads. Another producer may move them at any time."""
         self.layout_version = 0
         """That by which keys are placed; 0 if there are none, or if the broker does not tell."""
         self._refused_version: int | None = None
@@ -174,8 +174,9 @@ class Route:
             raise Throttled(f"topic {self.topic} has just got more partitions")
 
         self._adopt(answer.version, answer.partitioner, has_strays=answer.has_strays)
-        for key, partition in zip(keys, answer.partitions, strict=True):
-            if partition in homes_of(key, [self.partition_count]):
+        homes = partitions_of(keys, self.partition_count, answer.partitioner)
+        for key, partition, home in zip(keys, answer.partitions, homes, strict=True):
+            if partition == home:
                 self._known[key] = partition
                 self._known_size += len(key) + _KNOWN_KEY_OVERHEAD
             else:

@@ -809,8 +809,11 @@ class Sender:
             with suppress(LogMQError):  # the attempt fails in the same way
                 await route.refresh_leaders(self._attempt_s)
         for lane in lanes:
-            if lane.partition >= lane.route.partition_count:  # the topic was created again with fewer
+            is_gone = lane.partition >= lane.route.partition_count  # the topic was restored, or created again
+            if is_gone and _retry_of(lane).in_doubt:
                 self._give_up(lane, UnknownPartition(lane.route.topic, lane.partition, lane.route.partition_count))
+            elif is_gone:
+                self._place_again(lane)
             self._schedule(lane)
 
 

@@ -22,7 +22,7 @@ from logmq.broker.consuming.index.upkeep import Upkeep
 from logmq.broker.tables.routing import served
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import LogMQError, RequestError
-from logmq.limits import MIB, READ_SIZE
+from logmq.limits import MIB, PLACED_KEYS_MAX, READ_SIZE
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import Clock
@@ -42,6 +42,9 @@ _SURVEY_DELAY_S = 60.0
 _LONG_SCAN_SIZE = 8 * MIB
 """What a long scan reads at once. During a build each read has to wait for the GIL, so there should be few."""
 
+SEARCHED_KEYS_MAX = 16
+"""Searching the bytes of a log for more keys takes about as long as indexing it."""
+
 
 class KeyIndex:
     """The index of one topic, on whichever brokers lead its partitions."""
@@ -58,8 +61,18 @@ class KeyIndex:
         The bounds of the partition must be up to date. Raises: UnknownTopic, UnknownPartition, NotLeader, Unavailable.
         """
         found = await self._at_leader(self._indexes.find_here, partition, key, start, count)
-        if found is not None:
-            return found
+        return found or self._unindexed(partition, start)
+
+    async def find_lasts(self, partition: TopicPartition, keys: list[bytes]) -> list[Found]:
+        """As `find`, for the last entry of each key, with one call to the leader for many keys."""
+        results: list[Found] = []
+        for start in range(0, len(keys), PLACED_KEYS_MAX):
+            some = keys[start : start + PLACED_KEYS_MAX]
+            found = await self._at_leader(self._indexes.find_lasts_here, partition, some)
+            results += found or [self._unindexed(partition, 0)] * len(some)
+        return results
+
+    def _unindexed(self, partition: TopicPartition, start: int) -> Found:
         end = self._logs.records.bounds(partition).last_stable_offset
         return Found([], [(start, end)], end)
 
@@ -157,6 +170,27 @@ class KeyIndexes:
             return await self.led(partition).find(key, start, count)
         except KeyStorageFailed:
             return None
+
+    @served("keys.find_lasts")
+    async def find_lasts_here(self, partition: TopicPartition, keys: list[bytes]) -> list[Found] | None:
+        """As `find_here`, for the last entry of each key."""
+        if len(keys) > SEARCHED_KEYS_MAX and self._logs.topics.get(partition.topic).format is not Format.PLAIN:
+            with suppress(KeyStorageFailed):
+                await self._build(self.led(partition))
+
+        results = []
+        async for key in in_turns(keys):
+            if (found := await self.find_here(partition, key, 0, None)) is None:
+                return None
+            results.append(found)
+        return results
+
+    async def _build(self, index: PartitionIndex) -> None:
+        """Index the records that a partition has now. Unlike a scan, that also serves the next request."""
+        end = await index.catch_up()
+        while index.end < end:
+            if not await index.advance():
+                return
 
     @served("keys.fetch")
     async def fetch_here(self, partition: TopicPartition, key: bytes, hits: list[Hit]) -> Fetched:

@@ -95,7 +95,7 @@ class KeyLookup:
                 self.newest = partition, record
 
     def indexed_offset(self, partition: TopicPartition, end: int) -> int | None:
-        """As `last_offset`, without waiting, for a recent record. None also if the index lacks any before `end`."""
+        """The offset of the key's last record, if it is recent. None also if the index lacks any before `end`."""
         return None if self._index is None else self._index.recent_offset(partition, self._key, end)
 
     async def catch_up(self, partition: TopicPartition) -> None:
@@ -130,11 +130,6 @@ class KeyLookup:
                 return True
             offset = chunk.next_offset
         return False
-
-    async def last_offset(self, partition: TopicPartition) -> int | None:
-        """The offset of the key's last record in a partition, which may have been removed since."""
-        last = await self._last(partition)
-        return last.offset if isinstance(last, Hit) else last
 
     async def _last(self, partition: TopicPartition) -> Hit | int | None:
         """The key's last entry in the index, or the offset of a later record that a scan has found."""

@@ -9,6 +9,7 @@
     runs.py           splits many records into batches
     partitioner.py    the partition of records that name none
     placement.py      which hash places the keys of a topic
+    strays.py         where the keys are that another hash has placed
     conditional.py    appends that are stored only if a key or a partition is unchanged
     verdicts.py       judges their conditions
     fences.py         appends that are stored only while their fencing token is valid

@@ -148,7 +148,7 @@ class ConditionalAppends:
             return topic, place(key)
 
         layout = topic.key_layout
-        if layout.is_fixed:
+        if layout.is_fixed and self._logs.cluster.membership.orders_events:  # an older leader refuses a key that moves
             return topic, newest.partition if paths.is_current(newest) else home_of(topic, key)
         if layout.has_strays or paths.is_current(newest) or newest.partition == home_of(topic, key):
             return topic, newest.partition

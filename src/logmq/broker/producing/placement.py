@@ -8,8 +8,8 @@ Such a sample only ever decides about new keys. A key that exists stays in its p
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from collections.abc import Callable, Collection
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -21,8 +21,8 @@ from logmq.broker.consuming.history import Place
 from logmq.broker.consuming.key_index import KeyIndexes
 from logmq.broker.consuming.key_path import KeyPaths
 from logmq.broker.consuming.keys import keys_of
-from logmq.broker.consuming.newest import KeyLookup
 from logmq.broker.key_layouts import next_generation
+from logmq.broker.producing.strays import last_offsets
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import LogMQError, UnreadableBatch
 from logmq.limits import KIB, PARTITIONER_TOPICS_MAX
@@ -143,7 +143,7 @@ class KeyPlacement:
     async def for_keys(self, topic: TopicMetadata, keys: Collection[bytes]) -> Callable[[bytes], int]:
         """A function that returns the partition for each of these keys, in a topic that `settle` has returned.
 
-        Raises: as `KeyLookup`, if the topic has strays.
+        Raises: as `KeyIndex.find`, if the topic has strays.
         """
         layout = topic.key_layout
         existing: dict[bytes, int] = {}
@@ -161,30 +161,34 @@ class KeyPlacement:
     async def _existing(self, topic: TopicMetadata, keys: Collection[bytes]) -> dict[bytes, int]:
         """The partitions of those keys that must stay where a hash has once put them."""
         paths = KeyPaths(topic, self._logs.epochs)
-        partitions = topic.partitions()
-        possible = {key: sorted(homes_of(key, paths.partition_counts)) async for key in in_turns(keys, 200)}
-        await self._logs.refresh_bounds({partitions[each] for homes in possible.values() for each in homes})
-        index = self._key_indexes.ensure(topic)
+        homes = {key: {home_of(topic, key)} async for key in in_turns(keys, 200)}
+        others = {key: homes_of(key, paths.partition_counts) - homes[key] async for key in in_turns(homes, 200)}
+        elsewhere = await self._last_places(topic, others)
+        at_home = await self._last_places(topic, {key: homes[key] for key in elsewhere})
 
         existing = {}
-        async for key, homes in in_turns(possible.items(), 50):
-            places = await self._last_places(KeyLookup(self._logs, key, index), [partitions[each] for each in homes])
+        async for key in in_turns(elsewhere):
+            places = elsewhere[key] + at_home.get(key, [])
             staying = [place for place in places if paths.is_current(place)]
             if not staying and topic.settings.is_compacted:  # so that the next value replaces the last
-                staying = [place for place in places if place.partition in homes_of(key, [len(partitions)])]
+                staying = [place for place in places if place.partition in homes_of(key, [topic.partition_count])]
             if staying and home_of(topic, key) not in [place.partition for place in staying]:
                 existing[key] = max(staying, key=partial(paths.position, key)).partition
         return existing
 
-    async def _last_places(self, lookup: KeyLookup, partitions: list[TopicPartition]) -> list[Place]:
-        """Where a key is last in these partitions, also if an open transaction hides it."""
-        places = []
-        for partition in partitions:
-            bounds = self._logs.records.bounds(partition)
-            if await lookup.may_be_hidden(partition, bounds):
-                places.append(Place(partition.index, bounds.high_watermark - 1))
-            elif (offset := await lookup.last_offset(partition)) is not None:
-                places.append(Place(partition.index, offset))
+    async def _last_places(self, topic: TopicMetadata, possible: Mapping[bytes, set[int]]) -> dict[bytes, list[Place]]:
+        """Where each key is last in its possible partitions. Keys that are in none are left out."""
+        by_partition: dict[TopicPartition, list[bytes]] = defaultdict(list)
+        async for key, numbers in in_turns(possible.items(), 1000):
+            for number in numbers:
+                by_partition[TopicPartition(topic.name, number)].append(key)
+        await self._logs.refresh_bounds(list(by_partition))
+        index = self._key_indexes.ensure(topic)
+
+        places: dict[bytes, list[Place]] = defaultdict(list)
+        async for partition, keys in in_turns(by_partition.items()):
+            for key, offset in (await last_offsets(self._logs, index, partition, keys)).items():
+                places[key].append(Place(partition.index, offset))
         return places
 
     async def _sample(self, topic: TopicMetadata) -> _Sample:

@@ -118,6 +118,11 @@ class ClusterMembership:
         return self._view is not None and all(one.checks_conditions for one in self._view.brokers.values())
 
     @property
+    def orders_events(self) -> bool:
+        """See `Membership.orders_events`."""
+        return self._view is not None and all(one.orders_events for one in self._view.brokers.values())
+
+    @property
     def outage(self) -> str | None:
         """See `Membership.outage`."""
         if self.is_etcd_silent:

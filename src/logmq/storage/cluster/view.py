@@ -30,6 +30,7 @@ _ABILITIES = (
     "keeps_records",
     "knows_max_per_key",
     "checks_conditions",
+    "orders_events",
 )
 
 
@@ -57,6 +58,8 @@ class Announcement:
     """Whether it lets several jobs share an exclusive key. Earlier versions run them one at a time."""
     checks_conditions: bool = False
     """Whether it knows conditional appends. Earlier versions ignore If-Match."""
+    orders_events: bool = False
+    """Whether it knows key layouts and `queue.never.skip`. Earlier versions ignore both."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,4 +142,5 @@ def announced(stored: StoredValue) -> Announcement:
         facts.get("keeps_records", False),
         facts.get("knows_max_per_key", False),
         facts.get("checks_conditions", False),
+        facts.get("orders_events", False),
     )

@@ -209,6 +209,19 @@ async def test_a_task_mostly_fails_within_a_minute_and_recovers_as_quickly(rig: 
     assert (await rig.report()).failing_tasks == []
 
 
+@on_one_broker
+async def test_a_rare_task_has_recovered_when_its_retries_succeed(rig: Rig) -> None:
+    await set_up(rig)
+    await rig.send(b'{"task": "shop.mail"}')
+    for _ in range(5):
+        await rig.ack(*await rig.take(), outcome=Outcome.RETRY, reason=KEY_ERROR, duration_ms=1000)
+        await asyncio.sleep(2)
+    assert (await rig.report()).failing_tasks == [FailingTask("shop.mail", 5, 5)]
+    await rig.ack(*await rig.take())
+    await asyncio.sleep(2)
+    assert (await rig.report()).failing_tasks == []
+
+
 @on_both_engines
 async def test_a_handler_is_counted_without_records(rig: Rig) -> None:
     await rig.create()

@@ -52,12 +52,18 @@ class _Minute(Struct, gc=False):
     last_ms: int
     attempt_count: int = 0
     failure_count: int = 0
+    last_failure_ms: int = 0
+    has_only_retries: bool = True
+    """Whether each failed attempt has left its job in the queue for another. Celery's make new jobs."""
 
     def add(self, cell: Cell) -> None:
         self.first_ms = min(self.first_ms, cell.first_ms)
         self.last_ms = max(self.last_ms, cell.last_ms)
         self.attempt_count += cell.attempt_count
         self.failure_count += cell.failure_count
+        if cell.failure_count:
+            self.last_failure_ms = max(self.last_failure_ms, cell.last_ms)
+            self.has_only_retries &= cell.outcomes.keys().isdisjoint({"failed", "acknowledged"})
 
 
 class Activity:
@@ -211,9 +217,19 @@ class Activity:
                 if attempt_count < _SAMPLE_COUNT:
                     attempt_count += minute.attempt_count
                     failure_count += minute.failure_count
-            if failure_count >= _FAILURES_MIN and 2 * failure_count > attempt_count:
+            if (
+                failure_count >= _FAILURES_MIN
+                and 2 * failure_count > attempt_count
+                and not self._has_recovered(minutes)
+            ):
                 failing.append(FailingTask(task, max(attempt_count, failure_count), failure_count))
         return failing
+
+    def _has_recovered(self, minutes: list[_Minute]) -> bool:
+        """A rare task may never have enough successes to outweigh the retries that led to them."""
+        if any(jobs.retrying_kinds.count for jobs in self._queue.state.partitions.values()):
+            return False
+        return minutes[0].last_ms > minutes[0].last_failure_ms and all(one.has_only_retries for one in minutes)
 
     def _recent(self) -> dict[str, list[_Minute]]:
         """By task, the last five minutes, the newest first."""

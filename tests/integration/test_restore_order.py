@@ -6,6 +6,8 @@ import asyncio
 from contextlib import closing
 
 import pytest
+from tests.integration.broker import BrokerProcess, logmq
+from tests.integration.python.test_key_order import produce
 
 import logmq
 from logmq.cli.broker_options import ServerAddress
@@ -49,3 +51,32 @@ def test_growths_and_changes_of_hash_are_repeated(changes, tmp_path, capsys):
             assert [one.value for one in history] == list(range(len(changes) + 1))
             topic.send(9, key=key, if_last=history[-1])
             assert [one.value for one in topic.read(key=key, after=history[-1])] == [9]
+
+
+def test_the_hash_of_a_foreign_producer_is_restored(tmp_path):
+    with logmq.Broker(tmp_path / "old", port=0) as old:
+        old.create_topic("t", 2)
+        produce(old, "t", KEYS, 0)
+        old.alter_topic("t", 4)
+        produce(old, "t", KEYS, 1)
+
+    with logmq.Broker(tmp_path / "new", port=0) as new, closing(Directory(tmp_path / "old", 100)) as directory:
+        server = ServerAddress().convert(new.address, None, None)
+        asyncio.run(send_topics(directory, ["t"], server, {}, with_schedules=False))
+        topic = new.topic("t", int)
+        for key in KEYS:
+            first, last = topic.read(key=key)
+            assert (first.value, last.value) == (0, 1)
+            assert topic.send(2, key=key).partition == last.partition
+
+
+@pytest.mark.slow
+def test_the_banner_says_that_the_order_is_lost_with_meta(tmp_path):
+    with logmq.Broker(tmp_path, port=0) as broker:
+        broker.create_topic("t", 2)
+        broker.topic("t", int).send(0, key="k")
+        broker.alter_topic("t", 3)
+    (tmp_path / "meta.sqlite").unlink()
+
+    with BrokerProcess(tmp_path) as process:
+        assert "the order of keys" in process.output.text

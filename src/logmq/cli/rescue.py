@@ -34,6 +34,7 @@ from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.records import PLACE_KEYS, KeysToPlace
 from logmq.wire.http.schedules import ScheduleAnswer
 from logmq.wire.http.topics import CREATE_TOPIC, NewTopic
+from logmq.wire.partitioner import PARTITIONERS, has_placed
 
 _ADDRESS = ("logmq-restore", 0)
 """Nobody connects to the restored directory."""
@@ -46,6 +47,8 @@ _ACCEPTING = {
 """The settings while the messages are sent. The topic's own may be newer than some messages, and refuse or change them;
 and a message may only have fitted because its producer compressed it."""
 _RETENTION = ("cleanup.policy", "retention.ms", "retention.bytes")
+_SAMPLED_COUNT = 32
+"""The offsets at the end of each partition that tell a hash."""
 
 
 async def send_topics(
@@ -172,13 +175,14 @@ class _Replay:
             generations.append((self.ends, layout.key_hash))
 
         present_count = counts[0]
-        for ends, key_hash in generations:
+        for ends, stored_hash in generations:
             growths = [count for count in counts if present_count < count <= len(ends)]
             for count in growths:
                 await self._client.alter_topic(name, partitions=count)
             present_count = len(ends)
 
-            if has_layouts and key_hash is not None and present_count > 1:
+            if has_layouts and present_count > 1:
+                key_hash = stored_hash or await self._sampled_hash(ends, counts)
                 if not growths and key_hash == self._fixed_hash:  # only a change of the setting makes a boundary
                     await self._fix_hash("crc32" if key_hash == "murmur2" else "murmur2")
                 await self._fix_hash(key_hash)
@@ -198,6 +202,17 @@ class _Replay:
                     )
                     self.count += 1
                 self._starts[index] = max(self._starts[index], end)
+
+    async def _sampled_hash(self, ends: tuple[int, ...], counts: list[int]) -> KeyHash:
+        """The hash of a generation that has none stored. The new topic is still too empty to find it out."""
+        votes = dict.fromkeys(PARTITIONERS, 0)
+        for index, end in enumerate(ends):
+            partition = TopicPartition(self._topic.name, index)
+            async for one in _records(self._store, self._topic, partition, end - _SAMPLED_COUNT, end):
+                for key_hash in votes:
+                    if one.key and has_placed(key_hash, one.key, index, counts):
+                        votes[key_hash] += 1
+        return "crc32" if votes["crc32"] > votes["murmur2"] else "murmur2"
 
     async def _fix_hash(self, key_hash: KeyHash) -> None:
         await self._client.alter_topic(self._topic.name, settings={"key.hash": key_hash})

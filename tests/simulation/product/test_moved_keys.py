@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from datetime import timedelta
 
 import pytest
 from tests.simulation.product.foreign import send_by_crc32
 from tests.simulation.product.simulation import on_both_engines, on_one_broker
 from tests.simulation.product.test_key_order import KEYS, MOVING, grown, history
+
+import logmq
 
 
 @on_one_broker
@@ -63,3 +66,31 @@ async def test_a_history_continues_after_a_message_or_a_receipt(simulation):
             topic.read(after=one, **arguments)
     with pytest.raises(TypeError, match="after"):
         topic.read(key=MOVING, after=3)
+
+
+@on_one_broker
+async def test_a_conflict_says_when_get_cannot_resolve_it(simulation):
+    mq = simulation.client()
+    await mq.create_topic("t", 2)
+    topic = mq.topic("t", int)
+    await topic.send(0, key=MOVING)
+    await mq.alter_topic("t", 3)
+    await topic.send(1, key=MOVING, timestamp=(await topic.get(MOVING)).timestamp - timedelta(minutes=5))
+
+    with pytest.raises(logmq.Conflict, match=r"timestamp.*read\(key="):
+        await topic.send(2, key=MOVING, if_last=await topic.get(MOVING))
+    await topic.send(2, key=MOVING, if_last=[one async for one in topic.read(key=MOVING)][-1])
+
+
+@on_both_engines
+async def test_a_message_of_a_partition_that_is_gone_is_a_conflict(simulation):
+    mq = simulation.client()
+    await mq.create_topic("t", 3)
+    topic = mq.topic("t", int)
+    last = await topic.send(0, key="k", partition=2)
+    for count in (2, 1):
+        await mq.delete_topic("t")
+        await mq.create_topic("t", count)
+        await topic.send(1, key="k")
+        with pytest.raises(logmq.Conflict):
+            await topic.send(2, key="k", if_last=last)

@@ -39,6 +39,7 @@ from logmq.errors import (
     RequestError,
     Throttled,
     Undecided,
+    UnknownPartition,
     ValuesOnly,
 )
 from logmq.limits import CONDITION_OUTCOMES_MAX, CONDITION_WAIT_MAX_S, DECOMPRESSED_SIZE_MAX
@@ -100,6 +101,9 @@ class ConditionalAppends:
         if isinstance(condition, EndsAt) or request.partition is not None:
             return await self._at_leader(self.append_here, request, _named_partition(topic, request))
 
+        if isinstance(condition, LastIs) and condition.partition >= topic.partition_count:
+            with suppress(UnknownPartition):  # another broker may just have added it
+                await self._logs.topics.find_partition(TopicPartition(topic.name, condition.partition))
         topic = await self._logs.key_layouts.resumed(topic.name)
         if lacks_setting(topic) or topic.key_layout.key_hash is None:
             topic = await self._placement.settle(topic.name)
@@ -134,7 +138,9 @@ class ConditionalAppends:
     async def _partition_for(self, topic: TopicMetadata, condition: KeyCondition) -> tuple[TopicMetadata, int]:
         """The partition for the key, and the topic with the layout by which it was chosen."""
         if topic.partition_count == 1:
-            return topic, condition.partition if isinstance(condition, LastIs) else 0
+            return topic, 0
+        if isinstance(condition, LastIs) and condition.partition >= topic.partition_count:
+            return topic, home_of(topic, condition.key)  # the message is of an earlier topic, so this is a conflict
 
         key = condition.key
         paths = KeyPaths(topic, self._logs.epochs)
@@ -413,6 +419,13 @@ def _refusal(condition: KeyCondition, partition: TopicPartition, lasts: Lasts, p
     other = TopicPartition(partition.topic, index)
 
     if isinstance(condition, LastIs) and condition.partition != index:
+        expected = lasts.get(condition.partition)
+        if expected is not None and holds(condition, expected) and expected.timestamp_ms >= newest.timestamp_ms:
+            reason = (
+                f"the key's newest message is at offset {newest.offset} of {other}, but its timestamp is no later than"
+                " that of the expected one, so get() may keep returning that; use the last message of read(key=...)"
+            )
+            return Conflict(reason, index, newest.offset)
         return conflict_with(other, newest)
     if isinstance(condition, HasValue) and other != partition and paths.is_current(Place(index, newest.offset)):
         return Throttled(f"the key has just been stored in {other}")

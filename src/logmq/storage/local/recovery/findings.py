@@ -48,6 +48,8 @@ def found_facts(topics: Sequence[TopicMetadata], *, is_known: bool) -> Iterator[
     gone = ["the settings of these topics"] if is_known else ["settings of topics", "users", "access rules"]
     if not is_known and OFFSETS_TOPIC not in names:
         gone.append("committed offsets")
+    if any(topic.partition_count > 1 and not topic.internal for topic in topics):
+        gone.append("the order of keys that moved when partitions were added")
     _log.warning("topics are known by their logs alone", extra={"topics": names, "gone": gone})
     more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
     yield "found", f"{', '.join(names[:_NAMES_MAX])}{more}, known by their logs alone"

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import closing
 
 import pytest
-from tests.integration.broker import BrokerProcess, logmq
+from tests.integration.broker import BrokerProcess
 from tests.integration.python.test_key_order import produce
 
 import logmq

@@ -2,7 +2,7 @@ import { defineConfig } from "vitest/config";
 
 // `npm run dev` serves the sources and asks this broker for everything else.
 const broker = process.env["BROKER"] ?? "http://127.0.0.1:8080";
-const paths = ["/broker", "/cluster", "/topics", "/groups", "/queues", "/tasks", "/workers", "/jobs", "/schedules", "/subjects", "/schemas", "/config", "/mode", "/users", "/acls", "/quotas", "/healthz", "/readyz", "/login", "/logout", "/whoami", "/docs", "/openapi.json", "/metrics"];
+const paths = ["/broker", "/cluster", "/topics", "/groups", "/queues", "/tasks", "/failures", "/outboxes", "/workers", "/jobs", "/schedules", "/subjects", "/schemas", "/config", "/mode", "/users", "/acls", "/quotas", "/healthz", "/readyz", "/login", "/logout", "/whoami", "/docs", "/openapi.json", "/metrics"];
 
 export default defineConfig({
   // All URLs are relative, so that a proxy can serve the broker under any path. The page itself is at the broker's root.

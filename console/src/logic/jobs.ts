@@ -41,13 +41,6 @@ export function shownState({ state, waits_for, ended, outcome }: Pick<Job, "stat
   return (state === "finished" && (ended?.outcome ?? outcome)) || stateWord(state);
 }
 
-/** The state in the words of tasks, as a search has it. Only in the group `tasks` does `done` need a result. */
-export function taskState(group: string, job: Job): ShownState {
-  const state = job.outcome === "cancelled" ? job.outcome : shownState(job);
-  const lacksResult = state === "done" && group === "tasks" && job.outcome !== "done";
-  return lacksResult || state === "duplicate" ? "finished" : state;
-}
-
 export type ShownState = ReturnType<typeof shownState>;
 
 export const hasParents = ({ record }: Job) => record !== null && headerOf(record, "logmq-job-after") !== null;

@@ -1,7 +1,7 @@
 /** Counts that may be upper bounds, and lag, which is in messages for batch topics and in bytes for plain ones. */
 
 import type { Counted, Lag } from "../api/types";
-import { bytes, compact, count, plural } from "./format";
+import { bytes, compact, count } from "./format";
 
 /** Explains a number with `≤`. */
 export const UPPER_BOUND = "An upper bound: compaction or transactions leave offsets without messages, and these were not counted";
@@ -23,18 +23,6 @@ export function lagText({ lag_records, lag_records_exact, lag_bytes }: Lag): str
   return [messages, lag_bytes === null ? null : bytes(lag_bytes)].filter((part) => part !== null).join(" and ") || "0";
 }
 
-/** The lag in one partition, with all digits: `1,234`, `≤ 1,234` or `1,234 bytes`. */
-export function partitionLag({ lag_records, lag_records_exact, lag_bytes }: Lag): string {
-  return lag_bytes === null ? atMost(count(lag_records ?? 0), lag_records_exact) : plural(lag_bytes, "byte");
-}
-
 export function isBehind({ lag_records, lag_bytes }: Lag): boolean {
   return (lag_records ?? 0) > 0 || (lag_bytes ?? 0) > 0;
-}
-
-/** A function that gives each lag as a share of the largest one in the same unit. */
-export function lagShares(lags: readonly Lag[]): (lag: Lag) => number {
-  const largest = (unit: "lag_records" | "lag_bytes") => lags.reduce((most, each) => Math.max(most, each[unit] ?? 0), 1);
-  const [records, size] = [largest("lag_records"), largest("lag_bytes")];
-  return (lag) => (lag.lag_bytes === null ? (lag.lag_records ?? 0) / records : lag.lag_bytes / size);
 }

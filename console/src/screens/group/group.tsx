@@ -7,7 +7,7 @@ import { getQueuesOf } from "../../api/queues";
 import type { Group, GroupMember, GroupOffset, Queue } from "../../api/types";
 import { groupCommands } from "../../commands";
 import { ago, count, plural, timestamp } from "../../logic/format";
-import { lagShares, lagText, partitionLag, UPPER_BOUND } from "../../logic/lag";
+import { lagText, UPPER_BOUND } from "../../logic/lag";
 import { useResource } from "../../resource";
 import { go, link } from "../../router";
 import { Button } from "../../ui/controls";
@@ -19,6 +19,7 @@ import { OpenTransactions } from "../open-transactions";
 import { QueueTable } from "../queue/queue-table";
 import { DeleteGroup } from "./delete-group";
 import { GroupSettings } from "./group-settings";
+import { lagShares, partitionLag } from "./partition-lag";
 import { ResetOffsets } from "./reset-offsets";
 
 const REFRESH_MS = 2000;

@@ -3,7 +3,8 @@
 import { useSignal } from "@preact/signals";
 import { getGroup } from "../../api/broker";
 import type { JobAction } from "../../api/queues";
-import { BY_ATTEMPTS, changeJobs, countJobs, type JobFilter, type TaskState } from "../../api/tasks";
+import { changeJobs, countJobs } from "../../api/application";
+import { BY_ATTEMPTS, type JobFilter, type TaskState } from "../../api/tasks";
 import { plural, timestamp } from "../../logic/format";
 import { useResource } from "../../resource";
 import { FormDialog } from "../../ui/form-dialog";

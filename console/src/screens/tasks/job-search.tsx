@@ -4,10 +4,11 @@ import { useSignal } from "@preact/signals";
 import { useEffect, useId } from "preact/hooks";
 import { brokerNow } from "../../api/clock";
 import type { JobAction } from "../../api/queues";
-import { BY_ATTEMPTS, findJob, getTasks, type FoundJob, type JobFilter, type Scope } from "../../api/tasks";
+import { getTasks } from "../../api/application";
+import { BY_ATTEMPTS, findJob, type FoundJob, type JobFilter, type Scope } from "../../api/tasks";
 import type { Job, JobState } from "../../api/types";
 import { ago, count, span, timestamp } from "../../logic/format";
-import { isUuid, OTHER_TASKS, partsOfError, taskState } from "../../logic/jobs";
+import { isUuid, OTHER_TASKS, partsOfError, shownState, type ShownState } from "../../logic/jobs";
 import { parseTime } from "../../logic/time";
 import { useResource, useRested } from "../../resource";
 import { remember } from "../../router";
@@ -162,6 +163,13 @@ function OpenJob({ group, place, mayChange, onChange, onClose }: OpenJobProps) {
       </Button>
     ));
   return <JobDialog queue={{ group, topic }} id={id} listed={undefined} buttons={buttons} stateOf={(job) => taskState(group, job)} onClose={onClose} />;
+}
+
+/** The state in the words of tasks, as a search has it. Only in the group `tasks` does `done` need a result. */
+function taskState(group: string, job: Job): ShownState {
+  const state = job.outcome === "cancelled" ? job.outcome : shownState(job);
+  const lacksResult = state === "done" && group === "tasks" && job.outcome !== "done";
+  return lacksResult || state === "duplicate" ? "finished" : state;
 }
 
 function columnsOf(search: string): Column<FoundJob>[] {

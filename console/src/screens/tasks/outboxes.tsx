@@ -1,7 +1,8 @@
 /** The outboxes of an application: their backlogs, whether a worker relays them, and the rows that the broker refuses. */
 
 import { useSignal } from "@preact/signals";
-import { cancelRows, forgetOutbox, type Outbox, type RefusedRow } from "../../api/outboxes";
+import { cancelRows, forgetOutbox } from "../../api/application";
+import type { Outbox, RefusedRow } from "../../api/outboxes";
 import { compact, duration, plural } from "../../logic/format";
 import { Button } from "../../ui/controls";
 import { FormDialog } from "../../ui/form-dialog";

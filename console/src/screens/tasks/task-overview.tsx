@@ -2,7 +2,8 @@
 
 import { useEffect } from "preact/hooks";
 import { Refusal } from "../../api/client";
-import { getFailures, getTaskHistory, type Scope } from "../../api/tasks";
+import { getFailures, getTaskHistory } from "../../api/application";
+import type { Scope } from "../../api/tasks";
 import { useResource } from "../../resource";
 import { Notice, Problem } from "../../ui/page";
 import { Activity } from "./activity";

@@ -1,7 +1,8 @@
 /** The tasks of an application, with their rates, failures and times. */
 
 import { useSignal } from "@preact/signals";
-import { getTasks, type Scope, type TaskRow } from "../../api/tasks";
+import { getTasks } from "../../api/application";
+import type { Scope, TaskRow } from "../../api/tasks";
 import { compact, span } from "../../logic/format";
 import { OTHER_TASKS } from "../../logic/jobs";
 import { sorted } from "../../logic/sorting";

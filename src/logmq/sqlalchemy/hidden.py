@@ -19,6 +19,13 @@ from logmq.api.outbox_testing import HiddenJob, hidden_jobs
 from logmq.sqlalchemy.binds import address_of
 from logmq.sqlalchemy.connection import is_in_memory, is_shared
 
+_CONNECTION = "logmq connection"
+
+
+def _note_connection(_: object, connection: sa.Connection, row: Any) -> None:
+    """A session with several databases cannot tell later which one it has chosen for a row."""
+    sa.inspect(row).info[_CONNECTION] = connection
+
 
 class HiddenRows:
     """Those of one outbox. Thread-safe."""
@@ -34,6 +41,8 @@ class HiddenRows:
         session = orm.object_session(row)
         if session is None:  # the test has a mock
             return
+        if not sa.event.contains(type(row), "after_insert", _note_connection):
+            sa.event.listen(type(row), "after_insert", _note_connection)
         if session not in self._added:
             self._added[session] = []
             sa.event.listen(session, "after_commit", self._on_commit)
@@ -65,12 +74,12 @@ class HiddenRows:
         for row, topic, message in added:
             state = sa.inspect(row)
             if state.has_identity:  # which a rollback takes away
-                self._note(session.get_bind(state.mapper), topic, message)
+                self._note(state.info[_CONNECTION], topic, message)
 
-    def _note(self, bind: sa.Engine | sa.Connection, topic: str, message: bytes) -> None:
-        if isinstance(bind, sa.Connection) and (outer := bind.get_nested_transaction() or bind.get_transaction()):
+    def _note(self, connection: sa.Connection, topic: str, message: bytes) -> None:
+        if outer := connection.get_nested_transaction() or connection.get_transaction():
             hidden_jobs.append(HiddenJob(self, topic, message, lambda: outer.is_active))
-        elif not self._is_seen_by_relay(bind.engine):
+        elif not self._is_seen_by_relay(connection.engine):
             hidden_jobs.append(HiddenJob(self, topic, message, lambda: True))
 
     def _is_seen_by_relay(self, engine: sa.Engine) -> bool:

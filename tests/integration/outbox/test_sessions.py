@@ -93,7 +93,8 @@ def database_url(request, new_database):
 
 
 @pytest.fixture
-def shop(engine):
+def shop(engine, logmq_own_broker):
+    """While a test has a broker, the outbox also follows each row to its commit."""
     Base.metadata.create_all(engine)
     with logmq.Client(refusing_address()) as log:
         yield new_shop(log, engine)

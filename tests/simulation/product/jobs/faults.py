@@ -8,6 +8,7 @@ from contextlib import contextmanager
 
 from tests.simulation.product.brokers import Host
 from tests.simulation.product.jobs.application import Application, Worker
+from tests.simulation.product.jobs.events import POLLER
 from tests.simulation.product.jobs.history import History, Period
 from tests.simulation.product.jobs.program import Step
 from tests.simulation.product.simulation import Simulation
@@ -109,7 +110,10 @@ class Faults:
         """No kernel gives them up, so the client has to recover by itself within this time."""
         party = self._random.choice(self._application.parties())
         with self.during("dropped connections", party.name):
-            self._network.drop_connections(party, by_proxy=by_proxy)
+            if party.name == POLLER:  # it is not LogMQ's client, and needs a timeout of its own
+                self._network.drop_connections(party, seconds, by_proxy=by_proxy)
+            else:
+                self._network.drop_connections(party, by_proxy=by_proxy)
             await asyncio.sleep(seconds)
 
     async def _forget_connections(self, seconds: float) -> None:

@@ -26,7 +26,8 @@ from logmq.records import batches
 from logmq.records.records import BatchRecord, MalformedRecord, decode
 
 _SPAN_COUNT = 8_192
-"""The messages of so many offsets are scanned together."""
+_LETTER_SPAN_COUNT = 256
+"""So many jobs, or dead letters with their tracebacks, are scanned together."""
 _SPANS_KEPT_MAX = 64
 _READS_MAX = 40
 """In one scan, since messages may be large."""
@@ -115,15 +116,16 @@ class Prefilter:
         self._candidates: dict[tuple[int, int, int], set[int]] = {}
         """By topic, partition and span, the offsets of the messages that may have the needle."""
 
-    async def candidates(self, index: int, offsets: Sequence[int], topic: TopicMetadata | None = None) -> set[int]:
-        """Those of these messages of a partition that may have the needle. The default topic is the queue's."""
-        topic = topic or self._queue.topic()
+    async def candidates(self, index: int, offsets: Sequence[int], letters: TopicMetadata | None = None) -> set[int]:
+        """Those of these messages of a partition that may have the needle. `letters` is a dead-letter topic."""
+        topic = letters or self._queue.topic()
+        count = _SPAN_COUNT if letters is None else _LETTER_SPAN_COUNT
         found = set[int]()
-        for span in {offset // _SPAN_COUNT for offset in offsets}:
+        for span in {offset // count for offset in offsets}:
             if (key := (topic.id, index, span)) not in self._candidates:
                 if len(self._candidates) >= _SPANS_KEPT_MAX:
                     self._candidates.clear()
-                self._candidates[key] = await self._scan(topic, index, span * _SPAN_COUNT)
+                self._candidates[key] = await self._scan(topic, index, Range(span * count, (span + 1) * count))
             if of_span := self._candidates[key]:
                 found |= of_span.intersection(offsets)
         return found
@@ -170,8 +172,8 @@ class Prefilter:
             elif ids:  # the batch has other messages too
                 yield from offsets
 
-    async def _scan(self, topic: TopicMetadata, index: int, start: int) -> set[int]:
-        span = Range(start, start + _SPAN_COUNT)
+    async def _scan(self, topic: TopicMetadata, index: int, span: Range) -> set[int]:
+        start = span.start
         found = set[int]()
         async for data, end in self._chunks(topic, index, span):
             if self.needle.is_in(data):

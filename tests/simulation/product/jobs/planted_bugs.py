@@ -110,7 +110,7 @@ def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
     patch.setattr(Conditions, "_load", load_without_calls)
 
 
-@planted("a_result_is_that_of_the_call", "unique", _RESTART, seed=410)
+@planted("a_result_is_that_of_the_call", "unique", _RESTART, seed=167)
 def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     """So later calls are merged into it, although it will not see what has caused them."""
     load, can_start = Conditions._load, Source.can_start
@@ -144,7 +144,7 @@ def the_newer_record_is_dropped_by_a_move(patch: Patch) -> None:
         return self.chosen
 
     patch.setattr(Results, "_oldest", choose)
-    patch.setattr(Results, "_forget", lambda self, _moved: forget(self, self.chosen))
+    patch.setattr(Results, "_forget", lambda self, _moved, counts: forget(self, self.chosen, counts))
 
 
 @planted("answers_agree", seed=1)

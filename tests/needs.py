@@ -78,8 +78,8 @@ def _chromium() -> str:
 
 
 _PROGRAMS = (
-    "bash", "cc", "curl", "etcd", "go", "helm", "java", "jq", "kcat", "mvn", "nc", "openssl", "prlimit", "prometheus",
-    "promtool", "pyright", "setpriv", "systemd-analyze", "xxd",
+    "bash", "cc", "curl", "etcd", "go", "helm", "java", "jq", "kcat", "mvn", "nc", "openssl", "prlimit", "promtool",
+    "pyright", "setpriv", "systemd-analyze", "xxd",
 )  # fmt: skip
 _JAVA_PROGRAMS = ("flink", "java-3.9", "spring", "streams")
 

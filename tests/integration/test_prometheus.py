@@ -18,7 +18,7 @@ from tests.support.waiting import until
 
 import logmq
 
-pytestmark = pytest.mark.needs("prometheus")
+pytestmark = pytest.mark.needs("promtool")  # which comes with Prometheus
 
 SHIPPED = ROOT / "deploy" / "prometheus"
 

@@ -70,6 +70,7 @@ def check_out_with_todays_source(commit: str, directory: Path) -> None:
         files.extractall(directory, filter="data")
     (directory / "src").symlink_to(ROOT / "src")
     shutil.copy(ROOT / "tests" / "quick_processes.py", directory / "tests")  # it preloads today's modules
+    shutil.copy(ROOT / "tests" / "logger_snapshots.py", directory / "tests")
 
 
 def adapt(commit: str, directory: Path) -> list[str]:
@@ -164,7 +165,7 @@ def prepare(commit: str, directory: Path, covered: set[str], *, everything: bool
 def passes(commit: str, directory: Path, arguments: list[str]) -> bool:
     """Run pytest, and print its output in one piece."""
     command = [sys.executable, "-m", "pytest", "--dist", "loadfile", "-m", "not long and not alone"]
-    command += [f"--timeout={_HANG_S}", *arguments]
+    command += ["-p", "tests.logger_snapshots", f"--timeout={_HANG_S}", *arguments]
     with TemporaryDirectory(prefix="", ignore_cleanup_errors=True) as root:  # see `confine_nested_runs`
         variables = os.environ | {"PYTEST_DEBUG_TEMPROOT": root}
         output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}

@@ -84,6 +84,7 @@ def main() -> int:
             install = ["pip", "install", "--python", python, f"--resolution={RESOLUTIONS[arguments.versions]}"]
             uv(*install, "--editable", ".", *requirements(extras), *tools)
             command = [python, "-m", "pytest", "-n", "3", "--dist", "loadfile", "-m", "not long", "--part=quick"]
+            command += ["-p", "tests.logger_snapshots"]
             command += ["-W", "ignore::DeprecationWarning"]  # libraries of different ages warn about each other
             status |= subprocess.call([*command, *tests, *arguments.pytest_arguments], cwd=ROOT)
     return status

@@ -164,7 +164,7 @@ PLANTED = [
     (dead_letters_without_a_producer, power_cuts, "dead twice", 3),
     (a_snapshot_without_delayed_jobs, power_cuts, "skipped", 1),
     (a_snapshot_without_gaps, backlog, "skipped", 1),
-    (half_a_snapshot_counts, power_cuts, ("skipped", "repeated"), 5),
+    (half_a_snapshot_counts, power_cuts, ("skipped", "repeated"), 7),
     (retention_does_not_wait, power_cuts, "skipped", 0),
     (keys_in_any_order, power_cuts, "out of order", 1),
     (lost_state_starts_at_the_end, empty_log, "skipped", 0),

@@ -17,7 +17,7 @@ BENCH_ARGS ?=
 # The tests of a file run in order in one process, so they can share an expensive fixture. Many tests wait for brokers, so two
 # cores can run four processes. Files run in the order of their names: those of few slow tests come before the many unit tests,
 # which fill the gaps at the end.
-PYTEST := $(BIN)/python -m pytest -p tests.logger_snapshots -n 4 --dist loadfile --no-loadscope-reorder --durations 10
+PYTEST := $(BIN)/python -m pytest -ptests.logger_snapshots -n 4 --dist loadfile --no-loadscope-reorder --durations 10
 # A test that hangs in C code does not notice its timeout, which is 600 s at most for short tests. This ends the run.
 WATCHDOG := -o faulthandler_timeout=660 -o faulthandler_exit_on_timeout=true --max-worker-restart 0
 

@@ -175,9 +175,13 @@ class PartitionState:
 
     def is_retrying(self, offset: int) -> bool:
         """Whether an attempt at a job has failed, and it waits for the next one or is running that."""
+        return self.failed_attempts(offset) > 0
+
+    def failed_attempts(self, offset: int) -> int:
+        """How many attempts at a waiting or running job have failed."""
         if (lock := self.running.get(offset)) is not None:
-            return lock.attempts[offset] > 1
-        return any((entry := jobs.get(offset)) and entry[2] for jobs in self.waiting)
+            return lock.attempts[offset] - 1
+        return next((entry[2] for jobs in self.waiting if (entry := jobs.get(offset))), 0)
 
     def has_read(self, offset: int) -> bool:
         """Whether the queue has read the message at this offset."""

@@ -71,20 +71,13 @@ def _stuck_jobs(queue: Queue) -> list[str]:
     if not queue.settings.never_skips:
         return []
     state = queue.state
-    stuck = [id for id in state.errors if _failed_count(state.partitions[id.partition], id.offset) >= _STUCK_ATTEMPTS]
+    stuck = [id for id in state.errors if state.partitions[id.partition].failed_attempts(id.offset) >= _STUCK_ATTEMPTS]
     if not stuck:
         return []
     others = "" if len(stuck) == 1 else f", as do at least {len(stuck) - 1} more"
     effect = "later jobs with the same key wait" if queue.settings.is_ordered else "this queue never gives up on a job"
     command = shlex.join(["logmq", "group", "cancel", state.group, state.topic, str(min(stuck))])
     return [f"job {min(stuck)} keeps failing{others}, and {effect}; deploy a fix, or skip it with: {command}"]
-
-
-def _failed_count(jobs: PartitionState, offset: int) -> int:
-    """How many attempts at an unfinished job have failed."""
-    if (lock := jobs.running.get(offset)) is not None:
-        return lock.attempts[offset] - 1
-    return next((entry[2] for waiting in jobs.waiting if (entry := waiting.get(offset))), 0)
 
 
 def _ready_by_priority(served: ServedQueue, partitions: list[PartitionState]) -> dict[int, int]:

@@ -104,6 +104,10 @@ JOBS_TAKEN_MAX = 10_000
 JOBS_TAKEN_SIZE = 8 * MIB
 """Jobs, and bytes of their messages, in the response to one request. A single larger message is returned alone."""
 
+JOBS_PREFETCHED_MAX = 1_000
+"""Jobs that a worker with `prefetch="auto"` holds for one group besides those that it runs. A crash may repeat them."""
+QUICK_KINDS_MAX = 200
+"""Tasks and topics whose durations such a worker remembers. It names the quick ones whenever it asks for jobs."""
 JOBS_PREFETCHED_SIZE = 32 * MIB
 """A worker prefetches no more jobs while those that wait for a slot are this large, whatever its `prefetch` allows."""
 JOB_RESULTS_UNCONFIRMED_SIZE = 8 * MIB

@@ -282,7 +282,7 @@ class AsyncTopic(TopicHandle[T]):
         group: str,
         *,
         concurrency: int = 1,
-        prefetch: int = 0,
+        prefetch: int | Literal["auto"] = 0,
         time_limit: Duration | None = None,
         grace_period: Duration | None = GRACE_PERIOD_S,
         stop: StopEvent | None = None,
@@ -309,8 +309,8 @@ class AsyncTopic(TopicHandle[T]):
         - `concurrency` is the number of jobs that run at once. By default, the worker holds no others.
         - `processes` runs them in so many child processes instead, one job at a time in each. A child is replaced if it
           crashes, after `max_jobs_per_process` jobs, or if it uses over `max_memory_per_process` bytes of its own.
-        - `prefetch` is the number of further jobs that it takes in advance, so that short jobs need not wait for the
-          broker. Other workers cannot have these, and each loses an attempt if this worker is killed.
+        - `prefetch="auto"` takes short jobs in advance, so that they need not wait for the broker. A number takes so
+          many jobs of any length: other workers cannot have these, and each loses an attempt if this one is killed.
         - `time_limit` cancels and retries a job that has run for this many seconds. A child that goes on is killed.
         - `grace_period` is how long running jobs may take to finish once the worker stops. They are then released
           without using up an attempt. `None` waits for them.

@@ -268,7 +268,7 @@ class Topic(TopicHandle[T]):
         group: str,
         *,
         concurrency: int = 1,
-        prefetch: int = 0,
+        prefetch: int | Literal["auto"] = 0,
         time_limit: Duration | None = None,
         grace_period: Duration | None = GRACE_PERIOD_S,
         stop: StopEvent | None = None,
@@ -295,8 +295,8 @@ class Topic(TopicHandle[T]):
         - `concurrency` is the number of jobs that run at once, on threads. By default, the worker holds no others.
         - `processes` runs them in so many child processes instead, one job at a time in each. A child is replaced if it
           crashes, after `max_jobs_per_process` jobs, or if it uses over `max_memory_per_process` bytes of its own.
-        - `prefetch` is the number of further jobs that it takes in advance, so that short jobs need not wait for the
-          broker. Other workers cannot have these, and each loses an attempt if this worker is killed.
+        - `prefetch="auto"` takes short jobs in advance, so that they need not wait for the broker. A number takes so
+          many jobs of any length: other workers cannot have these, and each loses an attempt if this one is killed.
         - `time_limit` retries a job that has run for this many seconds. In a child it gets an exception, and is killed
           if it goes on. A thread cannot be stopped: it runs on beside a new one, and its outcome is ignored.
         - `grace_period` is how long running jobs may take to finish once the worker stops. They are then released

@@ -97,6 +97,20 @@ class CountParameter(click.IntRange):
         return super().convert(value, param, ctx)
 
 
+class CountOrAuto(click.ParamType):
+    """A whole number from 0, or `auto`."""
+
+    name = "count|auto"
+
+    def __init__(self, count_max: int | None = None) -> None:
+        self._count = CountParameter(0, count_max)
+        self._count.name = "count, nor auto"  # as in "'x' is not a valid ..."
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int | str:
+        """Parse the value. Raises: BadParameter."""
+        return "auto" if value == "auto" else self._count.convert(value, param, ctx)
+
+
 class NameAndValue(click.ParamType):
     """`NAME=VALUE`. Either side may be empty only with `may_be_empty`."""
 

@@ -740,6 +740,11 @@ class Membership(Protocol):
         ...
 
     @property
+    def knows_prefetch(self) -> bool:
+        """Whether all running brokers know the locks of prefetched jobs."""
+        ...
+
+    @property
     def orders_events(self) -> bool:
         """Whether all running brokers know key layouts and `queue.never.skip`."""
         ...

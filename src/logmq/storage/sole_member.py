@@ -57,6 +57,11 @@ class SoleMember:
         return True
 
     @property
+    def knows_prefetch(self) -> bool:
+        """See `Membership.knows_prefetch`."""
+        return True
+
+    @property
     def orders_events(self) -> bool:
         """See `Membership.orders_events`."""
         return True

@@ -25,6 +25,9 @@ The `limit` counts all jobs since the start, so it stays right while deliveries 
 a lower one, no job beyond it follows. Requests may overlap. The first response and each delivery take the next id from
 `take.id` on, so a worker that loses its connection knows which ids it has missed.
 
+A request with `prefetch` also allows one delivery beyond the limit, of jobs that are ready when its outcomes are
+durable. An older broker ignores that.
+
 For as long as its stream lasts, a worker counts as serving its queues, whether or not it has credit.
 
 In a cluster, job C is locked in the commit that stores the outcome of A, and follows the response at once.
@@ -42,7 +45,7 @@ from msgspec import Meta, Struct
 
 from logmq.limits import HTTP_READ_TIME_MAX_MS, JOBS_TAKEN_MAX
 from logmq.wire.failures import EncodedError
-from logmq.wire.jobs import Ack, Cancellations, RunReport, Taken, TakeRequest
+from logmq.wire.jobs import Ack, Cancellations, Prefetch, RunReport, Taken, TakeRequest
 
 TAKE_JOBS = 10_000
 ACKNOWLEDGE_JOBS = 10_001
@@ -96,6 +99,9 @@ class JobsRequest(Struct, frozen=True, array_like=True):
     """For TakeJobs without `take`."""
     report: RunReport | None = None
     """For TakeJobs without `take` and `cancellations`. An older broker ignores it."""
+    prefetch: Prefetch | None = None
+    prefetch_from: int = 0
+    """These two are for StreamJobs without `take`. The count of the first begins at the second, which is a `limit`."""
 
 
 class JobsResponse(Struct, array_like=True):

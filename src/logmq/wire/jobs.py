@@ -23,6 +23,7 @@ from logmq.limits import (
     JOBS_TAKEN_MAX,
     JOBS_TAKEN_SIZE,
     QUEUE_COUNT_MAX,
+    QUICK_KINDS_MAX,
     RUNS_REPORTED_MAX,
     UNANSWERED_TAKES_MAX,
     WORKER_NAME_SIZE_MAX,
@@ -98,6 +99,36 @@ class WorkerProfile(Struct, frozen=True, array_like=True):
         return self.tasks is None or task is None or task in self.tasks
 
 
+def job_kind(topic: str, task: str | None) -> str:
+    """The name of the jobs that are expected to take equally long."""
+    return task or topic
+
+
+_Count: TypeAlias = Annotated[int, Meta(ge=1, le=JOBS_TAKEN_MAX)]
+
+
+class Prefetch(Struct, frozen=True, array_like=True):
+    """What a worker with `prefetch="auto"` accepts besides the jobs for its free slots."""
+
+    count: _Count
+    kinds: Annotated[frozenset[str], Meta(max_length=QUICK_KINDS_MAX)]
+    """Those that it has found to be quick. See `job_kind`."""
+    slots: _Count
+    """How many of its slots will run them."""
+    depth: _Count
+    """How many jobs of one key it can hold."""
+    wait_ms: Annotated[int, Meta(ge=0, le=JOB_LOCK_MAX_MS)]
+    """After how long it gives back a job that has not started."""
+    first_id: int = 0
+    last_id: int = 0
+    """The broker sets these two, to the ids of the stream's first delivery and of this one."""
+
+    @property
+    def stream_ids(self) -> range:
+        """The request ids by which the worker's locks are known. Several workers may have its name."""
+        return range(self.first_id, self.last_id + 1)
+
+
 class TakeRequest(Struct, frozen=True, array_like=True):
     """A worker's request for jobs."""
 
@@ -128,6 +159,8 @@ class TakeRequest(Struct, frozen=True, array_like=True):
     unanswered_ranges: list[tuple[int, int]] = []
     """More such ids, in `[start, end)`: those of the deliveries that a lost stream may still have made."""
     profile: WorkerProfile = WorkerProfile()
+    prefetch: Prefetch | None = None
+    """Set by the broker, for the takes of a stream."""
 
     @property
     def names_unanswered(self) -> bool:
@@ -220,6 +253,10 @@ class Taken(Struct, frozen=True, array_like=True):
     """Whether this is one job that has failed repeatedly, the last time by losing its worker. It should run alone."""
     result_size_max: int = 0
     """The limit for results. It is 0 at a broker that is too old for results, progress and a RETURN with a delay."""
+    is_prefetched: bool = False
+    """Whether they answer a `Prefetch`. If their lock expires, they keep their attempts."""
+    after: dict[int, int] = {}
+    """For some of those, the offset of a job with the same key that has to succeed first, at the same worker."""
 
     def returned(self) -> Ack:
         """The acknowledgement that gives these jobs back."""

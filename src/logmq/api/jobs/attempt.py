@@ -71,6 +71,10 @@ class Attempt(Struct, eq=False):
     """These two are JSON that the program has set."""
     is_cancelled: bool = False
 
+    # For a worker with `prefetch="auto"`; see `Taken`.
+    is_prefetched: bool = False
+    after: int | None = None
+
     # The lock; see locks.py. The times are monotonic.
     locked_until_s: float = inf
     """Until when the broker has confirmed it."""
@@ -112,6 +116,11 @@ class Attempt(Struct, eq=False):
     def is_last(self) -> bool:
         """Whether the job fails for good if this attempt fails."""
         return self.number >= self.attempts_max
+
+    @property
+    def has_succeeded(self) -> bool:
+        """Whether it is done, as far as the worker knows."""
+        return self.ack is not None and self.ack.outcome is Outcome.DONE and self.error is None
 
     @property
     def is_unwanted(self) -> bool:

@@ -59,6 +59,8 @@ class WorkPlan(NamedTuple):
     lets_jobs_wait: bool = False
     """Whether jobs may wait for a slot. They then arrive in the state WAITING."""
     profile: WorkerProfile = WorkerProfile()
+    auto_prefetch: bool = False
+    """Whether `work` was called with `prefetch="auto"`."""
 
     def time_limit_of(self, attempt: Attempt) -> float:
         """The time limit of one job, in seconds. One that waits has the longest, since any job may hold it up."""
@@ -275,6 +277,9 @@ class WorkerState:
             for record in records:
                 attempt = _attempt_of(taken, taken.attempts[count], record, self.plan)
                 count += 1
+                if taken.is_prefetched:
+                    attempt.is_prefetched = True
+                    attempt.after = taken.after.get(record.offset)
                 if problem:
                     _log.error("rejected %s: %s", attempt, problem)
                     self._unwanted.append(attempt.decide(Outcome.REJECT, None, problem))

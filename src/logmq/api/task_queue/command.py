@@ -26,7 +26,7 @@ class Flag(NamedTuple):
     """An argument of `work` on the command line."""
 
     argument: str
-    kind: Literal["count", "count or zero", "size", "time", "switch", "on or off", "name", "level", "format"]
+    kind: Literal["count", "count or auto", "size", "time", "switch", "on or off", "name", "level", "format"]
     """A size is in bytes, and a time in seconds."""
     help: str
     default: float | None = None
@@ -40,7 +40,12 @@ class Flag(NamedTuple):
 FLAGS = (
     Flag("concurrency", "count", "Number of tasks to run at once; 1 by default.", 1),
     Flag("processes", "count", "Run the tasks in this many child processes instead, one at a time in each."),
-    Flag("prefetch", "count or zero", "Take this many further tasks in advance; 0 by default.", 0),
+    Flag(
+        "prefetch",
+        "count or auto",
+        "With auto, take short tasks in advance. A number takes so many of any length; 0 by default.",
+        0,
+    ),
     Flag("max_jobs_per_process", "count", "Replace a child after this many tasks."),
     Flag("max_memory_per_process", "size", "Replace a child that uses more memory of its own than this after a task."),
     Flag("time_limit", "time", "Fail a task that runs for longer, unless it has its own limit."),

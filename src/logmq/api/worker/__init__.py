@@ -16,6 +16,8 @@ machine.py        decides everything, without I/O
 commands.py       what it tells the driver
 deadlines.py      when it has something to do
 prefetched.py     its jobs that wait for a slot
+auto_prefetch.py  those that it holds with `prefetch="auto"`
+pace.py           how many that may be
 driver.py         the event loop around it
 sources/          bring jobs, and take outcomes away
 slots/            start and interrupt jobs

@@ -26,7 +26,7 @@ from logmq.api.worker.stacks import with_stack
 from logmq.client.errors import ClientClosed, TimedOut
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import SYSTEM_CLOCK
-from logmq.wire.jobs import Outcome
+from logmq.wire.jobs import Outcome, Prefetch
 
 S = TypeVar("S", bound=Slots)
 
@@ -186,8 +186,9 @@ class Driver(Generic[S]):
 
     def on_ended(self, attempt: Attempt) -> None:
         """A job's handler has ended, and the job has its outcome."""
-        self._machine.on_ended(attempt, SYSTEM_CLOCK.monotonic())
-        if not self._machine.waiting.attempts:
+        machine = self._machine
+        machine.on_ended(attempt, SYSTEM_CLOCK.monotonic())
+        if not (machine.waiting.attempts or (machine.auto is not None and machine.auto.waiting)):
             self.step()
             return
 
@@ -219,6 +220,15 @@ class Driver(Generic[S]):
     def expects_outcome(self) -> bool:
         """Whether a job is about to end."""
         return self._machine.expects_outcome(SYSTEM_CLOCK.monotonic())
+
+    def prefetch_offer(self, group: str) -> Prefetch | None:
+        """What to ask for beyond the credit."""
+        return self._machine.prefetch_offer(group, SYSTEM_CLOCK.monotonic())
+
+    def on_round_trip(self, duration_s: float) -> None:
+        """The broker has taken so long to confirm an outcome."""
+        if self._machine.auto is not None:
+            self._machine.auto.pace.note_round_trip(duration_s)
 
     def _on_timer(self) -> None:
         now_s = SYSTEM_CLOCK.monotonic()

@@ -35,6 +35,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from logmq.api.jobs.attempt import RUNNING, WAITING, Attempt
+from logmq.api.worker.auto_prefetch import AutoPrefetch
 from logmq.api.worker.commands import (
     JOB_CANCELLED,
     WORKER_STOPS,
@@ -57,6 +58,8 @@ from logmq.api.worker.deadlines import Deadlines
 from logmq.api.worker.options import WorkOptions
 from logmq.api.worker.prefetched import PrefetchedJobs, UnconfirmedResults
 from logmq.api.worker.rules import JobRules
+from logmq.limits import JOBS_TAKEN_MAX
+from logmq.wire.jobs import Prefetch
 
 QUICK_JOB_S = 0.001
 """The outcomes of jobs that take less than this wait for each other, to share a request and its sync."""
@@ -154,6 +157,8 @@ class Machine:
         self.deadlines: Deadlines[Attempt | Callable[[float], None]] = Deadlines()
         """The time limit of each running job, and the methods that are due later. See `on_time`."""
         self.waiting = PrefetchedJobs(options.prefetch)
+        self.auto = AutoPrefetch(options.concurrency) if options.plan.auto_prefetch else None
+        """Its jobs start after those of `waiting`, which were sent for free slots."""
         self._options = options
         self._slots = slots
         self._sources = sources
@@ -190,7 +195,7 @@ class Machine:
             self._advance_stop(now_s)
             return
 
-        if self.waiting.attempts:
+        if self.waiting.attempts or (self.auto is not None and self.auto.waiting):
             self._start_waiting(now_s)
         if self._suspect is not None and self._is_quiet():
             self._start_suspect(self._suspect, now_s)
@@ -301,14 +306,21 @@ class Machine:
         count = self._slots.free_count(self._options.concurrency - len(self._running))
         if options.prefetch and self._slots.are_available():
             count += self.waiting.wanted_count
+        if self.auto is not None:
+            count = self.auto.slots_for(group, count)
         if options.count_max is not None:
             count = min(count, options.count_max - self._started_count)
         return max(0, count - len(self.waiting.attempts))
 
     def on_delivered(self, attempt: Attempt, now_s: float) -> None:
         """A job has arrived. It may have been on its way when the credit was withdrawn, or have lain unread."""
+        if self.auto is not None:
+            self.auto.note_delivered(attempt)
         if self.phase is not _WORKING or self._suspect is not None or not attempt.may_start(now_s):
-            self.commands.append(Release(attempt))
+            self._release(attempt)
+        elif self.auto is not None and attempt.is_prefetched:
+            if not self.auto.add(attempt, now_s):
+                self._release(attempt)
         elif attempt.is_suspect:
             self._isolate(attempt, now_s)
         elif attempt.state is WAITING:
@@ -329,6 +341,8 @@ class Machine:
 
         run = self._running[attempt] = _Run(now_s, rules.time_limit_s or options.time_limit_s)
         self._started_count += 1
+        if self.auto is not None:
+            self.auto.note_started(attempt, now_s)
         if self._idleness is not None:
             self._end_idleness()
         if run.time_limit_s != inf:
@@ -341,8 +355,11 @@ class Machine:
             duration_s = self._free_slot(attempt, now_s)
             self._was_last_job_quick = duration_s < QUICK_JOB_S
             self.commands.append(Finish(attempt, duration_s))
-            if self._options.prefetch:
+            if self._options.prefetch or self.auto is not None:
                 self._results.add(attempt)
+            if self.auto is not None:
+                followers = self.auto.note_ended(attempt, duration_s, now_s, has_succeeded=attempt.has_succeeded)
+                self.commands.extend(map(Release, followers))
         elif attempt in self._abandoned:
             self._abandoned.remove(attempt)
             self._restart_stuck_timeout(now_s)
@@ -367,7 +384,9 @@ class Machine:
         if run is not None and not run.has_timed_out and attempt.ack is None:
             self.commands.append(Interrupt(attempt, JOB_CANCELLED))
         elif attempt.state is WAITING and self.waiting.discard(attempt):
-            self.commands.append(Release(attempt))
+            self._release(attempt)
+        elif attempt.is_prefetched:
+            self._release_prefetched([attempt])
 
     def expects_outcome(self, now_s: float) -> bool:
         """Whether the job that has started last is likely to end in a moment."""
@@ -415,6 +434,8 @@ class Machine:
         duration_s = self._free_slot(attempt, now_s)
         self._abandoned.add(attempt)
         self.commands.append(Abandon(attempt, duration_s, failure))
+        if self.auto is not None:
+            self.commands.extend(map(Release, self.auto.note_ended(attempt, duration_s, now_s, has_succeeded=False)))
 
     def _is_stuck(self) -> bool:
         return len(self._abandoned) >= self._abandoned_max
@@ -452,17 +473,23 @@ class Machine:
         starting: list[Attempt] = []
         free_count = self._slots.free_count(self._options.concurrency - len(self._running))
         if free_count and self._results.are_too_large():
+            self._watch_prefetched()
             return
+        if self._options.count_max is not None:
+            free_count = min(free_count, self._options.count_max - self._started_count)
         while self.waiting.attempts and len(starting) < free_count:
             attempt = self.waiting.pop()
             if attempt.may_start(now_s):
                 starting.append(attempt)
             else:
-                self.commands.append(Release(attempt))
+                self._release(attempt)
+        if self.auto is not None:
+            starting += self._next_prefetched(self.auto, free_count - len(starting), now_s)
 
         if starting:
             self._start_after_wait(starting, now_s)
-        if self._options.other_groups:
+        self._watch_prefetched()
+        if self._options.other_groups or self.auto is not None:
             self._watch_surplus(now_s, has_line_moved=bool(starting))
 
     def _start_after_wait(self, attempts: list[Attempt], now_s: float) -> None:
@@ -478,7 +505,57 @@ class Machine:
 
     def _release_waiting(self) -> None:
         while self.waiting.attempts:
-            self.commands.append(Release(self.waiting.pop()))
+            self._release(self.waiting.pop())
+        if self.auto is not None:
+            self._release_prefetched(list(self.auto.waiting))
+
+    def _release(self, attempt: Attempt) -> None:
+        self.commands.append(Release(attempt))
+        if self.auto is not None:
+            self.commands.extend(map(Release, self.auto.remove(attempt)))
+
+    # -- prefetch="auto" ---------------------------------------------------------------------------------------------
+
+    def prefetch_offer(self, group: str, now_s: float) -> Prefetch | None:
+        """What to ask for in one of the worker's groups beyond its credit, if anything."""
+        if self.auto is None or self.phase is not _WORKING or self._suspect is not None or self._passed_over:
+            return None
+        if self._is_stuck() or not self._slots.are_available():
+            return None
+        options = self._options
+        count_max = JOBS_TAKEN_MAX - options.concurrency
+        if options.count_max is not None:
+            count_max = min(count_max, options.count_max - self._started_count - self.credit(group))
+        return self.auto.offer(group, count_max - len(self.auto.waiting), now_s)
+
+    def _next_prefetched(self, auto: AutoPrefetch, count: int, now_s: float) -> list[Attempt]:
+        attempts: list[Attempt] = []
+        while len(attempts) < count and (first := auto.pop(now_s)) is not None:
+            attempt, is_in_time = first
+            if is_in_time and attempt.may_start(now_s):
+                attempts.append(attempt)
+            else:
+                self._release(attempt)
+        return attempts
+
+    def _watch_prefetched(self) -> None:
+        if self.auto is None:
+            return
+        if not self.auto.quick_slot_count:
+            self._release_prefetched(list(self.auto.waiting))
+        if self._release_overdue not in self.deadlines:
+            self.deadlines.set(self._release_overdue, self.auto.next_s)
+
+    def _release_overdue(self, now_s: float) -> None:
+        assert self.auto is not None
+        self._release_prefetched(self.auto.overdue(now_s))
+        self._watch_prefetched()
+
+    def _release_prefetched(self, attempts: list[Attempt]) -> None:
+        """Release those of these jobs that are still waiting."""
+        for attempt in attempts:
+            if self.auto is not None and attempt in self.auto.waiting:
+                self._release(attempt)
 
     # -- several groups ----------------------------------------------------------------------------------------------
     # Each group is offered all free slots, so more jobs may arrive than can start. Those that get no slot within a
@@ -494,7 +571,7 @@ class Machine:
         for attempt in self.waiting.surplus:
             self.waiting.discard(attempt)
             self._passed_over[attempt.group] = None
-            self.commands.append(Release(attempt))
+            self._release(attempt)
 
     def _end_head_start(self, _: float) -> None:
         """Another worker may have taken the job that was released."""
@@ -536,7 +613,7 @@ class Machine:
     def _end_isolation(self) -> None:
         """Take jobs again. A suspect that has not started is released."""
         if self._suspect is not None and self._suspect not in self._running:
-            self.commands.append(Release(self._suspect))
+            self._release(self._suspect)
         self._suspect = None
         self.deadlines.cancel(self._admit_others)
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from math import inf
-from typing import Any, NamedTuple, TypedDict
+from typing import Any, Literal, NamedTuple, TypedDict
 
 from msgspec.structs import replace
 
@@ -39,7 +39,7 @@ class WorkArguments(TypedDict, total=False):
     """The keyword arguments that `Log.work` shares with `Topic.work`."""
 
     concurrency: int
-    prefetch: int
+    prefetch: int | Literal["auto"]
     time_limit: Duration | None
     grace_period: Duration | None
     stop: StopEvent | None
@@ -64,6 +64,7 @@ class WorkOptions(NamedTuple):
     codecs: dict[str, ValueCodec]
     concurrency: int
     prefetch: int
+    """It is 0 with `plan.auto_prefetch`."""
     time_limit_s: float
     grace_period_s: float
     stop: StopEvent | None
@@ -135,7 +136,7 @@ def work_options(
     /,
     *,
     concurrency: int = 1,
-    prefetch: int = 0,
+    prefetch: int | Literal["auto"] = 0,
     time_limit: Duration | None = None,
     grace_period: Duration | None = GRACE_PERIOD_S,
     stop: StopEvent | None = None,
@@ -161,10 +162,12 @@ def work_options(
     codecs = codecs_of(topics)
     plan = work_plan(group, name, lock_time, release)
     slot_count = _slot_count(concurrency, processes, label)
-    prefetch = _prefetch_count(prefetch, slot_count, label)
+    is_auto = prefetch == "auto"
+    prefetch = 0 if is_auto else _prefetch_count(prefetch, slot_count, label)
+    plan = plan._replace(lets_jobs_wait=is_auto or prefetch > 0, auto_prefetch=is_auto)
     profile = replace(plan.profile, slots=slot_count)
     return WorkOptions(
-        plan._replace(topics=list(codecs), time_limit_s=time_limit_s, lets_jobs_wait=prefetch > 0, profile=profile),
+        plan._replace(topics=list(codecs), time_limit_s=time_limit_s, profile=profile),
         codecs,
         slot_count,
         prefetch,
@@ -208,7 +211,9 @@ def _slot_count(concurrency: int, processes: int | None, label: Label) -> int:
     return job_count(processes, label("processes"), 1)
 
 
-def _prefetch_count(prefetch: int, slot_count: int, label: Label) -> int:
+def _prefetch_count(prefetch: int | str, slot_count: int, label: Label) -> int:
+    if isinstance(prefetch, str):
+        raise TypeError(f"{label('prefetch')} must be a whole number or 'auto', not {prefetch!r}")
     prefetch = check_count(prefetch, label("prefetch"), 0)
     if prefetch > (count_max := JOBS_TAKEN_MAX - slot_count):
         reason = f"a worker can hold {JOBS_TAKEN_MAX} jobs, including those that it runs"

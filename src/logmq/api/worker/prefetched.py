@@ -26,12 +26,12 @@ class PrefetchedJobs:
     def add(self, attempt: Attempt) -> None:
         """Put a job at the end of the line."""
         self.attempts.append(attempt)
-        self._size += _size_of(attempt)
+        self._size += size_of(attempt)
 
     def pop(self) -> Attempt:
         """Remove the job that has waited longest."""
         attempt = self.attempts.popleft()
-        self._size -= _size_of(attempt)
+        self._size -= size_of(attempt)
         return attempt
 
     @property
@@ -45,7 +45,7 @@ class PrefetchedJobs:
             self.attempts.remove(attempt)
         except ValueError:
             return False
-        self._size -= _size_of(attempt)
+        self._size -= size_of(attempt)
         return True
 
 
@@ -74,6 +74,7 @@ class UnconfirmedResults:
             self._size -= self._results.popleft()[1]
 
 
-def _size_of(attempt: Attempt) -> int:
+def size_of(attempt: Attempt) -> int:
+    """The size of a job's key and value."""
     record = attempt.record
     return len(record.value or b"") + len(record.raw_key or b"")

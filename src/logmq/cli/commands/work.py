@@ -9,6 +9,7 @@ import sys
 from contextlib import closing
 from functools import partial
 from pathlib import Path
+from typing import Literal
 
 import click
 
@@ -27,7 +28,7 @@ from logmq.cli.http_only import is_http_only
 from logmq.cli.http_source import HttpSource
 from logmq.cli.job_attempts import JobAttempts, ResultFormat, say
 from logmq.cli.job_command import JobCommand
-from logmq.cli.options import CountParameter, Quantity, argument, parse_seconds
+from logmq.cli.options import CountOrAuto, CountParameter, Quantity, argument, parse_seconds
 from logmq.cli.reconnecting import retried
 from logmq.client.address import Address
 from logmq.errors import StartupError
@@ -50,9 +51,10 @@ _PREFETCH_MAX = JOBS_TAKEN_MAX - _CONCURRENCY_MAX
 )
 @click.option(
     "--prefetch",
-    type=CountParameter(0, _PREFETCH_MAX),
+    type=CountOrAuto(_PREFETCH_MAX),
+    metavar="auto|COUNT",
     default=0,
-    help="Take this many further jobs in advance; 0 by default.",
+    help="With auto, take short jobs in advance. A number takes so many of any length; 0 by default.",
 )
 @click.option("--count", "-n", type=CountParameter(min=1), help="Exit after this many jobs.")
 @click.option(
@@ -87,7 +89,7 @@ def work(
     command: tuple[str, ...],
     group: str,
     concurrency: int,
-    prefetch: int,
+    prefetch: int | Literal["auto"],
     count: int | None,
     idle_ms: int | None,
     limit_ms: int | None,

@@ -23,7 +23,7 @@ from logmq.api.task_queue.reloading import Reloader
 from logmq.api.task_queue.worker import NoSuchQueue, plan_work
 from logmq.api.worker.first_process import run_under_init_if_safe
 from logmq.cli.exits import ExitCode
-from logmq.cli.options import CountParameter, Quantity, argument, parse_seconds
+from logmq.cli.options import CountOrAuto, CountParameter, Quantity, argument, parse_seconds
 from logmq.client.errors import CannotConnect, ProtocolViolation
 from logmq.config.quantities import parse_size
 from logmq.diagnostics.log_relay import logger
@@ -32,7 +32,7 @@ _log = logger("logmq.worker")
 
 _KINDS: dict[str, dict[str, Any]] = {
     "count": {"type": CountParameter(min=1)},
-    "count or zero": {"type": CountParameter(min=0)},
+    "count or auto": {"type": CountOrAuto(), "metavar": "auto|COUNT"},
     "size": {"type": Quantity("size", parse_size, "500MB")},
     "time": {"type": Quantity("time", parse_seconds, "30 or 10m")},
     "switch": {"is_flag": True},

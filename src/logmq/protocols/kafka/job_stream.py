@@ -6,6 +6,8 @@ queue wakes it. Rights are checked for each delivery, and all else that a take d
 A worker gets a job in place of a finished one only when that one's outcome is durable. On a single broker, the credit
 waits for that. In a cluster it need not, since the job waits for its own lock, which is stored after the outcome or
 in the same commit.
+
+Only the credit for free slots waits at the queues. An offer to prefetch is good for one take, when its credit is.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.framing import Frame, respond
 from logmq.wire.failures import failure_of
 from logmq.wire.job_messages import DELIVERY, END_OF_STREAM, JobsRequest, JobsResponse
-from logmq.wire.jobs import Taken, TakeRequest
+from logmq.wire.jobs import Prefetch, Taken, TakeRequest
 
 _HEAD = struct.Struct(">ii")
 _encode = msgspec.msgpack.Encoder().encode
@@ -80,6 +82,8 @@ class JobStream(Demand):
         self._loop = asyncio.get_running_loop()
         self._is_credit_delayed = context.broker.alone
         self._sent_count = 0
+        self._offer: JobsRequest | None = None
+        """The request whose `prefetch` the next take uses."""
         self._unanswered: deque[Update] = deque()
         self._heard_s = self._loop.time()
         self._follow_up_s = start.follow_up_ms / 1000 or inf
@@ -151,7 +155,7 @@ class JobStream(Demand):
             self.take_last_turn()
         if count and self._follow_up_due_s == inf:
             self._follow_up_due_s = self._loop.time() + self._follow_up_s
-        self.set_credit(self.credit - count)
+        self.set_credit(self.credit - count if self.credit > count else 0)
         if self._kept_locks is not None:
             self._kept_locks.taken(self.group, taken, self._keep_ms, self._context, self._hold_jobs_back)
 
@@ -164,7 +168,8 @@ class JobStream(Demand):
         try:
             while True:
                 self.request = with_payer(self._wanted, context.session)
-                await context.broker.queues.workers.wait_for_jobs(self.group, self)
+                if self._offer is None:
+                    await context.broker.queues.workers.wait_for_jobs(self.group, self)
                 # Credit that arrives during a take would miss its commit.
                 await context.broker.queues.workers.wait_to_take()
                 await context.outlet.wait_until_ready()
@@ -183,13 +188,35 @@ class JobStream(Demand):
             await bucket.paid()
         if self._is_unresponsive():
             self.set_credit(0)  # its next request restores it
-        if not self.credit:
+            self._offer = None
+        prefetch = self._use_offer()
+        if not (self.credit or prefetch):
             return []
-        taken = await self._take(replace(self.request, count_max=self.credit, id=self.request_id, wait_ms=0))
-        if sum([len(one.offsets) for one in taken]) <= self.credit and context.outlet.is_open():
+        request = replace(self.request, count_max=self.credit, id=self.request_id, wait_ms=0, prefetch=prefetch)
+        taken = await self._take(request)
+        if (
+            sum([len(one.offsets) for one in taken if not one.is_prefetched]) <= self.credit
+            and context.outlet.is_open()
+        ):
             return taken
         await give_back(context.broker, self.group, returns_of(taken))  # the worker has changed its mind meanwhile
         return []
+
+    def _use_offer(self) -> Prefetch | None:
+        """What is left of the offer after the jobs that have been sent since, and those for free slots."""
+        offer, self._offer = self._offer, None
+        if offer is None or offer.prefetch is None:
+            return None
+        count = offer.prefetch.count - max(0, self._sent_count + self.credit - offer.prefetch_from)
+        if count <= 0:
+            return None
+        return replace(offer.prefetch, count=count, first_id=self._wanted.id, last_id=self.request_id)
+
+    def _accept_offer(self, request: JobsRequest) -> None:
+        """Call this before the credit rises, so that one take serves both."""
+        if self._context.broker.queues.workers.may_prefetch(self.group, self.request.topics):
+            self._offer = request
+            self.wake()
 
     def _check_heartbeat(self) -> None:
         """A worker that has frozen must not be given the jobs of the next hours."""
@@ -214,6 +241,8 @@ class JobStream(Demand):
         if request.time_limits:
             context.shared.kept_locks.limit(self.group, request.time_limits, context)
 
+        if request.prefetch is not None and not self._is_credit_delayed:
+            self._accept_offer(request)
         credit = request.limit - self._sent_count
         if request.limit == END_OF_STREAM:
             self.end()
@@ -267,7 +296,10 @@ class JobStream(Demand):
         unanswered = self._unanswered
         limit = None
         while unanswered and unanswered[0].response is not None:
-            limit = unanswered.popleft().request.limit
+            request = unanswered.popleft().request
+            limit = request.limit
+            if request.prefetch is not None and self._is_credit_delayed:
+                self._accept_offer(request)
         if limit is not None and self._is_credit_delayed:
             for update in unanswered:
                 limit = min(limit, update.request.limit)

@@ -118,6 +118,11 @@ class ClusterMembership:
         return self._view is not None and all(one.checks_conditions for one in self._view.brokers.values())
 
     @property
+    def knows_prefetch(self) -> bool:
+        """See `Membership.knows_prefetch`."""
+        return self._view is not None and all(one.knows_prefetch for one in self._view.brokers.values())
+
+    @property
     def orders_events(self) -> bool:
         """See `Membership.orders_events`."""
         return self._view is not None and all(one.orders_events for one in self._view.brokers.values())

@@ -31,6 +31,7 @@ _ABILITIES = (
     "knows_max_per_key",
     "checks_conditions",
     "orders_events",
+    "knows_prefetch",
 )
 
 
@@ -60,6 +61,8 @@ class Announcement:
     """Whether it knows conditional appends. Earlier versions ignore If-Match."""
     orders_events: bool = False
     """Whether it knows key layouts and `queue.never.skip`. Earlier versions ignore both."""
+    knows_prefetch: bool = False
+    """Whether it knows the locks of prefetched jobs. Earlier versions take them for ordinary ones."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,4 +146,5 @@ def announced(stored: StoredValue) -> Announcement:
         facts.get("knows_max_per_key", False),
         facts.get("checks_conditions", False),
         facts.get("orders_events", False),
+        facts.get("knows_prefetch", False),
     )

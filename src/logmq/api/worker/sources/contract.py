@@ -8,6 +8,7 @@ from typing import Protocol
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import JobHandle
 from logmq.api.worker.machine import SourceStatus
+from logmq.wire.jobs import Prefetch
 
 
 class SourceListener(Protocol):
@@ -27,6 +28,12 @@ class SourceListener(Protocol):
 
     def expects_outcome(self) -> bool:
         """Whether a job is about to end, so that the outcomes so far should wait for it."""
+
+    def prefetch_offer(self, group: str) -> Prefetch | None:
+        """What to ask for beyond the credit, if a request is sent now."""
+
+    def on_round_trip(self, duration_s: float) -> None:
+        """The broker has taken so long to confirm an outcome."""
 
 
 class Source(SourceStatus, Protocol):

@@ -36,9 +36,9 @@ _LATE_HEARTBEAT_S = 8.0
 _FOLLOW_UP_S = 0.05
 """How long after a delivery a request is sent in any case. The broker allows twice that before it holds jobs back."""
 _SHARING_S = 0.01
-"""How long outcomes wait for the answer to earlier ones, if the broker wants them early."""
-_CLUSTER_LAG_S = 0.05
-"""In a cluster, one commit answers an outcome and locks the next job, but that job is sent a moment later."""
+"""How long outcomes wait for the answer to earlier ones, if the broker wants them early or jobs are prefetched."""
+_DELIVERY_LAG_S = 0.05
+"""In a cluster, and with an offer to prefetch, the next jobs are sent a moment after the answer to an outcome."""
 _UNANSWERED_MAX = 100
 """With so many requests under way, they wait in any case."""
 
@@ -88,6 +88,11 @@ class JobStream:
         """How many of the state's pending outcomes those requests have."""
         self._limit = 0
         self._received_count = 0
+        self._may_prefetch = self._state.plan.auto_prefetch
+        self._prefetch_limit = 0
+        """The highest limit for prefetched jobs so far."""
+        self._timed: tuple[Exchange, float] | None = None
+        """The request that measures the round trip, and when it was sent."""
         self._next_id = randbits(62) + 1
         self.has_started = False
         self._is_update_due = False
@@ -109,7 +114,7 @@ class JobStream:
     @property
     def delivery_lag_s(self) -> float:
         """See `SourceStatus.delivery_lag_s`."""
-        return _CLUSTER_LAG_S if self._sends_early else 0
+        return _DELIVERY_LAG_S if self._sends_early or self._prefetch_limit else 0
 
     async def run(self, stop: asyncio.Future[None]) -> JobsResponse:
         """Receive jobs until `stop` is done or the broker ends the stream; returns its reason. Raises: LogMQError."""
@@ -148,7 +153,7 @@ class JobStream:
             if self._wanted_limit() == self._limit:
                 return
         elif self._unanswered and pending[-1].awaited_since_s is None and self._wanted_limit() >= self._limit:
-            if self._sends_early and self._sharing_timer is None:
+            if (self._sends_early or self._prefetch_limit) and self._sharing_timer is None:
                 self._sharing_timer = self._loop.call_later(_SHARING_S, self._stop_sharing)
             return  # they are sent together after the last answer
         self._is_update_due = True
@@ -163,6 +168,8 @@ class JobStream:
             self._update()
 
     def _wanted_limit(self) -> int:
+        if self._prefetch_limit and not self._source.credit:
+            return min(self._limit, self._received_count)  # prefetched jobs exceed it, which is worth no request
         return self._received_count + self._source.credit
 
     def _stop_sharing(self) -> None:
@@ -189,7 +196,18 @@ class JobStream:
             self._sent_count += len(attempts)
             is_due = len(pending) > self._sent_count
             self._limit = min(limit, self._limit) if is_due else limit  # more jobs may come only after the last outcome
-            self._send(self._state.begin(attempts, None, limit=self._limit))
+            exchange = self._state.begin(attempts, None, limit=self._limit)
+            if self._may_prefetch and not (is_due or is_last):
+                self._add_offer(exchange)
+            self._send(exchange)
+
+    def _add_offer(self, exchange: Exchange) -> None:
+        if exchange.attempts and self._timed is None:
+            self._timed = exchange, self._loop.time()
+        if (offer := self._source.listener.prefetch_offer(self._state.plan.group)) is not None:
+            start = self._received_count + self._source.credit
+            exchange.request = replace(exchange.request, prefetch=offer, prefetch_from=start)
+            self._prefetch_limit = max(self._prefetch_limit, start + offer.count)
 
     def send_time_limits(self, attempts: list[Attempt]) -> None:
         """Tell the broker at once if any of these jobs, which are about to start, have limits of their own."""
@@ -220,6 +238,9 @@ class JobStream:
             return
         exchange = self._unanswered.popleft()
         self._absence.note_answer()
+        if self._timed is not None and self._timed[0] is exchange:
+            self._source.listener.on_round_trip(self._loop.time() - self._timed[1])
+            self._timed = None
         state = self._state
         if response.error is not None:
             error = refusal_of(response.error.kinds, response.error.sentence)
@@ -298,7 +319,7 @@ class JobStream:
         if self._ended.done():
             return
         may_have_started = self.has_started or isinstance(error, ConnectionLost)
-        if may_have_started and self.expects_jobs:
+        if may_have_started and (self.expects_jobs or self._prefetch_limit > self._received_count):
             self._state.lose_takes(range(self._next_id, self._next_id + JOBS_TAKEN_MAX))
         while self._unanswered:
             self._state.failed(self._unanswered.popleft(), error)

@@ -666,19 +666,16 @@ class QueueCoordinator:
                 served.queue.wake()
 
     async def _take_ready(self, queues: list[ServedQueue], request: TakeRequest) -> list[Taken]:
-        """Take what is ready now, first from the queue that has handed out nothing for the longest time."""
+        """Take what is ready now: for the worker's free slots, and then what it may prefetch."""
         handout = Handout(request)
         needs_commit = not self._logs.alone
         try:
-            for served in sorted(queues, key=_SERVED_TURN) if len(queues) > 1 else queues:
-                if handout.is_full:
-                    break
-                count = len(handout.taken)
-                await served.take(handout)
-                needs_commit |= served.queue.settings.is_ordered
-                if len(handout.taken) > count:
-                    needs_commit |= served.queue.has_conditions(handout.taken[count:])
-                    served.queue.note_served()
+            needs_commit |= await _collect(queues, handout, ServedQueue.take)
+            # An older broker that takes the queue over would not know that jobs are prefetched.
+            if request.prefetch is not None and self._logs.cluster.membership.knows_prefetch:
+                handout.turn_to_prefetch(request.prefetch)
+                prefetch = partial(ServedQueue.prefetch, prefetch=request.prefetch)
+                needs_commit |= await _collect(queues, handout, prefetch)
             if handout.failure is not None and not handout.taken:
                 raise handout.failure
             # In a cluster, only a commit proves that no other broker has taken the queue over. With keys in order, the
@@ -745,6 +742,13 @@ class QueueCoordinator:
                 return True
         return False
 
+    def may_prefetch(self, group: str, topics: Collection[str]) -> bool:
+        """The same for a worker that also takes jobs which wait for their keys."""
+        if self.has_backlog(group, topics):
+            return True
+        states = [self._queues[group, topic].queue.state for topic in topics]
+        return any(jobs.blocked.count for state in states for jobs in state.partitions.values())
+
     def _apply(
         self, group: str, worker: str, ack: Ack, failing: list[ServedQueue], results: Mapping[int, bytes] | None = None
     ) -> LogMQError | None:
@@ -759,6 +763,23 @@ class QueueCoordinator:
         if served.queue.counters.dead > dead_before:
             failing.append(served)
         return None
+
+
+async def _collect(
+    queues: list[ServedQueue], handout: Handout, take: Callable[[ServedQueue, Handout], Awaitable[None]]
+) -> bool:
+    """Fill a handout, first from the queue that has waited longest. Returns whether the jobs need a commit."""
+    needs_commit = False
+    for served in sorted(queues, key=_SERVED_TURN) if len(queues) > 1 else queues:
+        if handout.is_full:
+            break
+        count = len(handout.taken)
+        await take(served, handout)
+        needs_commit |= served.queue.settings.is_ordered
+        if len(handout.taken) > count:
+            needs_commit |= served.queue.has_conditions(handout.taken[count:])
+            served.queue.note_served()
+    return needs_commit
 
 
 def _merged(alike: list[Ack]) -> Ack | None:

@@ -14,6 +14,7 @@ What it keeps beside its state:
     cancelled_jobs.py     the jobs that were cancelled lately, and who still runs them
     progress.py           what running jobs have reported, in a limited amount of memory
     demand.py             the workers that wait, each with its credit
+    prefetch.py           chooses the jobs that a worker may hold in advance
     parking.py            keeps jobs from the workers whose code cannot run them
     refusals.py           what workers have said that they cannot run
     rate.py               limits the jobs that start per second
@@ -25,6 +26,7 @@ Jobs that share a key:
     key_lines.py          the lines behind keys, for key order and for the gate's exclusive keys
     key_order.py          the chains of jobs with one message key, of which only the first may run
     chains.py             keeps the other jobs of each chain blocked
+    followers.py          keeps the order while one worker holds several of them
 
 What all queues of a broker share:
 

@@ -27,7 +27,7 @@ def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes
     """Apply an acknowledgement in memory. Raises: UnknownJob, LockLost, JobFinished, InvalidJobRequest.
 
     If DONE stands for several acknowledgements that all have results, `results` has those, by offset.
-    PROGRESS raises WrongJobState for a job that was cancelled. DONE with a result may raise Throttled.
+    PROGRESS raises WrongJobState for a job that was cancelled. DONE and REJECT may raise Throttled.
     """
     if ack.outcome is Outcome.PROGRESS:
         _note_progress(queue, worker, ack)
@@ -41,7 +41,13 @@ def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes
         results = {ack.offsets[0]: ack.json}
     if results:
         queue.check_room_for(results.values())
+    if queue.followers.is_in_use:
+        queue.followers.check_turn(ack)
+        held = dict(reversed(held.items()))  # a job that goes back takes its followers along
+    _apply(queue, ack, held, results)
 
+
+def _apply(queue: Queue, ack: Ack, held: dict[Lock, list[int]], results: Mapping[int, bytes] | None) -> None:
     outcomes = queue.outcomes
     for lock, offsets in held.items():
         if ack.ran_ms:
@@ -169,10 +175,11 @@ def _refusal(queue: Queue, jobs: PartitionState, id: JobId, token: int) -> LogMQ
     if state is JobState.DEAD:
         return LockLost(job, "the job has failed for good")
     entry = next(filter(None, [waiting.get(id.offset) for waiting in jobs.waiting]), None)
-    if entry is not None and entry[2]:
+    ending = queue.state.endings.get((token, id.offset))
+    if entry is not None and (entry[2] or (ending is not None and ending.outcome is None)):
         return LockLost(job, "the job is waiting for its next attempt")
     if entry is None and jobs.has_read(id.offset):
-        if (token, id.offset) in queue.state.endings:
+        if ending is not None:
             return JobFinishedElsewhere(job)
         return JobFinished(job)
     return UnknownJob(f"{job} has not been handed out to a worker of group {queue.state.group}")

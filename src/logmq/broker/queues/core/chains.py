@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 
 from logmq.broker.queues.core.key_order import KeyOrder
 from logmq.broker.queues.state.job_list import NEVER
@@ -91,6 +92,16 @@ class Chains:
         assert self.orders is not None
         followers = self.orders[index].followers(offsets)
         return sorted({*followers, *self._behind_others(index, offsets)}) if self._boundaries else followers
+
+    def next_in_line(self, index: int, offset: int, count: int) -> Iterator[int]:
+        """Up to `count` jobs that come next for the key of a job, for as long as their offsets ascend."""
+        assert self.orders is not None
+        known_end = self.known_end(index)
+        for later in islice(self.orders[index].behind(offset), max(0, count)):
+            if not offset < later < known_end or (self._boundaries and later in self._behind_others(index, [later])):
+                return
+            yield later
+            offset = later
 
     def _behind_others(self, index: int, offsets: list[int]) -> Iterator[int]:
         """Those of these jobs whose keys may have unfinished jobs of earlier generations in other partitions."""

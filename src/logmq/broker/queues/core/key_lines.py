@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
 from typing import TypeAlias
 
 Row: TypeAlias = tuple[int, ...]
@@ -43,6 +44,17 @@ class KeyLines:
             block = self._blocks[number + 1]
             index = 0
         return tuple([column[index] for column in block]) if block[0][index] == start[0] else None
+
+    def places_from(self, start: Row) -> Iterator[int]:
+        """The places of that row and of the rest of its line. The lines must not change meanwhile."""
+        first_number, index, _ = self._find(start)
+        for number in range(first_number, len(self._blocks)):
+            keys, places = self._blocks[number][:2]
+            end = bisect_right(keys, start[0], index)
+            yield from places[index:end]
+            if end < len(keys):
+                return
+            index = 0
 
     def count_before(self, end: Row) -> int:
         """How many rows in the line of the key `end[0]` are below `end`, which may be shorter."""

@@ -10,8 +10,8 @@ joined, such as a dead job that is sent back.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Set
-from itertools import filterfalse
+from collections.abc import Iterator, Set
+from itertools import filterfalse, takewhile
 from typing import TypeAlias
 
 from logmq.broker.queues.core.key_lines import KeyLines, Row
@@ -106,6 +106,19 @@ class KeyOrder:
         entry = self._hashes.get(offset)
         return None if entry is None else entry[1]
 
+    def hashes_of(self, offsets: list[int]) -> dict[int, int]:
+        """The same for those of these jobs that are in chains, by offset. The offsets must ascend."""
+        chained = self._hashes.get_many(offsets)
+        return dict(zip(chained.offsets, chained.values, strict=True))
+
+    def behind(self, offset: int) -> Iterator[int]:
+        """The later jobs in a job's chain. The chains must not change meanwhile."""
+        if (entry := self._hashes.get(offset)) is not None:
+            yield from self._from(_row(offset + 1, entry[1], leads=bool(entry[2])))
+
+    def _from(self, start: Row) -> Iterator[int]:
+        return map(NEVER.__and__, self._lines.places_from(start))
+
     def has_jobs_before(self, end: int) -> bool:
         """Whether any chain has a job with a lower offset."""
         return self._hashes.first_offset() < end
@@ -121,9 +134,10 @@ class KeyOrder:
         return None if row is None else row[1] & NEVER
 
     def _keep_running_ahead(self, hashed: int, offset: int, running: Set[int]) -> None:
-        """Let the first job of a chain lead if it is running, before a job with an earlier offset joins."""
-        first = self.first_of(hashed)
-        if first is not None and first > offset and first in running:
+        """Let the first jobs of a chain lead if they are running, before a job with an earlier offset joins."""
+        if self._lines.first_from(_row(offset, hashed)) is None:
+            return
+        for first in list(takewhile(running.__contains__, self._from((hashed,)))):
             self._remove(first)
             self._hashes.put(first, hashed, attempts=1)
             self._lines.add(_row(first, hashed, leads=True))

@@ -19,6 +19,7 @@ from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.demand import Demand, RegisteredDemands
+from logmq.broker.queues.core.followers import Followers
 from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.parking import JobsByKey, Parking
@@ -36,6 +37,7 @@ from logmq.broker.queues.state.changes import (
     Locked,
     MessagesRead,
     Paused,
+    PrefetchBarred,
     Purged,
     Requeued,
     ResultsMoved,
@@ -164,6 +166,7 @@ class Queue:
         self.problems: dict[str, str] = {}
         """The latest problem of each kind."""
         self.chains = Chains(state)
+        self.followers = Followers(state, self.outcomes)
         self.parking = Parking(state, self.chains, Refusals(context.clock))
         self.waiters: dict[Demand, None] = {}
         """The workers that wait and have credit, in the order in which they are served."""
@@ -196,15 +199,16 @@ class Queue:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = float("inf")
         self._listen()
-        self._resume_locks()
-        self._set_timer(0.0)
+        self._resume()
 
-    def _resume_locks(self) -> None:
+    def _resume(self) -> None:
         for lock in self.state.locks():
             if lock.is_kafka:
                 self.outcomes.give_back(lock, list(lock.attempts))
             else:
+                self.followers.add(lock)
                 self._start_lock(lock)
+        self._set_timer(0.0)
 
     def close(self, error: LogMQError) -> None:
         """Stop the timer and wake the waiting workers. Calls that are in progress fail with `error`.
@@ -271,6 +275,7 @@ class Queue:
         owner.after(MessagesRead, self._note_read)
         owner.before(Requeued, self._rejoin_failed)
         owner.after(Requeued, self._note_times)
+        owner.after(Requeued, self._recall_followers)
         owner.after(Finished, lambda change: self._note_ended(change.partition, change.offsets))
         owner.after(Failed, lambda change: self._note_ended(change.partition, list(change.failures)))
         owner.after(Buried, self._rejoin_revived)
@@ -291,8 +296,14 @@ class Queue:
         jobs = self.state.partitions[change.partition]
         self._note_due(min(jobs.delayed.wake_ms(), jobs.deadlines.wake_ms()))
 
+    def _recall_followers(self, change: Requeued) -> None:
+        if self.followers.is_in_use:
+            self.followers.recall(change.partition, packed_offsets(change.jobs))
+
     def _note_ended(self, index: int, offsets: list[int]) -> None:
         self.chains.leave(index, offsets)
+        if self.followers.is_in_use:
+            self.followers.remove(index, offsets)
         if self.parking.refusals.is_in_use:
             self.parking.refusals.forget(index, offsets)
         if self.job_waiters.by_key:
@@ -409,13 +420,26 @@ class Queue:
                 self._expiry_s = now_s + _SWEEP_PAUSE_S
                 break
             budget -= _LOCK_WEIGHT + len(lock.attempts)
-            for worker, offsets in lock.by_worker().items():
-                self.counters.expired += len(offsets)
-                reason = f"the lock of worker {worker} expired after {lock.duration_ms} ms"
-                expired_ms = now_ms - round((now_s - lock.expires_s) * 1000)
-                self.outcomes.retry(lock, offsets, reason, None, expired_ms, is_crash=True)
-                self.outcomes.note_ending(lock, offsets, None)
+            if lock.attempts:  # otherwise its jobs have gone back as followers
+                self._expire_lock(lock, now_ms - round((now_s - lock.expires_s) * 1000))
         self.wake()
+
+    def _expire_lock(self, lock: Lock, expired_ms: int) -> None:
+        """A prefetched job may never have started, so it keeps its attempt. But it may also have killed its worker."""
+        spared = set(self.followers.behind(lock.partition, lock.attempts))
+        if lock.is_prefetched:
+            spared.update(lock.attempts)
+        if spared:
+            self.apply(PrefetchBarred(self.state.number, lock.partition, pack_run(sorted(spared), 0)))
+
+        for worker, offsets in lock.by_worker().items():
+            self.counters.expired += len(offsets)
+            if lock.is_prefetched:
+                self.outcomes.give_back(lock, offsets)
+            else:
+                reason = f"the lock of worker {worker} expired after {lock.duration_ms} ms"
+                self.outcomes.retry(lock, offsets, reason, None, expired_ms, is_crash=True)
+            self.outcomes.note_ending(lock, offsets, None)
 
     def has_lost_worker(self, id: JobId) -> bool:
         """Whether a job's last attempt ended with an expired lock."""
@@ -613,6 +637,8 @@ class Queue:
             attempts_max=JOB_ATTEMPTS_MAX if self.settings.never_skips else self.settings.attempts_max,
             payloads=payloads,
             result_size_max=self._result_size_max if self.context.logs.cluster.membership.keeps_results else 0,
+            is_prefetched=lock.is_prefetched,
+            after=lock.after,
         )
 
     def has_conditions(self, taken: list[Taken]) -> bool:
@@ -627,17 +653,17 @@ class Queue:
         """Whether a job that has failed so often is handed out alone, as it may be what crashes its workers."""
         return attempts >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
 
-    def lock_jobs(self, index: int, request: TakeRequest, credit: int) -> Lock | None:
-        """Lock the first of a partition's most urgent ready jobs. `credit` is how many the request still lacks.
+    def next_jobs(self, index: int, count: int) -> tuple[list[int], list[int]]:
+        """The offsets and the used attempts of up to `count` of a partition's most urgent jobs that can start now.
 
-        With keys in order, it leaves out jobs for which keys are unread. If it only blocks jobs, call it again.
+        With keys in order, it leaves out jobs for which keys are unread, and may block some that seemed to be ready.
         """
         jobs = self.state.partitions[index]
         if jobs.deadlines.count:
             self.advance()  # some may have expired while the request was waiting for a read
-        count_max = min(credit, self.eligible_count(jobs, is_shortcut=False))
+        count_max = min(count, self.eligible_count(jobs, is_shortcut=False))
         if count_max <= 0 or not jobs.ready.count:
-            return None
+            return [], []
         _, ready = jobs.most_urgent()
         offsets, attempts = ready.front(count_max)
         if self.chains.orders is not None and self.chains.block_followers(index, offsets):
@@ -650,6 +676,11 @@ class Queue:
         if self.settings.is_ordered:
             count = bisect_left(offsets, self.chains.known_end(index))
             del offsets[count:], attempts[count:]
+        return offsets, attempts
+
+    def lock_jobs(self, index: int, request: TakeRequest, credit: int) -> Lock | None:
+        """Lock the `next_jobs`. `credit` is how many the request still lacks. If it only blocks jobs, call it again."""
+        offsets, attempts = self.next_jobs(index, credit)
         if any(attempts) and self.is_suspect(max(attempts)):
             count = next(number for number, tried in enumerate(attempts) if self.is_suspect(tried))
             count = count or int(credit == request.count_max)
@@ -664,8 +695,20 @@ class Queue:
         self.apply(Locked(self.state.number, lock))
         return lock
 
+    def lock_prefetched(
+        self, index: int, request: TakeRequest, attempts: dict[int, int], after: dict[int, int]
+    ) -> Lock:
+        """Lock the jobs that prefetch.py has chosen."""
+        lock = self._new_lock(index, request, request.id, request.count_max, attempts)
+        lock.is_prefetched = True
+        lock.after = after
+        self._undelivered.add(lock)
+        self.apply(Locked(self.state.number, lock))
+        self.followers.add(lock)
+        return lock
+
     def deliver(self, lock: Lock) -> None:
-        """Start the time of a lock from `lock_jobs`, whose request is over. A slow disk must not have used it up."""
+        """Start the time of either kind of lock, whose request is over. A slow disk must not have used it up."""
         self._undelivered.discard(lock)
         self._start_lock(lock)
 
@@ -796,7 +839,8 @@ class Queue:
         if len(offsets) < len(lock.attempts) or duration_ms != lock.duration_ms:
             attempts = {offset: lock.attempts[offset] for offset in offsets}
             workers = {offset: lock.workers[offset] for offset in offsets if offset in lock.workers}
-            lock = replace(lock, duration_ms=duration_ms, attempts=attempts, workers=workers)
+            after = {offset: lock.after[offset] for offset in offsets if offset in lock.after}
+            lock = replace(lock, duration_ms=duration_ms, attempts=attempts, workers=workers, after=after)
             self.apply(Locked(self.state.number, lock))
         self._start_lock(lock)
 

@@ -100,6 +100,12 @@ class WorkerOperations:
         """
         await self.coordinators.of(group).wait_for_jobs(group, demand)
 
+    def may_prefetch(self, group: str, topics: Collection[str]) -> bool:
+        """Whether a take with `prefetch` could find jobs here."""
+        with suppress(LogMQError):
+            return self.coordinators.of(group).may_prefetch(group, topics)
+        return False
+
     async def wait_to_take(self) -> None:
         """Wait for as long as the locks of a take would have to wait for their commit anyway."""
         if (spare_s := self._store.linger_left_s() - _TAKE_TIME_S) > 0:

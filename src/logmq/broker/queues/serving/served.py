@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.core.acknowledgements import acknowledge
 from logmq.broker.queues.core.demand import Demand
 from logmq.broker.queues.core.holds import StoredStarts
+from logmq.broker.queues.core.prefetch import PrefetchRules
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.intake.damage import Damage
 from logmq.broker.queues.intake.intake import READ_FAILURES, Intake
@@ -29,7 +30,7 @@ from logmq.errors import LogMQError
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import encode
 from logmq.runtime.turns import in_turns
-from logmq.wire.jobs import Ack, JobId, Outcome, Taken, TakeRequest
+from logmq.wire.jobs import Ack, JobId, Outcome, Prefetch, Taken, TakeRequest
 
 _LOCKS_PER_TURN = 4
 """Jobs with the same priority may be far apart, so that each lock takes many reads."""
@@ -38,7 +39,7 @@ _LOCKS_PER_TURN = 4
 class Handout:
     """The jobs that one request has collected so far, from any number of queues."""
 
-    __slots__ = ("count_left", "failure", "has_parked", "locks", "request", "size_left", "taken")
+    __slots__ = ("count_left", "failure", "has_parked", "locks", "request", "size_left", "slow_count", "taken")
 
     def __init__(self, request: TakeRequest) -> None:
         self.request = request
@@ -50,6 +51,12 @@ class Handout:
         """Why a partition could not be read. The worker gets this error only if there is no job for it elsewhere."""
         self.has_parked = False
         """Whether jobs have just been parked, so that the most urgent one has to be looked for again."""
+        self.slow_count = 0
+        """For a request with `prefetch`: how many of the worker's slots these jobs will keep busy."""
+
+    def turn_to_prefetch(self, prefetch: Prefetch) -> None:
+        """Collect jobs that wait at the worker from now on, for the slots that will soon be free."""
+        self.count_left = prefetch.count * max(0, prefetch.slots - self.slow_count) // prefetch.slots
 
     @property
     def is_full(self) -> bool:
@@ -84,6 +91,7 @@ class ServedQueue:
         self.intake = Intake(queue, self.damage)
         self.dead_letters = DeadLetters(queue, self.damage)
         self._keys = KeyReader(queue, self.intake, self.dead_letters.keys)
+        self._prefetch_rules = PrefetchRules(queue)
         self.results = Results(queue, self.dead_letters)
         self.uuids = Uuids(queue, self.results, self.dead_letters)
         self.attendance = Attendance(queue)
@@ -281,6 +289,81 @@ class ServedQueue:
         handout.taken.append(taken)
         handout.size_left -= handout.size_left if selection.is_full else selection.size
         handout.count_left -= handout.count_left if is_alone else len(taken.offsets)
+        if (prefetch := handout.request.prefetch) is not None:
+            slow = self._prefetch_rules.slow_jobs(index, selection, prefetch)
+            handout.slow_count += prefetch.slots if is_alone else len(slow)
+
+    async def prefetch(self, handout: Handout, prefetch: Prefetch) -> None:
+        """Add jobs that may wait at their worker. A job that needs a free slot fills the handout. Raises: as `take`."""
+        queue = self.queue
+        topic = queue.topic()
+        self.intake.note_take()
+        queue.advance()
+        if queue.capacity() <= 0:
+            return
+        await self._read_ahead(topic, handout, handout.count_left + self._prefetch_rules.idle_slot_count(prefetch))
+        if not self._prefetch_rules.allow(prefetch):
+            if queue.ready_count(None):
+                handout.count_left = 0
+            return
+
+        for index in self._partitions_to_prefetch(topic):
+            lock, needs_slot = self._prefetch_rules.lock(index, handout.request, prefetch, handout.count_left)
+            if lock is not None:
+                needs_slot |= not await self._add_prefetched(topic, lock, handout, prefetch)
+                self._turn = (index + 1) % topic.partition_count
+            if needs_slot:
+                self._turn = index
+                handout.count_left = 0
+            if handout.is_full:
+                return
+
+    async def _read_ahead(self, topic: TopicMetadata, handout: Handout, count: int) -> None:
+        """Find the next `count` jobs, including those that wait for their keys."""
+        queue = self.queue
+        if queue.parking.is_in_use:
+            queue.unpark_for(handout.request, count)
+        if queue.settings.is_ordered:
+            await self._keys.read(None)
+        with suppress(*READ_FAILURES):  # the take for a free slot reports it
+            if sum([jobs.ready.count + jobs.blocked.count for jobs in queue.state.partitions.values()]) < count:
+                await self.intake.fill(None, 0 if queue.settings.is_ordered else count)  # with 0, it reads once
+            if topic.format is Format.BATCH:
+                await self.intake.find_priorities(topic, None, count)
+
+    def _partitions_to_prefetch(self, topic: TopicMetadata) -> list[int]:
+        """Those with the most urgent jobs, in the order of their turns."""
+        state = self.queue.state
+        indexes = [number % topic.partition_count for number in range(self._turn, self._turn + topic.partition_count)]
+        in_turn = {index: state.partitions[index] for index in indexes}
+        if not state.has_priorities:
+            return [index for index, jobs in in_turn.items() if jobs.ready.count or jobs.blocked.count]
+        priorities = {index: jobs.most_urgent()[0] for index, jobs in in_turn.items() if jobs.ready.count}
+        highest = max(priorities.values(), default=0)
+        return [index for index, priority in priorities.items() if priority == highest]
+
+    async def _add_prefetched(self, topic: TopicMetadata, lock: Lock, handout: Handout, prefetch: Prefetch) -> bool:
+        """Add the jobs of a lock, up to the first whose message rules that out. Returns whether there was none."""
+        queue = self.queue
+        handout.locks.append((queue, lock))
+        try:
+            selection = await self._read(topic, lock, handout)
+            unsuited = self._prefetch_rules.slow_jobs(lock.partition, selection, prefetch)
+            if queue.parking.refusals.is_in_use:
+                unfit = queue.parking.unfit_for(handout.request.profile, lock.partition, selection)
+                unsuited = unsuited + [offsets[0] for offsets in unfit.values()]
+            if unsuited:
+                queue.outcomes.give_back(lock, selection.found[selection.found.index(min(unsuited)) :])
+                selection = await self._read(topic, lock, handout) if lock.attempts else Selection(0)
+        except READ_FAILURES:
+            queue.outcomes.give_back(lock, list(lock.attempts))
+            return False
+
+        if selection.found:
+            handout.taken.append(queue.taken(lock, selection, handout.request, is_plain=topic.format is Format.PLAIN))
+        handout.size_left -= handout.size_left if selection.is_full else selection.size
+        handout.count_left -= len(selection.found)
+        return not unsuited
 
     async def _read(self, topic: TopicMetadata, lock: Lock, handout: Handout) -> Selection:
         """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""

@@ -213,6 +213,13 @@ class Cancelled(PartitionNote, frozen=True):
     """Packed `Columns`, with the time until which each is remembered."""
 
 
+class PrefetchBarred(PartitionNote, frozen=True):
+    """Jobs have lost the worker that had prefetched them. From now on they go only to free slots."""
+
+    jobs: bytes
+    """Packed `Columns`."""
+
+
 class DeadFactsKept(PartitionNote, frozen=True):
     """In a snapshot: packed `Columns` for `PartitionState.dead_priorities` and `dead_conditional`."""
 

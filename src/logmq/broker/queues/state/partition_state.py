@@ -50,6 +50,7 @@ class PartitionState:
         "running",
         "stretches",
         "unique_keys",
+        "unprefetchable",
         "unreadable",
     )
 
@@ -98,6 +99,8 @@ class PartitionState:
         """Those of `cleared` that name the line of another exclusive key, each with the hash of that key."""
         self.deadlines = DueList()
         """When jobs expire, unless they have started."""
+        self.unprefetchable = JobList()
+        """See `PrefetchBarred`."""
         self.retrying_kinds = JobList()
         self.dead_kinds = JobList()
         self.finished_kinds = JobList()
@@ -121,7 +124,7 @@ class PartitionState:
     def facts(self) -> tuple[JobList, ...]:
         """The lists that say more about some jobs, other than those in `dead`."""
         of_conditions = self.conditional, self.cleared, self.unique_keys, self.lines
-        return self.priorities, *of_conditions, self.deadlines, self.retrying_kinds
+        return self.priorities, *of_conditions, self.deadlines, self.unprefetchable, self.retrying_kinds
 
     @property
     def waiting_count(self) -> int:
@@ -234,6 +237,8 @@ class PartitionState:
         self.forget_keys(offsets)
         if self.deadlines.count:
             self.deadlines.remove(offsets)
+        if self.unprefetchable.count:
+            self.unprefetchable.remove(offsets)
         if self.retrying_kinds.count:
             self.retrying_kinds.remove(offsets)
 

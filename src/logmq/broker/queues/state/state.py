@@ -29,6 +29,7 @@ from logmq.broker.queues.state.changes import (
     Moving,
     PartitionNote,
     Paused,
+    PrefetchBarred,
     Purged,
     QueueNote,
     RequestsAnswered,
@@ -181,6 +182,8 @@ class QueueState:
                 _set_values(jobs.lines, change.lines)
             case DeadlinesMoved():
                 _set_values(jobs.deadlines, change.deadlines)
+            case PrefetchBarred():
+                _set_values(jobs.unprefetchable, change.jobs)
             case Searched():
                 jobs.update_stretches(change.stretches)
             case DeadFactsKept():

@@ -23,6 +23,7 @@ from logmq.broker.queues.state.changes import (
     MessagesRead,
     PartitionNote,
     Paused,
+    PrefetchBarred,
     RequestsAnswered,
     ResultsMoved,
     Searched,
@@ -73,6 +74,7 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     lines: bytes = b""
     duplicates_start: int | None = None
     summary: SummaryUpdate | None = None
+    unprefetchable: bytes = b""
 
 
 def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
@@ -112,6 +114,8 @@ def _with_partition_note(row: Scanned, change: PartitionNote) -> Scanned:
             row = replace(row, cleared=change.jobs, unique_keys=change.unique_keys, lines=change.lines)
         case DeadlinesMoved():
             row = replace(row, deadlines=change.deadlines)
+        case PrefetchBarred():
+            row = replace(row, unprefetchable=change.jobs)
         case DeadFactsKept():
             row = replace(row, dead_priorities=change.priorities, dead_conditional=change.conditional)
         case _:
@@ -167,10 +171,17 @@ def changes_in(row: Scanned) -> Iterator[Untagged]:
         yield Cancelled(queue, row.partition, row.cancellations)
     if row.cleared or row.unique_keys or row.lines:
         yield Cleared(queue, row.partition, row.cleared, row.unique_keys, row.lines)
+    if row.unprefetchable:
+        yield PrefetchBarred(queue, row.partition, row.unprefetchable)
     if row.stretches:
         yield Searched(queue, row.partition, row.stretches)
     if row.dead_priorities or row.dead_conditional:
         yield DeadFactsKept(queue, row.partition, row.dead_priorities, row.dead_conditional)
+    yield from _queue_notes_in(row)
+
+
+def _queue_notes_in(row: Scanned) -> Iterator[Untagged]:
+    queue = row.queue
     if row.is_paused is not None:
         yield Paused(queue, row.is_paused)
     if row.settings is not None:

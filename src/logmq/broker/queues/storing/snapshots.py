@@ -23,6 +23,7 @@ from logmq.broker.queues.state.changes import (
     MessagesRead,
     Moving,
     Paused,
+    PrefetchBarred,
     ResultsMoved,
     SettingsCopied,
     SnoozesKept,
@@ -149,6 +150,7 @@ def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterato
         (Cleared(number, index, b"", piece) for piece in jobs.unique_keys.packed()),
         (Cleared(number, index, b"", lines=piece) for piece in jobs.lines.packed()),
         (read(deadlines=piece) for piece in jobs.deadlines.packed()),
+        (PrefetchBarred(number, index, piece) for piece in jobs.unprefetchable.packed()),
         (Cancelled(number, index, piece) for piece in jobs.cancellations.packed()),
     )
     return chain(

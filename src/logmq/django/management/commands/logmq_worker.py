@@ -35,6 +35,11 @@ _HAS_TASKS_FRAMEWORK = find_spec("django.tasks") is not None
 _CHECK_CODE = "from logmq.django.client import import_tasks; import_tasks()"
 
 
+def count_or_auto(text: str) -> int | str:
+    """A whole number, or `auto`. Raises: ValueError."""
+    return text if text == "auto" else int(text)
+
+
 def seconds(text: str) -> float:
     """A number of seconds, or a time such as `10m`. Raises: ValueError."""
     try:
@@ -45,7 +50,7 @@ def seconds(text: str) -> float:
 
 _KINDS: dict[str, dict[str, Any]] = {
     "count": {"type": int, "metavar": "COUNT"},
-    "count or zero": {"type": int, "metavar": "COUNT"},
+    "count or auto": {"type": count_or_auto, "metavar": "auto|COUNT"},
     "size": {"type": parse_size, "metavar": "SIZE"},
     "time": {"type": seconds, "metavar": "TIME"},
     "switch": {"action": "store_true"},

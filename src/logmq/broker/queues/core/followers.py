@@ -1,0 +1,84 @@
+"""Keeps a key in order while one worker holds several of its jobs.
+
+Each of them but the first is a *follower*, which the worker starts once the job before it has succeeded there. That
+success may never be stored. So a follower cannot end before that job, and goes back to the queue if that job does.
+
+This relies only on `Lock.after`, since a queue that has just been loaded does not know its keys yet.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from logmq.broker.queues.core.outcomes import Outcomes
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.values import Lock
+from logmq.errors import Throttled
+from logmq.wire.jobs import Ack, Outcome
+
+
+class Followers:
+    """The links between the running jobs of each key. Not thread-safe."""
+
+    def __init__(self, state: QueueState, outcomes: Outcomes) -> None:
+        self.is_in_use = False
+        """Whether the queue has had any since it was loaded."""
+        self._state = state
+        self._outcomes = outcomes
+        self._previous: defaultdict[int, dict[int, int]] = defaultdict(dict)
+        self._next: defaultdict[int, dict[int, int]] = defaultdict(dict)
+        """These two are by partition and offset."""
+
+    def add(self, lock: Lock) -> None:
+        """Note the followers in a lock that is new, or has been loaded."""
+        running = self._state.partitions[lock.partition].running
+        for offset, previous in lock.after.items():
+            if offset in lock.attempts and previous in running:
+                self._link(lock.partition, previous, offset)
+
+    def _link(self, index: int, previous: int, offset: int) -> None:
+        self.is_in_use = True
+        self._previous[index][offset] = previous
+        self._next[index][previous] = offset
+
+    def check_turn(self, ack: Ack) -> None:
+        """Check that an acknowledgement ends no follower too early. Raises: Throttled."""
+        previous = self._previous[ack.partition]
+        awaited = {previous[offset] for offset in ack.offsets if offset in previous}.difference(ack.offsets)
+        if awaited and ack.outcome in {Outcome.DONE, Outcome.REJECT}:
+            raise Throttled("an earlier job with the same key has no outcome yet")
+
+    def behind(self, index: int, offsets: Iterable[int]) -> list[int]:
+        """The direct and indirect followers of these jobs, in ascending order."""
+        following = self._next[index]
+        found: set[int] = set()
+        for offset in offsets:
+            follower = following.get(offset)
+            while follower is not None and follower not in found:
+                found.add(follower)
+                follower = following.get(follower)
+        return sorted(found)
+
+    def remove(self, index: int, offsets: Iterable[int]) -> None:
+        """Note that these jobs no longer run. Their followers move up."""
+        for offset in offsets:
+            if (previous := self._previous[index].pop(offset, None)) is not None:
+                del self._next[index][previous]
+            if (follower := self._next[index].pop(offset, None)) is not None:
+                del self._previous[index][follower]
+                if previous is not None:
+                    self._link(index, previous, follower)
+
+    def recall(self, index: int, offsets: list[int]) -> None:
+        """Take back the followers of these jobs, which wait again."""
+        followers = self.behind(index, offsets)
+        self.remove(index, offsets + followers)
+
+        running = self._state.partitions[index].running
+        by_lock: dict[Lock, list[int]] = {}
+        for offset in filter(running.__contains__, followers):
+            by_lock.setdefault(running[offset], []).append(offset)
+        for lock, own in by_lock.items():
+            self._outcomes.give_back(lock, own)
+            self._outcomes.note_ending(lock, own, None)

@@ -1,0 +1,143 @@
+"""Which jobs a worker with `prefetch="auto"` may hold before it has a slot for them. See decision 48.
+
+Prefetching never passes over a job. It stops at the first that needs a free slot, so that one soon gets a slot.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from heapq import heapify, heappop, heappush
+from itertools import chain
+
+from msgspec import Struct
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.state.values import Lock
+from logmq.config.groups import is_task_queue
+from logmq.wire.job_records import task_in
+from logmq.wire.jobs import JobId, Prefetch, TakeRequest, job_kind
+
+
+class _Choice(Struct):
+    """Some jobs of one partition. See `Lock` for the first two fields."""
+
+    attempts: dict[int, int] = {}
+    after: dict[int, int] = {}
+    needs_slot: bool = False
+    """Whether the next job does."""
+
+
+class PrefetchRules:
+    """Chooses and locks the prefetched jobs of one queue. Not thread-safe."""
+
+    def __init__(self, queue: Queue) -> None:
+        self._queue = queue
+        self._has_tasks = is_task_queue(queue.state.group, queue.state.topic)
+        self._slow_kinds: dict[int, dict[int, str]] = {}
+        """By partition and offset, for the jobs that were last found to be too slow. This saves reading them again."""
+
+    def allow(self, prefetch: Prefetch) -> bool:
+        """Whether the queue may have jobs for it at all. Its limits count a job from when it is locked."""
+        settings = self._queue.settings
+        if settings.rate_max is not None or settings.running_max is not None:
+            return False
+        return self._has_tasks or self._queue.state.topic in prefetch.kinds
+
+    def idle_slot_count(self, prefetch: Prefetch) -> int:
+        """For how many jobs other workers are waiting. Those are not prefetched."""
+        queue = self._queue
+        asking = {demand for demand in chain(queue.registered, queue.waiters) if demand.credit}
+        return sum([demand.credit for demand in asking if demand.request_id not in prefetch.stream_ids])
+
+    def slow_jobs(self, index: int, messages: Selection, prefetch: Prefetch) -> list[int]:
+        """Those of these jobs that their worker does not know to be quick."""
+        topic = self._queue.state.topic
+        if not self._has_tasks:
+            return [] if topic in prefetch.kinds else messages.found
+        kinds = [job_kind(topic, task_in(value)) for value in messages.values()]
+        slow = {offset: kind for offset, kind in zip(messages.found, kinds, strict=True) if kind not in prefetch.kinds}
+        if slow:
+            self._slow_kinds[index] = slow
+        return list(slow)
+
+    def lock(self, index: int, request: TakeRequest, prefetch: Prefetch, count: int) -> tuple[Lock | None, bool]:
+        """Lock up to `count` jobs of a partition. Also returns whether the next one needs a free slot."""
+        queue = self._queue
+        jobs = queue.state.partitions[index]
+        spare_count = queue.settings.partition_locks_max // 2 - len(jobs.running)
+        count = min(count, spare_count, queue.eligible_count(jobs, is_shortcut=False))
+        idle_count = self.idle_slot_count(prefetch)
+        # If the worker dies, a job must be back before it expires.
+        back_ms = queue.context.clock.now_ms() + prefetch.wait_ms + 2 * (request.lock_ms or queue.settings.lock_ms)
+
+        choice = _Choice()
+        ready = queue.next_jobs(index, min(count, queue.ready_count(None) - idle_count))
+        for offset, tried in zip(*ready, strict=True):
+            if self._needs_slot(index, offset, tried, prefetch, back_ms):
+                choice.needs_slot = True
+                break
+            choice.attempts[offset] = tried + 1
+        if jobs.blocked.count and not (choice.needs_slot or queue.state.has_priorities):
+            # Keys that it holds beyond its slots are left to run out, so that idle workers get them.
+            key_count = prefetch.slots if idle_count else None
+            self._add_followers(index, choice, count, key_count, prefetch, back_ms)
+        lock = queue.lock_prefetched(index, request, choice.attempts, choice.after) if choice.attempts else None
+        return lock, choice.needs_slot
+
+    def _needs_slot(self, index: int, offset: int, tried: int, prefetch: Prefetch, back_ms: int) -> bool:
+        queue = self._queue
+        jobs = queue.state.partitions[index]
+        if tried + 1 >= queue.settings.attempts_max:  # a crash would let it run once more
+            return True
+        if tried and (queue.is_suspect(tried) or queue.has_lost_worker(JobId(index, offset))):
+            return True
+        if jobs.unprefetchable.count and jobs.unprefetchable.get(offset):
+            return True
+        if jobs.conditional.count and jobs.conditional.get(offset):
+            return True
+        if jobs.deadlines.count and (deadline := jobs.deadlines.get(offset)) and deadline[1] < back_ms:
+            return True
+        slow = self._slow_kinds.get(index)
+        return slow is not None and offset in slow and slow[offset] not in prefetch.kinds
+
+    # -- several jobs of one key ---------------------------------------------------------------------------------------
+
+    def _add_followers(
+        self, index: int, choice: _Choice, count: int, key_count: int | None, prefetch: Prefetch, back_ms: int
+    ) -> None:
+        """Add the oldest jobs that wait for nothing but those of the same worker, for up to `key_count` keys."""
+        chains = self._queue.chains
+        blocked = self._queue.state.partitions[index].blocked
+        lines = []
+        for last, held_count in self._held_keys(index, choice, prefetch)[:key_count]:
+            followers = chains.next_in_line(index, last, prefetch.depth - held_count)
+            if (first := next(followers, None)) is not None:
+                lines.append((first, last, followers))
+        heapify(lines)
+
+        while lines and len(choice.attempts) < count:
+            offset, previous, followers = heappop(lines)
+            entry = blocked.get(offset)
+            if entry is None or self._needs_slot(index, offset, entry[2], prefetch, back_ms):
+                continue
+            choice.attempts[offset] = entry[2] + 1
+            choice.after[offset] = previous
+            if (following := next(followers, None)) is not None:
+                heappush(lines, (following, offset, followers))
+        choice.attempts = dict(sorted(choice.attempts.items()))
+
+    def _held_keys(self, index: int, choice: _Choice, prefetch: Prefetch) -> list[tuple[int, int]]:
+        """For each key that moves along at the worker, its last job there and the number of its jobs there."""
+        queue = self._queue
+        if (order := (queue.chains.orders or {}).get(index)) is None:
+            return []
+        since_ms = queue.context.clock.now_ms() - 2 * prefetch.wait_ms
+        locks = queue.state.partitions[index].locks()
+        own = [lock.attempts for lock in locks if lock.request_id in prefetch.stream_ids and lock.started_ms > since_ms]
+        held = order.hashes_of(sorted(chain(choice.attempts, *own)))
+
+        lasts = {hashed: offset for offset, hashed in held.items()}
+        counts = Counter(held.values())
+        keys = sorted(lasts, key=counts.__getitem__, reverse=True)
+        return [(lasts[hashed], counts[hashed]) for hashed in keys if order.first_of(hashed) in held]

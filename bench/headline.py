@@ -14,7 +14,19 @@ DURATION_MAX_S = 600
 """For all of them. No round begins that would end later."""
 
 _PLACE = re.compile(r"(?<=<!-- headline -->\n\n).*?(?=<!-- end of the headline -->)", re.DOTALL)
-_COLUMNS = ("LogMQ", "with `prefetch`", "LogMQ, slow disk", "Redis", "Celery", "Dramatiq", "taskiq", "SAQ", "streaQ")
+_COLUMNS = (
+    "LogMQ",
+    "with `prefetch`",
+    "`auto`",
+    "LogMQ, slow disk",
+    "`auto`, slow disk",
+    "Redis",
+    "Celery",
+    "Dramatiq",
+    "taskiq",
+    "SAQ",
+    "streaQ",
+)
 _JOBS = ("jobs, 1 group", "jobs, 10 groups")
 _LIVE = (*_JOBS, "`subscribe`, 1 group", "`subscribe`, 10 groups")
 _PRODUCERS = ("produce, pipelined", "`send`, one at a time")

@@ -1,6 +1,7 @@
 """Empty tasks with results, against other task libraries on Redis.
 
-In `tasks`, LogMQ has its default options and syncs every job. Redis syncs once a second, as most people run it.
+In `tasks`, LogMQ syncs every job, with its default options and with `--prefetch auto`.
+Redis syncs once a second, as most people run it.
 In `fan-in`, both servers sync before each answer.
 """
 
@@ -26,6 +27,7 @@ from bench.tasks import work
 PROCESSES = "tasks on two processes"
 THREADS = "tasks on eight threads"
 ASYNC = "async tasks"
+AUTO = "--prefetch auto"
 _PACKAGES = ("celery", "dramatiq", "taskiq", "taskiq-redis", "saq", "streaq", "redis", "hiredis")
 _DRAIN_S = 2
 _CALLS_S = 0.7
@@ -56,6 +58,10 @@ _ON_THE_SLOW_DISK = [
     replace(one, title="LogMQ, slow disk", expected_rate=one.expected_rate // 3, has_slow_disk=True) for one in _OURS
 ]
 """The peers are not measured there, since none of their requests waits for a sync."""
+_PREFETCHING = [
+    replace(one, title=one.title.replace("LogMQ", "`auto`"), worker=f"{one.worker} {AUTO}", expected_rate=10_000)
+    for one in (*_OURS, *_ON_THE_SLOW_DISK)
+]
 _CELERY = "celery -A {} worker -c 2 --prefetch-multiplier 64 --without-gossip --without-mingle --without-heartbeat"
 _DRAMATIQ = "dramatiq {} --processes 1 --threads 8"
 _DRAMATIQ_POLLING = {"dramatiq_queue_prefetch": "1000", "dramatiq_worker_timeout": "2"}
@@ -68,7 +74,7 @@ _PEERS = [
     Contender("SAQ", ASYNC, "saq_app", "saq {}.settings --quiet", 1200),
     Contender("streaQ", ASYNC, "streaq_app", "streaq run {}:worker", 700),
 ]
-CONTENDERS = [*_OURS, *_ON_THE_SLOW_DISK, *_PEERS]
+CONTENDERS = [*_OURS, *_ON_THE_SLOW_DISK, *_PREFETCHING, *_PEERS]
 
 
 def tasks(run: Run) -> Rows:

@@ -12,7 +12,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from importlib import import_module
 from pathlib import Path
@@ -25,7 +25,6 @@ from bench.tasks.work import PATIENCE_S, TICK_INTERVAL, TICKS
 
 _WARM_UP_SHARE = 0.15
 _POLL_S = 0.05
-_WORKER_OUTPUT = Path("worker.out")
 
 
 class App(Protocol):
@@ -46,26 +45,36 @@ async def measure(app: App, backlog_count: int, calls_s: float, command: Sequenc
         for start in range(0, backlog_count, TICK_INTERVAL):
             await app.enqueue(range(start + 1, start + TICK_INTERVAL + 1))
 
-        with _running(command) as worker:
+        with running(command, Path("worker.out"), os.environ) as worker:
             ticks_s = await _ticks_s(len(range(0, backlog_count, TICK_INTERVAL)), worker)
             return {"rate": rate(ticks_s), "latency_ms": 1000 * await _median_call_s(app, calls_s)}
 
 
-def rate(ticks_s: Sequence[float]) -> float:
+def rate(ticks_s: Sequence[float], tick_interval: int = TICK_INTERVAL) -> float:
     """Tasks per second between the ticks, without the first ones."""
     measured_s = sorted(ticks_s)[int(len(ticks_s) * _WARM_UP_SHARE) :]
-    return TICK_INTERVAL * (len(measured_s) - 1) / (measured_s[-1] - measured_s[0])
+    return tick_interval * (len(measured_s) - 1) / (measured_s[-1] - measured_s[0])
 
 
 @contextmanager
-def _running(command: Sequence[str]) -> Iterator[subprocess.Popen[bytes]]:
-    """A worker, which is killed with all its children in the end. An error gets the end of its output as a note."""
-    with _WORKER_OUTPUT.open("wb") as output:
-        worker = subprocess.Popen([sys.executable, "-m", *command], stdout=output, stderr=output, process_group=0)
+def running(command: Sequence[str], output: Path, environment: Mapping[str, str]) -> Iterator[subprocess.Popen[bytes]]:
+    """A worker in the directory of `output`, which is killed with all its children in the end.
+
+    An error gets the end of its output as a note.
+    """
+    with output.open("wb") as file:
+        worker = subprocess.Popen(
+            [sys.executable, "-m", *command],
+            cwd=output.parent,
+            env=environment,
+            stdout=file,
+            stderr=file,
+            process_group=0,
+        )
     try:
         yield worker
     except Exception as error:
-        error.add_note(_WORKER_OUTPUT.read_text()[-2000:])
+        error.add_note(output.read_text()[-2000:])
         raise
     finally:
         with suppress(ProcessLookupError):

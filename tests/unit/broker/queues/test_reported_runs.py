@@ -6,9 +6,11 @@ import asyncio
 import json
 from uuid import UUID
 
+import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, on_both_engines_slowly, on_one_broker
 
 from logmq.broker.producing.contents import Content
+from logmq.broker.queues.storing.stored_ends import Enqueued
 from logmq.model import TopicPartition
 from logmq.wire.jobs import JobFilter, JobId, JobReceipt, JobReport, JobState, Outcome, Run, RunOutcome, RunReport
 
@@ -101,12 +103,31 @@ async def test_a_run_can_be_reported_to_the_next_broker(rig: Rig) -> None:
 
 
 @on_one_broker
-async def test_a_run_is_recorded_although_its_message_was_deleted_while_it_ran(rig: Rig) -> None:
+async def test_both_records_of_a_task_share_one_decoding(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only so many are remembered, so the message of the oldest task is decoded again."""
+    decoded = []
+    decode = Enqueued.of
+    monkeypatch.setattr(Enqueued, "of", lambda message: decoded.append(message.offset) or decode(message))
+    monkeypatch.setattr("logmq.broker.queues.records.results._UNREPORTED_COUNT_MAX", 2)
+    jobs = await take_tasks(rig, 1, 2, 3)
+    await rig.ack(*jobs)
+    await asyncio.sleep(2)
+    await report(rig, *[run_of(job, "done") for job in jobs])
+
+    assert decoded == [0, 1, 2, 0]
+    assert [(await find(rig, number)).ended.outcome for number in (1, 2, 3)] == ["done"] * 3
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@on_one_broker
+async def test_a_run_is_recorded_although_its_message_was_deleted_while_it_ran(rig: Rig, restarts: bool) -> None:
     (job,) = await take_tasks(rig, 1)
     await rig.ack(job)
     await rig.broker.topics.alter(TOPIC, overrides={"retention.ms": "1s", "segment.ms": "1s"})
     await rig.maintain(20)
     assert rig.broker.records.bounds(TopicPartition(TOPIC, 0)).log_start_offset == 1
+    if restarts:
+        await rig.restart()
     await report(rig, run_of(job, "failed", "KeyError"))
 
     assert (await find(rig, 1)).ended.error == "KeyError"

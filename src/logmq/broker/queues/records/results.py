@@ -13,7 +13,7 @@ The attempts of an event handler take the same way. Unless its queue keeps recor
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from itertools import groupby
@@ -62,6 +62,8 @@ _MOVE_SIZE = 2 * MIB
 _MOVE_COUNT = 6_000
 _JOBS_PER_TURN = 500
 _LETTERS_AT_ONCE = 50
+_UNREPORTED_COUNT_MAX = 2_000
+"""About the jobs that busy workers acknowledge between two reports. The messages of earlier ones are read again."""
 _HOLD_STEP_MAX_MS = 3_600_000
 """A hold is stored in Meta, so it moves on in steps. With a short retention, a step is about one segment."""
 _PROBLEM = "results"
@@ -91,6 +93,8 @@ class Results:
         self._mover = queue.chore("moving results", self._run)
         self._moving = asyncio.Lock()
         self._has_moved = asyncio.Event()
+        self._unreported: OrderedDict[bytes, Enqueued] = OrderedDict()
+        """What the messages of acknowledged jobs say, by the keys that the reports of their runs will have."""
         self._listeners: list[Callable[[list[str]], object]] = []
         queue.owner.after(Finished, self._start)
         self._start()
@@ -505,7 +509,14 @@ class Results:
                         size = 0
                     batches[-1].append(end)
                     size += end_size
+                    if end.is_provisional:
+                        self._expect_report(end, messages[end.id])
         return batches
+
+    def _expect_report(self, acknowledged: StoredEnd, message: Enqueued) -> None:
+        self._unreported[acknowledged.report_key] = message
+        if len(self._unreported) > _UNREPORTED_COUNT_MAX:
+            self._unreported.popitem(last=False)
 
     async def _messages(self, results: Sequence[JobResult]) -> Messages:
         """What the messages of their jobs say, or else their dead letters."""
@@ -514,6 +525,10 @@ class Results:
         ids = {id for result in results for id in jobs_of(result)}
         copies = self._queue.records.copies
         messages = {id: copy for id in copies.keys() & ids if (copy := copies[id]) is not None}
+        for result in results if self._unreported else ():
+            if (known := self._unreported.get(result.key)) is not None:
+                messages.update(dict.fromkeys(jobs_of(result), known))
+
         for index, of_partition in groupby(sorted(ids.difference(messages)), itemgetter(0)):
             by_offset = {id.offset: id for id in of_partition}
             async for offset, message in self._dead_letters.each_message(index, list(by_offset)):
@@ -550,6 +565,8 @@ class Results:
 
     def _forget(self, results: list[JobResult], counts: SummaryUpdate) -> None:
         keys = [result.key for result in results]
+        for key in self._unreported.keys() & keys:
+            del self._unreported[key]
         self._queue.apply(ResultsMoved(self._state.number, keys, self.duplicates.start, counts))
         self._queue.wake()
 

@@ -119,6 +119,11 @@ class StoredEnd(msgspec.Struct, gc=False):
         return self.key.removesuffix(REPORTED) + b"!"
 
     @property
+    def report_key(self) -> bytes:
+        """For an acknowledgement, the key of the report that will replace it."""
+        return self.key.removesuffix(b"!") + REPORTED
+
+    @property
     def has_next_attempt(self) -> bool:
         """Whether it is about an attempt after which the same job has gone on."""
         return self.outcome == "retried" and not self.is_reported

@@ -133,15 +133,21 @@ def _hiding_descriptions(request: Any) -> dict[str, str]:
 def _examine(sending: _Sending, name: str, description: str, arguments: object) -> tuple[str, bool | None]:
     """The description to send, and whether it hides anything."""
     amqp = sending.amqp
-    if sending.is_replaced(name) or description != _by_celery(amqp, name, arguments):
+    parts = [part for part in _parts_of(arguments) if type(part) not in _SCALARS]
+    is_whole = len(parts) == 1 and _spells_out(description, arguments)
+    if sending.is_replaced(name) or not (is_whole or description == _by_celery(amqp, name, arguments)):
         return description, True if _lacks_a_value(description, arguments) else None
 
-    parts = [part for part in _parts_of(arguments) if type(part) not in _SCALARS]
     if any(isinstance(part, dict) and not part.keys().isdisjoint(_NAMES) for part in parts):
         return MASK, True  # Celery has spelled out a signature with secrets, as it does for `celery.chord_unlock`
-    if _shortens_descriptions(amqp) or not all(map(_has_complete_repr, parts)):
+    if not is_whole and (_shortens_descriptions(amqp) or not all(map(_has_complete_repr, parts))):
         return description, None
     return description, False
+
+
+def _spells_out(description: str, scalars: object) -> bool:
+    """Whether a description has all of a flat collection. One that Celery has cut may stand for megabytes."""
+    return type(scalars) in _COLLECTIONS and "..." not in description and description == repr(scalars)
 
 
 def _by_celery(amqp: AMQP, name: str, arguments: object) -> str:

@@ -14,7 +14,7 @@ from contextlib import suppress
 
 from logmq.broker.consuming.key_feeds import KeyFeed, KeyFeeds
 from logmq.broker.consuming.key_index import KeyIndexes
-from logmq.broker.consuming.newest import Newest, check_keyed, find_newest
+from logmq.broker.consuming.newest import Newest, check_keyed, find_newest, is_surely_absent
 from logmq.broker.consuming.records import size_of
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import LogMQError
@@ -196,5 +196,7 @@ class KeyWatcher:
         topic = watch.feed.topic()
         await check_keyed(self._logs, topic)
         if topic.format is Format.PLAIN:
+            return None
+        if watch.index is None and is_surely_absent(self._logs, self._indexes, topic, watch.key):
             return None
         return await find_newest(self._logs, self._indexes, topic, watch.key, watch.index)

@@ -39,6 +39,8 @@ _READY_MAX = 1000
 """Jobs that are taken ahead of their delivery, whatever the prefetch count."""
 _GATHER_S = 0.02
 """For how long a worker that still has tasks to start puts off taking more, so that one request gets several."""
+_HEAD_START_S = 0.003
+"""For how long at most it takes nothing after it has emptied its queues, while it holds unacknowledged tasks."""
 _SUSPECT_S = 30.0
 """For how long at most it takes nothing after a task that may have killed its earlier workers."""
 
@@ -222,6 +224,13 @@ class JobTaker:
             self._wake()
         if jobs and jobs[0]._attempt.is_suspect:
             self._wait_for_outcome(jobs[0]._attempt)
+        elif 0 < len(jobs) < count:
+            self._give_head_start()
+
+    def _give_head_start(self) -> None:
+        """Asking again at once would slow the start of these tasks, and get those of a busy sender one at a time."""
+        with self._changed:
+            self._changed.wait_for(lambda: not (self._topics and self._held_count), _HEAD_START_S)
 
     def _limit_silence(self) -> None:
         self._worker._handle.worker.state.limit_silence(TIME_LIMITS.silence_max_s)

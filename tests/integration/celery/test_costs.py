@@ -18,6 +18,8 @@ from tests.integration.python import direct_calls
 from tests.support.exposition import Exposition
 from tests.support.waiting import attempts, until
 
+from logmq.broker.consuming import key_watcher
+from logmq.celery import descriptions
 from logmq.protocols.kafka.api import OWN_APIS
 from logmq.testing import Broker
 from logmq.wire.key_messages import LOOK_UP_KEY
@@ -88,6 +90,46 @@ def assert_cost(broker: Broker, step: Callable[[], object], expected: Counter[st
 
 def test_sending_a_task_is_one_request_and_one_commit(broker: Broker, project: Project) -> None:
     assert_cost(broker, lambda: project.task("echo").delay(1), Counter(Produce=1, commits=1))
+
+
+def calls_of(monkeypatch: pytest.MonkeyPatch, owner: object, name: str) -> list[tuple]:
+    """The arguments of each call of a function from now on."""
+    calls = []
+    function = getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *args: calls.append(args) or function(*args))
+    return calls
+
+
+def test_only_nested_arguments_are_described_twice(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    calls = calls_of(monkeypatch, descriptions, "_by_celery")
+    project.app.send_task("echo", (1, "ada"), {"copy": True})
+    project.app.send_task("echo", ([1],))
+    assert [arguments for _, _, arguments in calls] == [([1],)]
+
+
+def test_a_wait_does_not_search_for_a_result_that_the_index_lacks(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend = project.app.backend
+    assert project.app.AsyncResult("done").ready()  # which loads the index
+    calls = calls_of(monkeypatch, key_watcher, "find_newest")
+    assert next(backend.get_many(["absent", "done"], WAIT_S))[0] == "done"
+    assert [key for *_, key, _ in calls] == [backend.get_key_for_task("done")]
+
+
+def test_tasks_that_are_sent_while_one_starts_share_a_take(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("logmq.celery.consuming._HEAD_START_S", 2 * WAIT_S)
+    project.task("echo").delay(0)
+
+    messages = []
+    with project.app.connection() as connection, Consumer(connection, Queue("celery"), on_message=messages.append):
+        connection.drain_events(timeout=WAIT_S)
+        takes = calls_of(monkeypatch, connection.default_channel._taker, "_add")
+        for number in range(5):
+            project.task("echo").delay(number)
+        messages[0].ack()
+        connection.drain_events(timeout=WAIT_S)
+        assert [len(tasks) for (tasks,) in takes] == [5]
 
 
 def test_a_result_is_awaited_on_the_thread_of_its_caller(project: Project, handovers: list[object]) -> None:

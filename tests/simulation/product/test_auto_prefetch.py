@@ -69,7 +69,7 @@ class Shop:
 
     async def until(self, is_so: Callable[[], object]) -> None:
         async with asyncio.timeout(100):
-            while not is_so():
+            while not is_so():  # noqa: ASYNC110 - the time is virtual
                 await asyncio.sleep(0.005)
 
     async def until_started(self, count: int) -> None:

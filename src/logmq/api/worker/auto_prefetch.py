@@ -50,6 +50,8 @@ class AutoPrefetch:
         self._startable: list[tuple[int, Attempt]] = []
         """A heap. Below its top, it may have jobs that no longer wait."""
         self._size = 0
+        self._window = 0
+        """That of the last offer."""
         self._waiting_counts = Counter[str]()
         self._startable_counts = Counter[str]()
         self._moving_counts = Counter[str]()
@@ -72,11 +74,17 @@ class AutoPrefetch:
         """How many slots are free, or will be in a moment."""
         return self._slot_count - len(self._kinds) + len(self._quick_runs)
 
+    @property
+    def is_well_stocked(self) -> bool:
+        """Whether it need not ask for more jobs at once."""
+        return 2 * len(self.waiting) > self._window
+
     def offer(self, group: str, count_max: int, now_s: float) -> Prefetch | None:
         """What the broker may send for a group in advance, if anything."""
         pace = self.pace
         other_count = sum([1 for other, waiting in self._waiting_counts.items() if waiting and other != group])
-        window = ceil(pace.window(self.quick_slot_count, now_s) / (1 + other_count))
+        self._window = pace.window(self.quick_slot_count, now_s)
+        window = ceil(self._window / (1 + other_count))
         room = window - self._waiting_counts[group]
         if min(room, count_max) <= 0 or room < _REFILL_SHARE * window or self._size >= JOBS_PREFETCHED_SIZE:
             return None

@@ -221,6 +221,10 @@ class Driver(Generic[S]):
         """Whether a job is about to end."""
         return self._machine.expects_outcome(SYSTEM_CLOCK.monotonic())
 
+    def is_well_stocked(self) -> bool:
+        """Whether enough jobs are prefetched for now."""
+        return self._machine.auto is not None and self._machine.auto.is_well_stocked
+
     def prefetch_offer(self, group: str) -> Prefetch | None:
         """What to ask for beyond the credit."""
         return self._machine.prefetch_offer(group, SYSTEM_CLOCK.monotonic())

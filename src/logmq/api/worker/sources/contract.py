@@ -29,6 +29,9 @@ class SourceListener(Protocol):
     def expects_outcome(self) -> bool:
         """Whether a job is about to end, so that the outcomes so far should wait for it."""
 
+    def is_well_stocked(self) -> bool:
+        """Whether so many jobs are prefetched that outcomes can wait for more to share their request."""
+
     def prefetch_offer(self, group: str) -> Prefetch | None:
         """What to ask for beyond the credit, if a request is sent now."""
 

@@ -36,7 +36,7 @@ _LATE_HEARTBEAT_S = 8.0
 _FOLLOW_UP_S = 0.05
 """How long after a delivery a request is sent in any case. The broker allows twice that before it holds jobs back."""
 _SHARING_S = 0.01
-"""How long outcomes wait for the answer to earlier ones, if the broker wants them early or jobs are prefetched."""
+"""How long outcomes wait to share a request, if the broker wants them early or jobs are prefetched."""
 _DELIVERY_LAG_S = 0.05
 """In a cluster, and with an offer to prefetch, the next jobs are sent a moment after the answer to an outcome."""
 _UNANSWERED_MAX = 100
@@ -152,10 +152,14 @@ class JobStream:
         if len(pending) == self._sent_count:
             if self._wanted_limit() == self._limit:
                 return
-        elif self._unanswered and pending[-1].awaited_since_s is None and self._wanted_limit() >= self._limit:
+        elif (
+            (self._unanswered or (pending[-1].is_prefetched and self._source.listener.is_well_stocked()))
+            and pending[-1].awaited_since_s is None
+            and self._wanted_limit() >= self._limit
+        ):
             if (self._sends_early or self._prefetch_limit) and self._sharing_timer is None:
                 self._sharing_timer = self._loop.call_later(_SHARING_S, self._stop_sharing)
-            return  # they are sent together after the last answer
+            return  # they are sent together, after the last answer or by the timer
         self._is_update_due = True
         self._loop.call_soon(self._update_or_gather)
 
@@ -186,6 +190,9 @@ class JobStream:
         if self._gathering_timer is not None:
             self._gathering_timer.cancel()
             self._gathering_timer = None
+        if self._prefetch_limit and self._sharing_timer is not None:
+            self._sharing_timer.cancel()
+            self._sharing_timer = None
         if self._last is not None or not (self.has_started or is_last):
             return
         pending = self._state.pending

@@ -32,6 +32,9 @@ _LIVE = "live"
 _LIVE_SIZE = 100
 _PRODUCER_RATE = 1000
 _FROM_DISK_MIN = 0.95
+_RETURNED_BYTES_PER_S = 128 << 20
+"""How fast a virtual machine returns evicted pages to its host, at least. It does so every two seconds (free page
+reporting), and its disk may stand still meanwhile. That is an effect of the eviction, so we wait until it is over."""
 _TIMEOUT_S = 60.0
 _BATCH_HEADER = struct.Struct(">qi11xi")
 """The base offset, the size of what follows that size, and the last offset delta."""
@@ -66,18 +69,22 @@ def measure(server: ServerProcess, directory: Path, message_count: int, warm_up_
     client.create(server.address, _LIVE)
     _fill(server.address, message_count)
 
+    backlog_size = CONSUMER_COUNT * message_count * MESSAGE_SIZE
     alone_s: list[float] = []
     catch_ups: list[_CatchUp] = []
     with ProcessPoolExecutor(CONSUMER_COUNT, multiprocessing.get_context("spawn")) as consumers:
         warm_s = time.monotonic() + warm_up_s
         while time.monotonic() < warm_s:
-            _catch_up(server, directory, consumers, message_count)
+            _evict_backlog(directory)
+            _catch_up(server, consumers, message_count)
 
         while sum(one.duration_s for one in catch_ups) < duration_s:
-            catch_ups.append(_catch_up(server, directory, consumers, message_count))
+            _evict_backlog(directory)
+            time.sleep(backlog_size / _RETURNED_BYTES_PER_S)
+            catch_ups.append(_catch_up(server, consumers, message_count))
             alone_s += _produce_for(server.address, catch_ups[-1].duration_s)
 
-    size = len(catch_ups) * CONSUMER_COUNT * message_count * MESSAGE_SIZE
+    size = len(catch_ups) * backlog_size
     from_disk = sum(one.disk_bytes for one in catch_ups) / size
     if from_disk < _FROM_DISK_MIN:
         raise RuntimeError(f"only {from_disk:.0%} of the backlog was read from the disk")
@@ -105,12 +112,14 @@ def _fill(address: Address, message_count: int) -> None:
     producer.flush(_TIMEOUT_S)  # the consumers notice if a message is missing
 
 
-def _catch_up(server: ServerProcess, directory: Path, consumers: Executor, message_count: int) -> _CatchUp:
-    """Evict the backlog's files, and read all of it once."""
+def _evict_backlog(directory: Path) -> None:
     for path in directory.rglob("*.log"):
         if _BACKLOG in str(path.relative_to(directory)):
             page_cache.evict(path)
 
+
+def _catch_up(server: ServerProcess, consumers: Executor, message_count: int) -> _CatchUp:
+    """Read the whole backlog once."""
     disk_bytes = server.disk_read_bytes()
     cpu_s = server.cpu_s()
     began_s = time.monotonic()

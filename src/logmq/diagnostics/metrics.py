@@ -61,8 +61,8 @@ class StorageMetrics:
     """Counters of a store since its start."""
 
     __slots__ = (
-        "appends", "checkpoints", "cold_reads", "commit_seconds", "commits", "inline_bytes", "problems",
-        "read_bytes", "reads", "records", "span_bytes", "sync_seconds",
+        "appends", "catch_up_wait_seconds", "checkpoints", "cold_reads", "commit_seconds", "commits", "inline_bytes",
+        "problems", "read_bytes", "reads", "records", "span_bytes", "sync_seconds",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -82,6 +82,8 @@ class StorageMetrics:
         self.reads = 0
         self.cold_reads = 0
         """Reads that waited for the disk in a thread."""
+        self.catch_up_wait_seconds = 0.0
+        """Time that reads have waited to give way to commits."""
         self.read_bytes = 0
         self.problems = Problems()
         """The lasting problems of the whole broker, whose parts can all reach the store."""

@@ -72,6 +72,7 @@ class PartitionLog:
         "_files",
         "_opened",
         "codec",
+        "cold_offset",
         "committed",
         "dirty",
         "freed_size",
@@ -111,6 +112,8 @@ class PartitionLog:
         self.was_compacted = False
         """Whether the file `compacted` names it."""
         self.replacements = Replacements()
+        self.cold_offset = -1
+        """How far readers that catch up from the disk have got. Only the event loop uses it."""
         self.recent: RecentCommits | None = None
         """Where its newest commits are kept, once a reader has waited at its end."""
         self.index_changes = 0

@@ -2,7 +2,8 @@
 
 All appends that arrive during one commit become the next (committer.py). Everything else that changes logs, such as
 creating, trimming or dropping them, is a job on the commit thread, between two commits. Reads run on the loop if the
-page cache has the bytes, otherwise on one of a few work threads.
+page cache has the bytes, otherwise on one of a few work threads. Readers that catch up have threads of their own, and
+give way to commits (catch_up.py).
 
     loop            append -> waiting ─┐                        ┌─> futures, waiters
     commit thread                      └─> write, journal, sync ┘
@@ -42,6 +43,7 @@ from logmq.storage.engine import (
     Switched,
 )
 from logmq.storage.epochs import Epochs
+from logmq.storage.local.catch_up import CATCH_UP_SIZE_MIN, CatchUpReads
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.committer import Committer, Item, fail
 from logmq.storage.local.compaction import gaps
@@ -102,6 +104,8 @@ class LocalStore:
         self._config = config
         self._executor = executor
         self._backup_thread = ThreadPool(1, "logmq-backup")
+        self._catch_up_threads = ThreadPool(WORK_THREADS, "logmq-catch-up")
+        self._catch_up = CatchUpReads(self.metrics)
         self._on_failure = on_failure
         self._loop = asyncio.get_running_loop()
         self._waiting_bytes = 0
@@ -285,6 +289,9 @@ class LocalStore:
         log = self._find(partition)
         chunk = log.read_recent(offset, size_max, uncommitted=uncommitted)
         if chunk is None:
+            is_catching_up = _is_catching_up(log, offset, size_max)
+            if is_catching_up and self._catch_up.is_contended():
+                return None  # even asking the page cache makes the kernel read what is missing
             try:
                 chunk = log.replacements.read_nowait(
                     lambda: gaps.read(self._find(partition), offset, size_max, may_wait=False, uncommitted=uncommitted)
@@ -293,6 +300,8 @@ class LocalStore:
                 return None  # `read` handles it
             except WrongEntry as wrong:
                 raise wrong_read(partition, *wrong.args) from None
+            if is_catching_up and chunk is not None:  # the kernel has read ahead
+                _advance_cold_offset(log, chunk, log.stable_end)
         if chunk is not None:
             self.metrics.reads += 1
             self.metrics.read_bytes += len(chunk.data)
@@ -300,30 +309,42 @@ class LocalStore:
 
     async def read(self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False) -> Chunk:
         """See `Records.read`."""
+        log = self._find(partition)
+        end = log.stable_end
+        read = partial(gaps.read, offset=offset, size_max=size_max, may_wait=True, uncommitted=uncommitted)
         try:
-            chunk = await self._read_in_thread(
-                partition, lambda log: gaps.read(log, offset, size_max, may_wait=True, uncommitted=uncommitted)
-            )
+            if _is_catching_up(log, offset, size_max):
+                async with self._catch_up.turn():
+                    if self._closed:
+                        raise Unavailable("the broker is stopping")
+                    chunk = await self._read_in_thread(self._catch_up_threads, partition, read)
+            else:
+                chunk = await self._read_in_thread(self._executor, partition, read)
         except WrongEntry as wrong:
             raise wrong_read(partition, *wrong.args) from None
         assert chunk is not None
+
+        if size_max >= CATCH_UP_SIZE_MIN:
+            _advance_cold_offset(log, chunk, end)
         self.metrics.reads += 1
         self.metrics.cold_reads += 1
         self.metrics.read_bytes += len(chunk.data)
         return chunk
 
-    async def _read_in_thread(self, partition: TopicPartition, read: Callable[[PartitionLog], T]) -> T:
-        """What a log's files say, read in a work thread. Raises: what `read` raises; Unavailable, for an OSError."""
+    async def _read_in_thread(
+        self, threads: ThreadPool, partition: TopicPartition, read: Callable[[PartitionLog], T]
+    ) -> T:
+        """What a log's files say, read in a thread. Raises: what `read` raises; Unavailable, for an OSError."""
         consult = partial(self._read_current, partition, read)
         try:
-            return await self._loop.run_in_executor(self._executor, consult)
+            return await self._loop.run_in_executor(threads, consult)
         except IndexDamaged as error:
             _log.warning("repairing an index", extra={"partition": str(partition), "reason": str(error)})
             await self._maintenance.repair(self._find(partition))
         except OSError as error:
             raise _unreadable(partition, error) from error
         try:
-            return await self._loop.run_in_executor(self._executor, consult)
+            return await self._loop.run_in_executor(threads, consult)
         except OSError as error:
             raise _unreadable(partition, error) from error
 
@@ -413,7 +434,7 @@ class LocalStore:
 
     async def find_timestamp(self, partition: TopicPartition, timestamp_ms: int) -> int:
         """See `Records.find_timestamp`."""
-        return await self._read_in_thread(partition, lambda log: log.find_timestamp(timestamp_ms))
+        return await self._read_in_thread(self._executor, partition, lambda log: log.find_timestamp(timestamp_ms))
 
     async def overview(self) -> None:
         """See `LogStore.overview`."""
@@ -635,9 +656,20 @@ class LocalStore:
         self._failure = self._failure or Unavailable("the broker is stopping")
         await self._committer.close()
         self._executor.shutdown()
+        self._catch_up_threads.shutdown()
         self._backup_thread.shutdown()
         for partition in self._waiters:
             self._waiters.fail(partition, Unavailable("the broker is stopping"))
+
+
+def _is_catching_up(log: PartitionLog, offset: int, size_max: int) -> bool:
+    return offset <= log.cold_offset and size_max >= CATCH_UP_SIZE_MIN
+
+
+def _advance_cold_offset(log: PartitionLog, chunk: Chunk, end: int) -> None:
+    """Expect that what follows a cold chunk is cold too, unless its reader has reached the offset `end`."""
+    if log.cold_offset < chunk.next_offset < end:
+        log.cold_offset = chunk.next_offset
 
 
 def _unreadable(partition: TopicPartition, error: OSError) -> Unavailable:

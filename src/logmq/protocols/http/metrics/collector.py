@@ -108,6 +108,7 @@ class BrokerCollector:
         yield _gauge("logmq_append_queue_calls", held.waiting_calls)
         yield _counter("logmq_reads_total", done.reads)
         yield _counter("logmq_cold_reads_total", done.cold_reads)
+        yield _counter("logmq_catch_up_wait_seconds_total", done.catch_up_wait_seconds)
         yield _counter("logmq_read_bytes_total", done.read_bytes)
         yield _counter("logmq_commits_total", done.commits)
         yield _histograms("logmq_commit_seconds", [((), done.commit_seconds)])

@@ -86,6 +86,9 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_append_queue_calls": Family("gauge", "Append calls waiting to be committed"),
     "logmq_reads_total": Family("counter", "Reads of a log"),
     "logmq_cold_reads_total": Family("counter", "Reads that waited for the disk, because the page cache had no copy"),
+    "logmq_catch_up_wait_seconds_total": Family(
+        "counter", "Time that reads of backlogs have waited because commits were slow; always 0 in a cluster"
+    ),
     "logmq_read_bytes_total": Family("counter", "Bytes of records that were read"),
     # Commits and the disk
     "logmq_commits_total": Family("counter", "Group commits; each holds the appends that arrived during the last"),

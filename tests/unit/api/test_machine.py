@@ -293,3 +293,84 @@ def test_deadlines_come_in_order_and_cancelled_ones_take_no_memory():
     deadlines.set(2, inf)
     assert len(deadlines._heap) < 100
     assert [deadlines.pop_due(2), deadlines.pop_due(2), deadlines.next_s, deadlines.pop_due(3)] == [0, None, 3, 1]
+
+
+# -- prefetch="auto" ---------------------------------------------------------------------------------------------------
+
+
+def warmed_up(duration_s=0.002, **options):
+    """A worker that has run 50 jobs."""
+    play = Play(prefetch="auto", **options)
+    for number in range(50):
+        play.deliver([str(number)])
+        play.wait(duration_s)
+        play.end(str(number))
+    return play
+
+
+def offered_count(play):
+    offer = play.machine.prefetch_offer("g", play.now_s)
+    return 0 if offer is None else offer.count
+
+
+def deliver_keyed(play, name, after=None):
+    """Deliver a prefetched job with a key."""
+    record = Record("t", 0, len(play.jobs), name, raw_key=b"ada")
+    previous = after and play.jobs[after].record.offset
+    fields = {"group": "g", "state": WAITING, "is_prefetched": True, "after": previous}
+    play.jobs[name] = Attempt("t", 0, 1, 30_000, 1, 3, False, record, **fields)
+    return play.event("on_delivered", name)
+
+
+def test_the_offer_is_what_starts_within_three_round_trips():
+    assert offered_count(Play(prefetch="auto")) == 0
+    assert offered_count(warmed_up(duration_s=0.03)) == 0
+    assert offered_count(warmed_up(count_max=54)) == 3
+    play = warmed_up()
+    assert offered_count(play) == 12
+    for round_trip_s in (0.021, 5):  # the second is a stall
+        play.machine.auto.pace.note_round_trip(round_trip_s)
+        assert offered_count(play) == 31
+    play.wait(1)
+    assert offered_count(play) == 0
+
+
+def test_a_task_that_fails_quickly_does_not_count_as_quick():
+    play = Play(prefetch="auto")
+    play.deliver("a")
+    play.jobs["a"].decide(Outcome.RETRY)
+    play.end("a")
+    assert offered_count(play) == 0
+
+
+def test_a_prefetched_job_waits_for_twice_the_horizon():
+    play = warmed_up()
+    assert play.deliver("abc", is_prefetched=True) == ["Start a"]
+    assert (play.wait(0.049), play.wait(0.002), offered_count(play)) == ([], ["Release b", "Release c"], 0)
+
+
+def test_a_worker_that_was_frozen_starts_no_prefetched_job():
+    play = warmed_up()
+    play.deliver("ab", is_prefetched=True)
+    play.now_s += 1
+    assert play.end("a") == ["Finish a", "Release b"]
+
+
+def test_a_follower_starts_only_after_the_success_of_the_job_before_it():
+    play = warmed_up(concurrency=3)
+    assert deliver_keyed(play, "a") + deliver_keyed(play, "b", after="a") == ["Start a"]
+    assert play.machine.credit("g") == 2
+    assert play.end("a") + play.end("b") == ["Finish a", "Start b", "Finish b"]
+
+    assert deliver_keyed(play, "c", after="b") + deliver_keyed(play, "d", after="c") == ["Start c"]
+    play.jobs["c"].decide(Outcome.RETRY)
+    assert play.end("c") == ["Finish c", "Release d"]
+    assert deliver_keyed(play, "e", after="d") == ["Release e"]
+
+
+def test_a_cancelled_job_takes_its_followers_along():
+    play = warmed_up()
+    for name, after in [("a", None), ("b", "a"), ("c", "b")]:
+        deliver_keyed(play, name, after)
+    play.machine.on_cancelled(play.jobs["b"])
+    assert (play.step(), play.end("a")) == (["Release b", "Release c"], ["Finish a"])

@@ -622,6 +622,8 @@ class Machine:
     @property
     def is_idle(self) -> bool:
         """Whether it has no job, but could run one."""
+        if self.auto is not None and self.auto.waiting:
+            return False
         return not (self._running or self.waiting.attempts) and self.credit() > 0
 
     def on_supply_started(self) -> None:

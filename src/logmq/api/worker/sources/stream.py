@@ -152,16 +152,19 @@ class JobStream:
         if len(pending) == self._sent_count:
             if self._wanted_limit() == self._limit:
                 return
-        elif (
-            (self._unanswered or (pending[-1].is_prefetched and self._source.listener.is_well_stocked()))
-            and pending[-1].awaited_since_s is None
-            and self._wanted_limit() >= self._limit
+        elif (self._unanswered or (self._prefetch_limit and self._can_save_request())) and (
+            pending[-1].awaited_since_s is None and self._wanted_limit() >= self._limit
         ):
             if (self._sends_early or self._prefetch_limit) and self._sharing_timer is None:
                 self._sharing_timer = self._loop.call_later(_SHARING_S, self._stop_sharing)
             return  # they are sent together, after the last answer or by the timer
         self._is_update_due = True
         self._loop.call_soon(self._update_or_gather)
+
+    def _can_save_request(self) -> bool:
+        """Whether the latest outcome can wait for others. If a crash loses it, that costs its job no attempt."""
+        pending = self._state.pending
+        return bool(pending) and pending[-1].is_prefetched and self._source.listener.is_well_stocked()
 
     def _update_or_gather(self) -> None:
         """This runs after the turn, so that it knows of the jobs that have arrived together with an answer."""

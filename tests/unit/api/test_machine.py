@@ -374,3 +374,10 @@ def test_a_cancelled_job_takes_its_followers_along():
         deliver_keyed(play, name, after)
     play.machine.on_cancelled(play.jobs["b"])
     assert (play.step(), play.end("a")) == (["Release b", "Release c"], ["Finish a"])
+
+
+def test_the_job_of_another_group_goes_ahead_of_prefetched_ones():
+    play = warmed_up(other_groups=[("h", ["t"])])
+    play.deliver("ab", is_prefetched=True)
+    assert (play.machine.credit("g"), play.machine.credit("h")) == (0, 1)
+    assert play.deliver("c", group="h") + play.end("a") == ["Finish a", "Start c", "Release b"]

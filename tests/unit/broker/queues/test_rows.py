@@ -68,6 +68,7 @@ ADDED_SINCE = [
     changes.DeadFactsKept(7, 2, conditional=b"c"),
     changes.Cleared(7, 2, b"c", b"u"),
     changes.Cleared(7, 2, b"", b"u"),
+    changes.PrefetchBarred(7, 2, b"j"),
     changes.SnoozesKept(7, [(JOB, "later")]),
     changes.Indexed(7, [Block(2, 1, 0, 9, Range(1, 2), Range(3, 4), None)]),
 ]

@@ -135,9 +135,12 @@ class KeyOrder:
 
     def _keep_running_ahead(self, hashed: int, offset: int, running: Set[int]) -> None:
         """Let the first jobs of a chain lead if they are running, before a job with an earlier offset joins."""
-        if self._lines.first_from(_row(offset, hashed)) is None:
+        if self.first_of(hashed) not in running:
             return
-        for first in list(takewhile(running.__contains__, self._from((hashed,)))):
+        firsts = list(takewhile(running.__contains__, self._from((hashed,))))
+        if max(firsts) < offset:
+            return
+        for first in firsts:
             self._remove(first)
             self._hashes.put(first, hashed, attempts=1)
             self._lines.add(_row(first, hashed, leads=True))

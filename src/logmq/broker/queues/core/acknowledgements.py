@@ -43,7 +43,8 @@ def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes
         queue.check_room_for(results.values())
     if queue.followers.is_in_use:
         queue.followers.check_turn(ack)
-        held = dict(reversed(held.items()))  # a job that goes back takes its followers along
+        if ack.outcome not in {Outcome.DONE, Outcome.EXTEND}:
+            queue.followers.recall(ack.partition, ack.offsets)  # also those of jobs that will not wait again
     _apply(queue, ack, held, results)
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
+from itertools import groupby
 
 from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.state.state import QueueState
@@ -71,14 +72,18 @@ class Followers:
                     self._link(index, previous, follower)
 
     def recall(self, index: int, offsets: list[int]) -> None:
-        """Take back the followers of these jobs, which wait again."""
-        followers = self.behind(index, offsets)
+        """Take back the followers of these jobs, which are about to lose their locks without a success.
+
+        Ordering: the last one goes first, since a crash may cut the queue's log after any change.
+        """
+        if not self.is_in_use:
+            return
+        running = self._state.partitions[index].running
+        followers = list(set(self.behind(index, offsets)).difference(offsets))
+        followers.sort(key=lambda offset: (running[offset].token, offset), reverse=True)
         self.remove(index, offsets + followers)
 
-        running = self._state.partitions[index].running
-        by_lock: dict[Lock, list[int]] = {}
-        for offset in filter(running.__contains__, followers):
-            by_lock.setdefault(running[offset], []).append(offset)
-        for lock, own in by_lock.items():
+        by_lock = [(lock, sorted(own)) for lock, own in groupby(followers, running.__getitem__)]
+        for lock, own in by_lock:
             self._outcomes.give_back(lock, own)
             self._outcomes.note_ending(lock, own, None)

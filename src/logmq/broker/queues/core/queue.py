@@ -274,8 +274,8 @@ class Queue:
         owner = self.owner
         owner.after(MessagesRead, self._note_read)
         owner.before(Requeued, self._rejoin_failed)
+        owner.before(Requeued, self._recall_followers)
         owner.after(Requeued, self._note_times)
-        owner.after(Requeued, self._recall_followers)
         owner.after(Finished, lambda change: self._note_ended(change.partition, change.offsets))
         owner.after(Failed, lambda change: self._note_ended(change.partition, list(change.failures)))
         owner.after(Buried, self._rejoin_revived)
@@ -431,6 +431,7 @@ class Queue:
             spared.update(lock.attempts)
         if spared:
             self.apply(PrefetchBarred(self.state.number, lock.partition, pack_run(sorted(spared), 0)))
+        self.followers.recall(lock.partition, list(lock.attempts))  # also those of cancelled jobs
 
         for worker, offsets in lock.by_worker().items():
             self.counters.expired += len(offsets)

@@ -26,7 +26,7 @@ import logmq
 from logmq.testing import Broker
 
 _BACKLOG = 30
-"""More jobs than all workers can hold."""
+"""More jobs than all workers can hold, unless they have `--prefetch auto`."""
 _DAY_S = 86_400
 
 
@@ -163,6 +163,8 @@ class Storm:
 
         numbers = {job.uuid: number for number, job in self._jobs.items()}
         self._history.lost_attempts |= {(numbers[job.uuid], job.attempts) for job in running}
+        if worker.prefetch == "auto":
+            self._history.spared_attempts.update((numbers[job.uuid], job.attempts, worker.name) for job in running)
         self._broker.expire_locks()
         self._queue.resume()
 

@@ -31,6 +31,8 @@ class History:
     runs: list[Run] = field(default_factory=list)
     lost_attempts: set[tuple[int, int]] = field(default_factory=set)
     """The job and the attempt of each lock that a killed or suspended worker has lost."""
+    spared_attempts: Counter[tuple[int, int, str]] = field(default_factory=Counter)
+    """Those of workers with `--prefetch auto`, with the worker. If it was prefetched, the attempt is made again."""
     releases_max: Counter[str] = field(default_factory=Counter)
     """The workers that were stopped with a short grace period, in that order, and how many jobs each runs at once."""
 
@@ -59,10 +61,14 @@ class History:
                 yield f"has used attempt {attempt} without a fault"
 
     def repeated_runs(self) -> list[Run]:
-        """All runs of each attempt but the one that has counted."""
+        """All runs of each attempt but the one that has counted, and those that were spared."""
         by_attempt = defaultdict(list)
+        spared = self.spared_attempts.copy()
         for run in self.runs:
-            by_attempt[run.number, run.attempt].append(run)
+            if spared[run.number, run.attempt, run.worker]:
+                spared[run.number, run.attempt, run.worker] -= 1
+            else:
+                by_attempt[run.number, run.attempt].append(run)
 
         # The order in the file does not tell: a thread may note its run after its job was released. But workers stop
         # one after another, so the run that has counted is that of the worker that has lasted longest.

@@ -21,6 +21,7 @@ class WorkerProcess:
         self.name = name
         self.kind = kind
         self.slot_count = random.randint(2, 4)
+        self.prefetch = "auto" if kind == KINDS[version % len(KINDS)] else random.choice([0, 4])
         self.has_short_grace_period = version % 2 == 1
         self.gate = runs.with_name(f"{name}.gate")
         """While this file exists, some of the worker's jobs do not end."""
@@ -28,7 +29,7 @@ class WorkerProcess:
 
         flags = [
             f"--{'processes' if kind == 'processes' else 'concurrency'}={self.slot_count}",
-            f"--prefetch={random.choice([0, 4])}",
+            f"--prefetch={self.prefetch}",
             f"--grace-period={'50ms' if self.has_short_grace_period else '1h'}",
             "--log-level=warning",
         ]

@@ -277,7 +277,8 @@ class Application:
         lacks = self._undeployed
         party, mq, _ = self.process(f"worker-{next(self._worker_numbers)}", lacks)
         history.lacks[party.name] = lacks
-        options = {**self._slot_options(party), "prefetch": settings.prefetch, "grace_period": GRACE_S}
+        prefetch = "auto" if settings.auto_prefetch else settings.prefetch
+        options = {**self._slot_options(party), "prefetch": prefetch, "grace_period": GRACE_S}
         if "handlers" in self._features:
             self.orders.declare_handler(mq, lacks)
             options["groups"] = [HANDLER_GROUP]

@@ -8,6 +8,7 @@ questions.py     every way of asking about a job
 events.py        subscriptions and long polls beside the tasks
 orders.py        a declared handler beside the tasks
 snapshots.py     the comparison of each snapshot of a queue with its state
+handouts.py      which jobs the brokers let workers prefetch
 history.py       what all these have done and seen
 model.py         the rules that a history has to follow; facts.py has what they know about a job's end
 known_faults.py  the violations that the product still has
@@ -32,6 +33,7 @@ from tests.simulation.product.jobs.application import Application
 from tests.simulation.product.jobs.events import Events
 from tests.simulation.product.jobs.facts import PUT_OFF_S
 from tests.simulation.product.jobs.faults import Faults
+from tests.simulation.product.jobs.handouts import Handouts
 from tests.simulation.product.jobs.history import History, Job, Period
 from tests.simulation.product.jobs.operating import Operator
 from tests.simulation.product.jobs.program import NEW_TASK, Phase, Program, Step, generate
@@ -75,15 +77,24 @@ def run_seed(seed: int) -> Outcome:
     random = Random(f"run {seed}")
     settings = program.settings
     limits = TinyLimits(random)
-    history = History(settings, lambda: asyncio.get_running_loop().time(), not limits.has_short_read_ahead)
+    history = History(
+        settings, lambda: asyncio.get_running_loop().time(), not limits.has_short_read_ahead, limits.prefetched_max
+    )
+    handouts = Handouts(history)
 
     async def main(simulation: Simulation) -> None:
         try:
-            await _Run(simulation, program, history).play()
+            await _Run(simulation, program, history, handouts).play()
         finally:
             history.close()
 
-    with TemporaryDirectory() as directory, limits.in_force(), _noting_tracebacks(history), checking_snapshots(history):
+    with (
+        TemporaryDirectory() as directory,
+        limits.in_force(),
+        _noting_tracebacks(history),
+        checking_snapshots(history),
+        handouts.being_noted(),
+    ):
         try:
             simulate(
                 main,
@@ -100,8 +111,9 @@ def run_seed(seed: int) -> Outcome:
 
 
 class _Run:
-    def __init__(self, simulation: Simulation, program: Program, history: History) -> None:
+    def __init__(self, simulation: Simulation, program: Program, history: History, handouts: Handouts) -> None:
         self._simulation = simulation
+        self._handouts = handouts
         self._program = program
         self._history = history
         self._application = application = Application(simulation, program, history)
@@ -115,6 +127,7 @@ class _Run:
     async def play(self) -> None:
         web, features = self._application.web.party, self._program.features
         await web.start(self._application.set_up())
+        self._simulation.network.latency_s = self._program.settings.latency_s
         if "slow storage" in features:
             self._simulation.slow_down_storage(0.05)
         if "busy broker" in features:
@@ -130,7 +143,7 @@ class _Run:
         for phase in self._program.phases:
             await asyncio.gather(
                 web.start(_follow(phase.application, self._enqueue)),
-                self._operator.party.start(_follow(phase.operator, self._operator.do)),
+                self._operator.party.start(self._disturb(phase.operator, self._operator.do)),
                 self._work_despite_faults(phase),
             )
             if phase.skipped_s:
@@ -145,6 +158,16 @@ class _Run:
             for began_s, ended_s in host.downtimes[1:]:
                 self._history.note_downtime(host.name, began_s, ended_s)
 
+    async def _disturb(self, steps: Sequence[Step], do: Callable[[Step], Awaitable[None]]) -> None:
+        """With `prefetch="auto"`, each step aims at the short time in which a worker holds jobs in advance."""
+        if not self._program.settings.auto_prefetch:
+            await _follow(steps, do)
+            return
+        for step in steps:
+            await self._handouts.wait_for_prefetch(step.pause_s + 5)
+            await asyncio.sleep(self._simulation.random.uniform(0, 0.05))
+            await do(step)
+
     def _alert(self, job: Job) -> None:
         self._alerts.append(self._operator.party.start(self._operator.react_to_failure(job)))
 
@@ -155,6 +178,8 @@ class _Run:
                 self._background.append(asyncio.ensure_future(self._questions.wait_for(job)))
         if "events" in features:
             await self._events.send()
+        if "handlers" in features and "auto" in features:
+            await self._application.orders.send_burst(self._application.web.mq)
         if "handlers" in features:
             await self._application.orders.send(self._application.web.mq)
 
@@ -162,7 +187,7 @@ class _Run:
         if phase.workers_start_s:
             for worker in list(self._application.workers):
                 await self._application.stop_worker(worker)
-        await asyncio.gather(self._run_workers(phase), _follow(phase.faults, self._faults.do))
+        await asyncio.gather(self._run_workers(phase), self._disturb(phase.faults, self._faults.do))
 
     async def _run_workers(self, phase: Phase) -> None:
         """Some workers serve only one of the queues, so the others may have a backlog."""

@@ -6,11 +6,15 @@ do not ask what state a job is in, but from when on it may be in that state.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import cache
+from itertools import zip_longest
 from math import inf
+from typing import NamedTuple
 
-from tests.simulation.product.jobs.history import History, Job, Period, Run
+from tests.simulation.product.jobs.application import topic_of
+from tests.simulation.product.jobs.history import Handout, History, Job, Period, Run
 from tests.simulation.product.jobs.program import DAY_S, GRACE_S, NEW_TASK
 from tests.simulation.product.jobs.tiny_limits import PARENT_WAIT_S
 
@@ -31,6 +35,15 @@ _NOT_CLIENTS = ("broker", "the object store", "everyone")
 _DEAD_JOB_KEEPS_PARENTS_S = 14 * DAY_S
 
 
+class Prefetch(NamedTuple):
+    """One time that `auto` has prefetched a job, and what came of it."""
+
+    job: Job
+    handout: Handout
+    run: Run | None
+    next_handout: Handout | None
+
+
 class Facts:
     def __init__(self, history: History) -> None:
         self.history = history
@@ -40,6 +53,8 @@ class Facts:
         self._faults_of_brokers = [fault for fault in history.faults if fault.subject.startswith(_NOT_CLIENTS)]
         self._faults_of_workers = [fault for fault in history.faults if fault.subject in history.lacks]
         self._busy = [Period("run", run.worker, run.started_s, run.ended_s) for run in self.runs] + history.other_work
+        self.prefetches = [one for job in self.jobs for one in self._prefetches_of(job)]
+        self._prefetched_s = {one.run: one.handout.time_s for one in self.prefetches}
         self.arrived_s = cache(self._arrived_s)
         self.stand_ins = cache(self._stand_ins)
         self.parent_lost_s = cache(self._parent_lost_s)
@@ -138,6 +153,8 @@ class Facts:
         A job waits there only while the worker is busy: if it is prefetched (jobs/workers.md), has to run alone after
         an attempt that has lost its worker (reference/jobs.md), or has lost its slot to a handler (decision 35).
         """
+        if run in self._prefetched_s:
+            return self._prefetched_s[run]
         was_tried = run.attempt > 1 or run.job.operations_of("retry")
         may_run_alone = was_tried and self.has_fault(run.job.sent_s - _RECOVERY_S, run.started_s)
         if not (self.settings.prefetch or may_run_alone):
@@ -159,6 +176,8 @@ class Facts:
         """
         start_s -= MOMENT_S
         if self.settings.prefetch and self.busy_workers(start_s, end_s):
+            return True
+        if any(start_s - self.wait_max_s <= one.time_s <= end_s for one in self.handouts(job)):
             return True
         if self._workers_with_other_work(start_s, end_s):
             return True
@@ -191,6 +210,31 @@ class Facts:
         is_late = run.ended_s > run.started_s + self.settings.time_limit_s - TURNS_S
         has_begun_late = self.was_suspended(run.worker, run.started_s - TURNS_S, run.started_s)
         return run.outcome == "interrupted" and (is_late or has_begun_late)
+
+    # -- prefetch="auto" -----------------------------------------------------------------------------------------------
+
+    def handouts(self, job: Job) -> list[Handout]:
+        return self.history.handouts.get((topic_of(job.call.queue), *job.place), [])
+
+    def _prefetches_of(self, job: Job) -> Iterator[Prefetch]:
+        handouts = self.handouts(job)
+        for handout, following in zip_longest(handouts, handouts[1:]):
+            if handout.is_prefetched:
+                end_s = inf if following is None else following.time_s
+                runs = (run for run in job.runs if run.worker == handout.worker)
+                run = next((run for run in runs if handout.time_s <= run.started_s < end_s), None)
+                yield Prefetch(job, handout, run, following)
+
+    @property
+    def round_trip_s(self) -> float:
+        """While it is calm, the broker confirms an outcome within this time."""
+        commit_s = 0.02 if self.settings.broker_count == 1 else 0.2
+        return 2 * (self.settings.latency_s + 0.01) + commit_s
+
+    @property
+    def wait_max_s(self) -> float:
+        """Twice the horizon, and the way to the worker. (reference/workers.md#with-auto)"""
+        return 7 * self.round_trip_s
 
     # -- who does a job's work -----------------------------------------------------------------------------------------
 

@@ -35,6 +35,17 @@ class Run:
         return self.ended_s if self.clean_up is None else self.clean_up.ended_s
 
 
+class Handout(NamedTuple):
+    """A job that a broker has locked for a worker. It may never arrive there."""
+
+    worker: str
+    time_s: float
+    attempt: int
+    is_prefetched: bool
+    is_follower: bool
+    """Whether that worker still had an earlier job of its key."""
+
+
 class Answer(NamedTuple):
     """What one way of asking has said about a job. It was true at some moment between the two times."""
 
@@ -131,6 +142,8 @@ class Order:
     sent_s: float
     handlings: list[Period] = field(default_factory=list)
     has_failed: bool = False
+    will_raise: bool = False
+    """Whether the next call of the handler does. That is not among the `handlings`."""
 
 
 class Summary(NamedTuple):
@@ -157,7 +170,10 @@ class History:
     now_s: Callable[[], float]
     reads_whole_backlog: bool
     """False if the queues' read-ahead is so short that they leave messages unread."""
+    prefetched_max: int
     jobs: list[Job] = field(default_factory=list)
+    handouts: dict[tuple[str, int, int], list[Handout]] = field(default_factory=dict)
+    """By topic, partition and offset. Only with `prefetch="auto"`."""
     faults: list[Period] = field(default_factory=list)
     pauses: list[Period] = field(default_factory=list)
     """Each from when it was asked for until the queue was certain to be resumed."""

@@ -7,7 +7,9 @@ speed, and those that a lost outcome would blur, are checked only while it is *c
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from itertools import combinations, pairwise, permutations
 from math import inf
 from typing import NamedTuple
@@ -21,6 +23,8 @@ from tests.simulation.product.jobs.questions import ASKER
 
 _PROMPT_S = 4
 """Whatever is woken at all is woken within this time."""
+_WAIT_MAX_S = 3
+"""Twice the longest horizon of a worker with `prefetch="auto"`."""
 _SUMMARIZED_S = 23 * 3600
 """In a longer run, the summaries may have dropped its first attempts."""
 _FINAL = ("done", "cancelled", "expired", "duplicate")
@@ -483,12 +487,12 @@ def an_idle_worker_gets_a_ready_job(facts: Facts) -> Findings:
             yield f"{job} was ready for {_PROMPT_S} s while {worker} was idle", [job]
 
 
-def _idle_workers(facts: Facts, job: Job, ready_s: float, taken_s: float) -> Iterator[str]:
+def _idle_workers(facts: Facts, job: Job, ready_s: float, taken_s: float, within_s: float = _PROMPT_S) -> Iterator[str]:
     """Those that should have taken a job that was ready between these times."""
     history, settings = facts.history, facts.settings
     for worker in history.workers:
         start_s = max(ready_s, worker.began_s + MOMENT_S)
-        end_s = start_s + _PROMPT_S
+        end_s = start_s + within_s
         if worker.kind != job.call.queue or min(taken_s, worker.ended_s) <= end_s or not facts.is_calm(start_s, end_s):
             continue
         if any(pause.subject == job.call.queue and pause.overlaps(start_s, end_s) for pause in history.pauses):
@@ -611,6 +615,141 @@ def a_job_goes_only_to_workers_with_its_code(facts: Facts) -> Findings:
     for run in facts.runs:
         if not facts.can_run(run.worker, run.job):
             yield f"{run.job} has run on {run.worker}, which lacks its code", [run.job]
+
+
+# -- prefetch="auto" ---------------------------------------------------------------------------------------------------
+# All other rules hold for it as they do without prefetching.
+
+
+@rule
+def only_suitable_jobs_are_prefetched(facts: Facts) -> Findings:
+    """Never where that would weaken a limit, a condition or an expiry. (reference/workers.md#with-auto)"""
+    settings = facts.settings
+    for job, handout, _, _ in facts.prefetches:
+        call = job.call
+        successes = [run for run in facts.runs if run.outcome == "return" and run.ended_s <= handout.time_s]
+        deadline_s = job.confirmed_s + call.delay_s + (call.expires_s or inf) + settings.skew_s
+        can_expire = handout == facts.handouts(job)[0] and not job.operations
+        objections = {
+            "its queue has a limit": settings.rate_limit or settings.max_in_progress,
+            "it has a condition": call.unique or call.exclusive or call.parents,
+            "it expires soon": can_expire and deadline_s < handout.time_s + 2 * settings.lock_s,
+            "it has failed twice": handout.attempt > 2,
+            "its task is unknown": (handout.worker, call.task)
+            not in {(one.worker, one.job.call.task) for one in successes},
+        }
+        for objection in filter(objections.get, objections):
+            yield f"{handout.worker} has prefetched {job}, although {objection}", [job]
+
+
+@rule
+def a_prefetched_job_starts_soon_or_not_at_all(facts: Facts) -> Findings:
+    """Pauses, cancellations and priorities take effect at most that much later. (jobs/workers.md#prefetching)"""
+    for job, handout, run, _ in facts.prefetches:
+        if run is None or facts.has_fault(handout.time_s, run.started_s):
+            continue
+        may_have_measured_fault = facts.has_fault(0, run.started_s)
+        if run.started_s - handout.time_s > (_WAIT_MAX_S + MOMENT_S if may_have_measured_fault else facts.wait_max_s):
+            yield f"{job} has started {run.started_s - handout.time_s:.3f} s after it was prefetched", [job]
+
+
+@rule
+def prefetching_respects_pauses_cancellations_and_priorities(facts: Facts) -> Findings:
+    """Only the jobs that a worker holds already may still start. (jobs/workers.md#prefetching)"""
+    for job, handout, _, _ in facts.prefetches:
+        chosen_s = handout.time_s - facts.round_trip_s  # its message has been read since
+        if facts.has_fault(chosen_s, handout.time_s):
+            continue
+        stills = [still for still in facts.history.stills if still.subject == job.call.queue]
+        if any(still.began_s < chosen_s and handout.time_s < still.ended_s for still in stills):
+            yield f"{job} was prefetched while its queue was paused", [job]
+        if any(answer.state == "cancelled" and answer.answered_s < chosen_s for answer in job.answers):
+            yield f"{job} was prefetched after it was cancelled", [job]
+
+        for urgent in facts.jobs if facts.is_calm(chosen_s, handout.time_s) else ():
+            if urgent.call.queue != job.call.queue or urgent.call.priority <= job.call.priority:
+                continue
+            left_s = min([facts.earliest_end_s(urgent), *(one.time_s for one in facts.handouts(urgent))])
+            was_ready = _ready_s(facts, urgent) + TURNS_S < chosen_s and left_s > handout.time_s + facts.round_trip_s
+            if was_ready and facts.can_run(handout.worker, urgent):
+                yield f"{job} was prefetched while the more urgent {urgent} was ready", [urgent, job]
+
+
+@rule
+def no_job_is_stuck_behind_a_slow_one(facts: Facts) -> Findings:
+    """If it has not started in time, it goes back, and an idle worker gets it. (jobs/workers.md#prefetching)"""
+    for job, handout, run, next_handout in facts.prefetches:
+        if (run or next_handout) and not (job.call.key or facts.has_fault(0, handout.time_s)):
+            moved_s = run.started_s if run else next_handout.time_s
+            back_s = handout.time_s + facts.wait_max_s
+            for worker in _idle_workers(facts, job, back_s, moved_s, within_s=TURNS_S + 2 * facts.round_trip_s):
+                yield f"{job} has waited at {handout.worker} while {worker} was idle", [job]
+
+
+@rule
+def prefetching_uses_no_attempts(facts: Facts) -> Findings:
+    """Not even if the worker dies. (jobs/workers.md#prefetching)"""
+    for job, handout, run, next_handout in facts.prefetches:
+        if next_handout is None or (run and run.outcome in {"raise", "interrupted"}):
+            continue
+        if next_handout.attempt > handout.attempt:
+            yield f"{job} has lost an attempt after {handout.worker} had prefetched it", [job]
+
+
+@rule
+def a_job_that_has_lost_its_worker_is_not_prefetched(facts: Facts) -> Findings:
+    """So one that kills its workers still fails. (jobs/workers.md#prefetching)"""
+    for job, handout, _, _ in facts.prefetches:
+        for run in job.runs:
+            was_killed = (
+                run.outcome == "killed" and run.ended_s < handout.time_s and run.worker not in facts.history.stops
+            )
+            is_next = not any(run.started_s < one.time_s < handout.time_s for one in facts.handouts(job))
+            if was_killed and is_next and facts.are_brokers_calm(run.started_s - MOMENT_S, handout.time_s):
+                yield f"{job} was prefetched after {run.worker} had died with it", [job]
+
+
+@rule
+def a_key_ends_in_order(facts: Facts) -> Findings:
+    """After a crash it may go back, but then repeats the later jobs too. (reference/workers.md#with-auto)"""
+    if not facts.settings.auto_prefetch:
+        return
+    lines = defaultdict(list)
+    for job in sorted(facts.jobs, key=lambda job: job.place):
+        is_plain = not (job.operations or job.parents or job.call.expires_s)
+        if job.call.key and is_plain and job.runs and (run := job.runs[-1]).outcome == "return":
+            lines[job.call.queue, job.call.key].append(
+                (Period(str(job), run.worker, run.started_s, run.ended_s), [job])
+            )
+    for order in facts.history.orders:
+        if order.handlings and not order.has_failed:
+            lines[order.key].append((replace(order.handlings[-1], kind=f"order {order.number}"), []))
+
+    for line in lines.values():
+        for (first, jobs), (second, later_jobs) in pairwise(line):
+            if second.began_s < first.ended_s and not facts.was_suspended(
+                first.subject, first.began_s - TURNS_S, first.ended_s
+            ):
+                yield f"{second.kind} has last started before the last end of {first.kind}", jobs + later_jobs
+
+
+@rule
+def a_crash_repeats_only_the_last_jobs(facts: Facts) -> Findings:
+    """Those of the last few round trips, and no more than a worker can hold. (jobs/workers.md#prefetching)"""
+    if not facts.settings.auto_prefetch:
+        return
+    repeats = [pair for job in facts.jobs for pair in pairwise(job.runs) if pair[0].outcome == "return"]
+    for run, _ in repeats:
+        if facts.is_calm(run.started_s, run.ended_s + facts.wait_max_s):
+            yield f"{run.job} has run again, although it had finished well before any fault", [run.job]
+
+        start_s = run.started_s
+        earlier = [
+            one for one, again in repeats if one.worker == run.worker and one.started_s <= start_s < again.started_s
+        ]
+        crashes = [one for one in facts.history.faults if one.kind != "down" and one.began_s <= start_s]
+        if len(earlier) > (facts.settings.concurrency + facts.history.prefetched_max) * max(1, len(crashes)):
+            yield f"{len(earlier)} jobs that {run.worker} had finished have run again", [one.job for one in earlier]
 
 
 # -- every way of asking gives the same, true answer -------------------------------------------------------------------

@@ -40,15 +40,21 @@ class Orders:
     def declare_handler(self, mq: logmq.AsyncClient, lacks: Collection[str]) -> None:
         history = self._history
         topic = mq.topic(_TOPIC, Placed if "new event type" in lacks else Placed | Refunded)
+        durations_s = [*10 * [0, 0.002, 0.01], 0.3] if history.settings.auto_prefetch else [0, 0.01, 0.3]
 
         @topic.handler(
             HANDLER_GROUP, time_limit=2 * history.settings.time_limit_s, never_skip=history.settings.never_skips
         )
         async def bill(event) -> None:
             with history.occupying_slot("order", current_party().name) as handling:
-                history.orders[event.number].handlings.append(handling)
+                order = history.orders[event.number]
+                if order.will_raise:
+                    order.will_raise = False
+                    history.note(f"order {event.number} raises on {handling.subject}", about="events")
+                    raise RuntimeError("as planned")
+                order.handlings.append(handling)
                 history.note(f"order {event.number} starts on {handling.subject}", about="events")
-                await asyncio.sleep(self._random.choice([0, 0.01, 0.3]))
+                await asyncio.sleep(self._random.choice(durations_s))
 
     async def send(self, mq: logmq.AsyncClient) -> None:
         history = self._history
@@ -57,6 +63,14 @@ class Orders:
         history.orders.append(order)
         await mq.topic(_TOPIC, Placed | Refunded).send(kind(order.number), key=order.key)
         history.note(f"order {order.number} is stored: {kind.__name__}, key {order.key}", about="events")
+
+    async def send_burst(self, mq: logmq.AsyncClient) -> None:
+        history, key = self._history, self._random.choice("ab")
+        numbers = range(len(history.orders), len(history.orders) + 10)
+        for number in numbers:
+            history.orders.append(Order(number, key, False, history.now_s(), will_raise=self._random.random() < 0.1))
+        await mq.topic(_TOPIC, Placed | Refunded).send_many(map(Placed, numbers), key=key)
+        history.note(f"orders {numbers[0]} to {numbers[-1]} are stored, key {key}", about="events")
 
     async def unfinished_count(self, mq: logmq.AsyncClient) -> int:
         queue = await mq.queue(HANDLER_GROUP, _TOPIC).info()

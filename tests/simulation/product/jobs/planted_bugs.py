@@ -10,10 +10,11 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec.structs import replace
 from tests.simulation.product.jobs.campaign import run_seed
-from tests.simulation.product.jobs.program import generate
+from tests.simulation.product.jobs.program import AUTO_SEEDS, generate
 
 from logmq.api.jobs import locks
 from logmq.api.jobs.attempt import Attempt
+from logmq.api.worker.pace import Pace
 from logmq.api.worker.runner import JobInterrupted, Runner
 from logmq.broker.queues.core import acknowledgements
 from logmq.broker.queues.core.queue import Queue
@@ -229,3 +230,24 @@ def a_snapshot_omits_deadlines(patch: Patch) -> None:
         return (row for row in rows_of_partition(*arguments) if not (isinstance(row, Scanned) and row.deadlines))
 
     patch.setattr(snapshots, "_rows_of_partition", without_deadlines)
+
+
+@planted("a_handler_gets_the_events_of_a_key_in_order", "auto", "handlers", seed=AUTO_SEEDS[0])
+def a_key_goes_on_after_a_failure(patch: Patch) -> None:
+    patch.setattr(Attempt, "has_succeeded", True)
+
+
+@planted("prefetching_uses_no_attempts", "auto", "kill worker", seed=AUTO_SEEDS[1])
+def a_prefetched_lock_expires_like_any_other(patch: Patch) -> None:
+    expire_lock = Queue._expire_lock
+
+    def expire(self: Queue, lock: Any, expired_ms: int) -> None:
+        lock.is_prefetched = False
+        expire_lock(self, lock, expired_ms)
+
+    patch.setattr(Queue, "_expire_lock", expire)
+
+
+@planted("a_prefetched_job_starts_soon_or_not_at_all", "auto", seed=AUTO_SEEDS[7])
+def a_worker_keeps_jobs_behind_a_slow_one(patch: Patch) -> None:
+    patch.setattr(Pace, "wait_max_s", 5)

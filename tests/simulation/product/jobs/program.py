@@ -6,7 +6,7 @@ them would (Groce et al., "Swarm Testing", 2012).
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from random import Random
 from typing import NamedTuple
 
@@ -16,6 +16,8 @@ NEW_TASK = "load"
 CHANGES = ("new task", "new argument", "new event type")
 """What a deployment adds to the workers. The code that enqueues has it from the start."""
 GRACE_S = 1
+AUTO_SEEDS = range(100_000, 2**63)
+"""Their workers have `prefetch="auto"`, and get bursts of short jobs."""
 
 _OPTIONS = ("delay", "priority", "key order", "expiry", "deduplication", *2 * ("parents", "unique", "exclusive"))
 _BEHAVIOURS = ("raise", "reject", "snooze", "hang")
@@ -69,6 +71,16 @@ _THEMES = {
 }
 """What chance would rarely combine, by the seed modulo 20. Only jobs without options take the broker's shortcuts, and
 only a deployment without faults has no excuse for a lost attempt."""
+_AUTO_THEMES = {
+    0: _Theme(("key order", "raise", "handlers"), without=(*_FAULTS, "priority", "limits")),
+    1: _Theme(("kill worker", "handlers"), without=(*_FAULTS, "limits")),
+    2: _Theme(("priority", "pause", "cancel"), without=(*_FAULTS, "limits")),
+    4: _Theme(("unique", "exclusive", "expiry"), without=("limits",)),
+    5: _Theme(("key order", "cut power", "freeze worker"), without=("priority", "limits")),
+    6: _Theme(("limits",)),
+    9: _Theme(("key order",), without=("priority", "limits")),
+}
+"""The same for the `AUTO_SEEDS`, modulo 10."""
 _CLUSTER_EVERY = 10
 """A cluster takes several times the processor time of a single broker."""
 _DEPLOYMENT_EVERY = 4
@@ -131,6 +143,10 @@ class Settings:
     has_wrong_clocks: bool
     skew_s: float
     """By how much the clocks of two brokers, or of one before and after a restart, may differ."""
+    auto_prefetch: bool
+    """`prefetch` is then 0, since the excuses for a number do not apply."""
+    latency_s: float
+    """How much longer the network takes in each direction."""
 
     @property
     def never_skips(self) -> bool:
@@ -173,7 +189,12 @@ def generate(seed: int) -> Program:
     features = []
     for kind, counts in _FEATURE_COUNTS.items():
         features += random.choices(kind, k=random.choice(counts))
-    if theme := _THEMES.get(seed % 20):
+    theme = _THEMES.get(seed % 20)
+    if seed in AUTO_SEEDS:
+        # On slow storage, a snapshot of so many jobs in tiny pieces would stop all commits for seconds.
+        features = ["auto", *(feature for feature in features if feature not in {"prefetch", "slow storage"})]
+        theme = _AUTO_THEMES.get(seed % 10)
+    if theme:
         features = [*theme.features, *(feature for feature in features if feature not in theme.without)]
     if broker_count > 1:  # such seeds are dear, so each has a fault that only a cluster can have
         features.append(random.choice(_CLUSTER_FAULTS))
@@ -226,6 +247,8 @@ class _Generator:
             has_slow_storage="slow storage" in features,
             has_wrong_clocks="wrong clocks" in features,
             skew_s=self._choose("wrong clocks", [0, 0.3, 2]) or 0,
+            auto_prefetch="auto" in features,
+            latency_s=self._choose("auto", [0, 0.005, 0.02]) or 0,
         )
 
     def _choose(self, feature: str, values: list):
@@ -240,8 +263,10 @@ class _Generator:
         random = self._random
         length_s = random.choice([3, 8, 15])
         application = []
-        for pause_s in self._pauses(random.randint(4, 10), length_s):
+        for pause_s in self._pauses(self._choose("auto", [2, 3]) or random.randint(4, 10), length_s):
             calls = tuple(self._call() for _ in range(random.choice([1, 1, 1, 2, 3])))
+            if "auto" in self._features:
+                calls = self._burst(calls)
             races_with_an_end = application and random.random() < 0.3
             until_end_s = application[-1].calls[-1].duration_s + random.uniform(-0.02, 0.01) if races_with_an_end else 0
             application.append(Step(max(0, until_end_s) if races_with_an_end else pause_s, "enqueue", calls=calls))
@@ -302,6 +327,19 @@ class _Generator:
             dedup_id=dedup_id,
             has_new_argument=bool(self._sometimes("new argument", [False, True])),
         )
+
+    def _burst(self, first: tuple[Call, ...]) -> tuple[Call, ...]:
+        """These calls and many more. Most are short, and have no option that rules prefetching out."""
+        random = self._random
+        calls = []
+        for call in [*first, *(self._call() for _ in range(random.randint(6, 12)))]:
+            duration_s = self.settings.time_limit_s - 1 if random.random() < 0.04 else random.choice([0, 0.002, 0.01])
+            plain = Call(call.number, call.task, first[0].queue, priority=call.priority, key=call.key)
+            chosen = random.choices([plain, replace(plain, script=call.script), call], [6, 2, 2])[0]
+            parents = tuple(one for one in chosen.parents if one < first[0].number)  # so that one request stores all
+            even_if_failed = chosen.even_if_failed and bool(parents)
+            calls.append(replace(chosen, duration_s=duration_s, parents=parents, even_if_failed=even_if_failed))
+        return tuple(calls)
 
     def _script(self) -> tuple[str, ...]:
         behaviours = [behaviour for behaviour in _BEHAVIOURS if behaviour in self._features]

@@ -1,4 +1,4 @@
-"""Loads each snapshot of a queue again, and compares it with the state. Only here does the model look into a broker.
+"""Loads each snapshot of a queue again, and compares it with the state.
 
 Users would notice an omission only if a restart came while that very detail mattered, which few seeds would show.
 """

@@ -23,6 +23,7 @@ _READ_AHEAD = {
 
 _LIMITS = {
     "api.jobs.worker_state": {"ACKS_MAX": [1, 2]},
+    "api.worker.pace": {"JOBS_PREFETCHED_MAX": [2, 5]},
     "broker.queues.tools.listing": {"_LISTED_PER_STEP": [1], "READ_SIZE": [1]},
     "broker.queues.tools.changing": {"JOBS_CANCELLED_WITH_RECORDS_MAX": [1]},
     "broker.queues.intake.backlog": {"READ_SIZE": [1]},
@@ -123,6 +124,7 @@ class TinyLimits:
         self.has_short_read_ahead = random.random() < 0.3
         self.values = _drawn(_LIMITS, random, share=random.choice([0, 0.3, 0.7, 1]))
         self.values |= _drawn(_READ_AHEAD, random, share=self.has_short_read_ahead)
+        self.prefetched_max = self.values.get(("api.worker.pace", "JOBS_PREFETCHED_MAX"), 1000)
 
     @contextmanager
     def in_force(self) -> Iterator[None]:

@@ -1,0 +1,45 @@
+"""Notes which jobs the brokers hand to workers with `prefetch="auto"`. No client can tell which are prefetched."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AbstractContextManager, suppress
+from typing import Any
+from unittest.mock import patch
+
+from tests.simulation.product.jobs.history import Handout, History
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.state.values import Lock
+from logmq.wire.jobs import Taken
+
+
+class Handouts:
+    def __init__(self, history: History) -> None:
+        self._history = history
+        self._prefetched = asyncio.Event()
+
+    def being_noted(self) -> AbstractContextManager[object]:
+        taken_of = Queue.taken
+
+        def noted(queue: Queue, lock: Lock, *arguments: Any, **options: Any) -> Taken:
+            taken = taken_of(queue, lock, *arguments, **options)
+            if self._history.settings.auto_prefetch and not self._history.is_closed:
+                self._note(lock.worker, taken)
+            return taken
+
+        return patch.object(Queue, "taken", noted)
+
+    def _note(self, worker: str, taken: Taken) -> None:
+        history = self._history
+        for offset, attempt in zip(taken.offsets, taken.attempts, strict=True):
+            handout = Handout(worker, history.now_s(), attempt, taken.is_prefetched, offset in taken.after)
+            history.handouts.setdefault((taken.topic, taken.partition, offset), []).append(handout)
+        if taken.is_prefetched:
+            history.note(f"{worker} prefetches {taken.offsets} of {taken.topic}, partition {taken.partition}")
+            self._prefetched.set()
+
+    async def wait_for_prefetch(self, timeout_s: float) -> None:
+        self._prefetched.clear()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._prefetched.wait(), timeout_s)

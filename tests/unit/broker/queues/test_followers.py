@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, on_both_engines, on_one_broker
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, SingleRig, on_both_engines, on_one_broker
 
 from logmq.broker.queues.state.changes import Finished, Requeued
 from logmq.errors import LockLost, Throttled
+from logmq.model import TopicPartition
+from logmq.storage.local.names import log_name
 from logmq.wire.jobs import Ack, JobState, Outcome, Prefetch, WorkerProfile
 
 LOCK_S = 60
@@ -225,3 +227,19 @@ async def test_followers_wait_for_earlier_generations_of_their_key(rig: Rig, sou
         assert [job.id for job in new] == expected
         await rig.ack(*jobs, *new)
         jobs = []
+
+
+@on_one_broker
+async def test_a_follower_whose_message_is_only_in_a_dead_letter_waits_for_its_turn(rig: SingleRig) -> None:
+    await rig.create(segment_bytes="1024")
+    await rig.configure(queue_key_order="true")
+    for _ in range(3):
+        await rig.send(bytes(2000), key=b"a")
+        await rig.ack(*await rig.take(), outcome=Outcome.REJECT)
+    await rig.broker.queues.retry(GROUP, TOPIC, None)
+    files = await rig.files()
+    del files[log_name(TopicPartition(TOPIC, 0), 1)]
+    await rig.restart_on(files)
+
+    assert await prefetch(rig) == []
+    assert offsets(await finish(rig)) == [0, 1, 2]

@@ -381,10 +381,10 @@ class ServedQueue:
         queue.topic()  # it may have been replaced while it was read
         if selection.found == list(lock.attempts):
             return selection
-        if not lock.attempts.keys() >= set(selection.found):
-            selection = Selection(0)
-        if len(selection.found) < len(lock.attempts):
-            queue.outcomes.give_back(lock, lock.attempts.keys() - selection.found)
+        queue.outcomes.give_back(lock, lock.attempts.keys() - selection.found)  # their followers go with them
+        if len(lock.attempts) < len(selection.found):
+            queue.outcomes.give_back(lock, list(lock.attempts))
+            return Selection(0)
         return selection
 
     def _reject_malformed(self, lock: Lock, errors: dict[int, str]) -> None:

@@ -699,7 +699,11 @@ class QueueCoordinator:
         """Apply acknowledgements, and return the error of each. Durability: when it returns. Raises: Unavailable."""
         failing: list[ServedQueue] = []
         errors = self.apply(group, worker, acks, failing)
-        await self.store(failing)
+        last = acks[-1] if acks and not (failing or any(errors)) else None
+        if last is not None and self._queues[group, last.topic].senders.will_commit_soon(last):
+            await self.log.flush(may_wait=True)
+        else:
+            await self.store(failing)
         return errors
 
     def apply(

@@ -3,5 +3,6 @@
 served.py          puts the parts together; from ready jobs to a worker's response
 unknown_tasks.py   the jobs whose tasks the workers lack
 attendance.py      for how long it has had no worker
+senders.py         whether an acknowledgement can share the commit of the next task
 history.py         done and failed attempts over time
 """

@@ -24,6 +24,7 @@ from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.records.uuids import Uuids
 from logmq.broker.queues.serving.attendance import Attendance
 from logmq.broker.queues.serving.history import History
+from logmq.broker.queues.serving.senders import Senders
 from logmq.broker.queues.serving.unknown_tasks import UnknownTasks
 from logmq.broker.queues.state.values import Lock, Range
 from logmq.errors import LogMQError
@@ -95,6 +96,7 @@ class ServedQueue:
         self.results = Results(queue, self.dead_letters)
         self.uuids = Uuids(queue, self.results, self.dead_letters)
         self.attendance = Attendance(queue)
+        self.senders = Senders(queue)
         self.unknown_tasks = UnknownTasks(queue)
         self.stored_starts = StoredStarts(queue)
         self.history = History(queue.context.clock.now_ms())

@@ -64,7 +64,7 @@ Stored = Callable[[LogMQError | None], None]
 """Called when changes are durable, or with the reason why they may not be."""
 
 QUEUE_SHARING_DELAY_S = 0.005
-"""How long an acknowledgement that no caller and no job waits for may wait for a commit that it can share."""
+"""How long an acknowledgement that holds up no backlog may wait for a commit that it can share."""
 _CLOSED = "this broker no longer coordinates the group"
 _APPEND_SIZE = 2 * MIB
 _ROW_WEIGHT = 64
@@ -211,13 +211,14 @@ class StateLog:
         if self._timer is None and not self.is_closed:
             self._timer = self._loop.call_later(QUEUE_WRITE_DELAY_S, self._write_late)
 
-    async def flush(self) -> None:
+    async def flush(self, *, may_wait: bool = False) -> None:
         """Wait until all changes so far are stored. Durability: as an append.
 
+        With `may_wait`, it waits a moment for a commit that is made anyway.
         Raises: Unavailable: they are in force, but may be undone by a restart.
         """
         future: asyncio.Future[None] = self._loop.create_future()
-        self.when_stored(partial(set_outcome, future, None))
+        self.when_stored(partial(set_outcome, future, None), may_wait=may_wait)
         await future
 
     async def flush_end(self, queue: int, id: JobId) -> None:
@@ -231,7 +232,7 @@ class StateLog:
             await future
 
     def when_stored(self, stored: Stored, *, may_wait: bool = False) -> None:
-        """As `flush`, with a callback. With `may_wait`, it waits a moment for a commit that is made anyway."""
+        """As `flush`, with a callback."""
         if self.is_closed:
             stored(_not_stored(_CLOSED))
             return

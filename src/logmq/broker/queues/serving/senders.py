@@ -1,0 +1,47 @@
+"""Decides whether the acknowledgement of a task should wait for its sender's next commit (decision 17).
+
+Celery acknowledges each task with a request of its own. If that gets its own commit, a sender in a loop waits for two
+syncs instead of one. But waiting slows the workers down, so it stops when they fall behind.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.storing.state_log import QUEUE_SHARING_DELAY_S
+from logmq.config.groups import is_task_queue
+from logmq.model import TopicPartition
+from logmq.wire.jobs import Ack, Outcome
+
+
+class Senders:
+    """Those of one queue, as seen at each acknowledgement. Not thread-safe."""
+
+    def __init__(self, queue: Queue) -> None:
+        self._queue = queue
+        self._seen: dict[int, tuple[int, float]] = {}
+        """For each partition, its end, and when it last had another one."""
+        self._looked_s = -inf
+
+    def will_commit_soon(self, ack: Ack) -> bool:
+        """Whether an acknowledgement that has just been applied can share a commit with the next task."""
+        queue = self._queue
+        state = queue.state
+        logs = queue.context.logs
+        if not (logs.alone and ack.outcome is Outcome.DONE and ack.offsets and is_task_queue(state.group, state.topic)):
+            return False
+
+        now_s = queue.context.clock.monotonic()
+        end = logs.records.bounds(TopicPartition(state.topic, ack.partition)).high_watermark
+        seen_end, grown_s = self._seen.get(ack.partition, (end, -inf))
+        if end != seen_end:
+            grown_s = self._looked_s
+        self._seen[ack.partition] = end, grown_s
+        self._looked_s = now_s
+
+        jobs = state.partitions[ack.partition]
+        is_busy = now_s - grown_s < 2 * QUEUE_SHARING_DELAY_S
+        may_await_result = end <= ack.offsets[-1] + 1  # nothing was sent after this task
+        is_kept_up = jobs.ready.count + end - jobs.cursor <= len(jobs.running) + 1
+        return is_busy and is_kept_up and not may_await_result

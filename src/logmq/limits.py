@@ -106,6 +106,8 @@ JOBS_TAKEN_SIZE = 8 * MIB
 
 JOBS_PREFETCHED_MAX = 1_000
 """Jobs that a worker with `prefetch="auto"` holds for one group besides those that it runs. A crash may repeat them."""
+JOB_PREFETCHED_WAIT_MAX_MS = 3_000
+"""How long such a job may wait at its worker, however far away the broker is."""
 QUICK_KINDS_MAX = 200
 """Tasks and topics whose durations such a worker remembers. It names the quick ones whenever it asks for jobs."""
 JOBS_PREFETCHED_SIZE = 32 * MIB

@@ -20,6 +20,7 @@ from logmq.limits import (
     DECOMPRESSED_SIZE_MAX,
     JOB_LOCK_MAX_MS,
     JOB_LOCK_MIN_MS,
+    JOB_PREFETCHED_WAIT_MAX_MS,
     JOBS_TAKEN_MAX,
     JOBS_TAKEN_SIZE,
     QUEUE_COUNT_MAX,
@@ -117,8 +118,10 @@ class Prefetch(Struct, frozen=True, array_like=True):
     """How many of its slots will run them."""
     depth: _Count
     """How many jobs of one key it can hold."""
-    wait_ms: Annotated[int, Meta(ge=0, le=JOB_LOCK_MAX_MS)]
+    wait_ms: Annotated[int, Meta(ge=0, le=JOB_PREFETCHED_WAIT_MAX_MS)]
     """After how long it gives back a job that has not started."""
+    size_max: int = JOBS_TAKEN_SIZE
+    """Of all their messages. A larger job waits for a free slot."""
     first_id: int = 0
     last_id: int = 0
     """The broker sets these two, to the ids of the stream's first delivery and of this one."""

@@ -207,6 +207,32 @@ async def test_a_backlog_starves_no_other_queue_or_group(simulation: Simulation)
     assert len(shop.started) < 2000
 
 
+@pytest.mark.parametrize("by_task", [False, True])
+@on_one_broker
+async def test_cancelling_the_ready_jobs_includes_those_that_come_back(simulation: Simulation, by_task) -> None:
+    shop = Shop(simulation)
+    shop.durations_s[100] = 5
+    await shop.enqueue(300)
+    shop.start(**TASKS)
+    await shop.until_started(101)
+    count = await (shop.mq.cancel_jobs("run") if by_task else shop.queue.cancel_all("ready"))
+    await asyncio.sleep(10)
+    assert (count, len(shop.started)) == (199, 101)
+
+
+@on_one_broker
+async def test_large_messages_do_not_clog_a_slow_link(simulation: Simulation) -> None:
+    shop = Shop(simulation)
+    await shop.events.send_many(range(100))
+    for number in range(100, 110):
+        await shop.events.send(number, key=str(number) * 100_000)
+    simulation.network.limit_rate(shop.start(**EVENTS), 500_000)
+    await shop.until_started(101)
+    await shop.mq.queue("billing", shop.events).pause()
+    await asyncio.sleep(10)
+    assert len(shop.started) <= 102
+
+
 # -- crashes -----------------------------------------------------------------------------------------------------------
 
 

@@ -381,3 +381,11 @@ def test_the_job_of_another_group_goes_ahead_of_prefetched_ones():
     play.deliver("ab", is_prefetched=True)
     assert (play.machine.credit("g"), play.machine.credit("h")) == (0, 1)
     assert play.deliver("c", group="h") + play.end("a") == ["Finish a", "Start c", "Release b"]
+
+
+def test_a_last_attempt_does_not_wait_behind_a_prefetched_job():
+    play = warmed_up(other_groups=[("h", ["t"])])
+    play.deliver("a", is_prefetched=True)
+    assert (play.deliver("b", number=3, group="h"), play.machine.credit("h")) == (["Release b"], 0)
+    play.end("a")
+    assert (offered_count(play), play.machine.credit("g"), play.machine.credit("h")) == (0, 0, 1)

@@ -52,6 +52,8 @@ class AutoPrefetch:
         self._size = 0
         self._window = 0
         """That of the last offer."""
+        self._received_size = 0
+        """Since then."""
         self._waiting_counts = Counter[str]()
         self._startable_counts = Counter[str]()
         self._moving_counts = Counter[str]()
@@ -82,6 +84,8 @@ class AutoPrefetch:
     def offer(self, group: str, count_max: int, now_s: float) -> Prefetch | None:
         """What the broker may send for a group in advance, if anything."""
         pace = self.pace
+        size_max = pace.size_max(self._received_size, now_s)
+        self._received_size = 0
         other_count = sum([1 for other, waiting in self._waiting_counts.items() if waiting and other != group])
         self._window = pace.window(self.quick_slot_count, now_s)
         window = ceil(self._window / (1 + other_count))
@@ -91,7 +95,7 @@ class AutoPrefetch:
         if not (kinds := pace.quick_kinds(group)):
             return None
         wait_ms = round(1000 * pace.wait_max_s)
-        return Prefetch(min(room, count_max), kinds, self.quick_slot_count, 1 + pace.depth, wait_ms)
+        return Prefetch(min(room, count_max), kinds, self.quick_slot_count, 1 + pace.depth, wait_ms, size_max)
 
     def slots_for(self, group: str | None, free_count: int) -> int:
         """How many jobs a group can start next, given the free slots. It goes ahead of what others have prefetched."""
@@ -104,6 +108,7 @@ class AutoPrefetch:
 
     def note_delivered(self, attempt: Attempt) -> None:
         """Call this for each job, and later `remove` or `note_ended`."""
+        self._received_size += size_of(attempt)
         if attempt.record.raw_key is not None:
             key = _key_of(attempt, attempt.record.offset)
             self._unfinished[key] = attempt

@@ -307,7 +307,7 @@ class Machine:
         if options.prefetch and self._slots.are_available():
             count += self.waiting.wanted_count
         if self.auto is not None:
-            count = self.auto.slots_for(group, count)
+            count = self.auto.slots_for(None if self._passed_over else group, count)
         if options.count_max is not None:
             count = min(count, options.count_max - self._started_count)
         return max(0, count - len(self.waiting.attempts))
@@ -321,6 +321,8 @@ class Machine:
         elif self.auto is not None and attempt.is_prefetched:
             if not self.auto.add(attempt, now_s):
                 self._release(attempt)
+        elif self.auto is not None and attempt.is_last and self._would_wait_for_other_group():
+            self._pass_over(attempt)  # it would fail if the worker died meanwhile
         elif attempt.is_suspect:
             self._isolate(attempt, now_s)
         elif attempt.state is WAITING:
@@ -528,6 +530,11 @@ class Machine:
             count_max = min(count_max, options.count_max - self._started_count - self.credit(group))
         return self.auto.offer(group, count_max - len(self.auto.waiting), now_s)
 
+    def _would_wait_for_other_group(self) -> bool:
+        """Whether a job that arrives now was sent for a slot in which a prefetched job still runs."""
+        is_full = len(self._running) + len(self.waiting.attempts) >= self._options.concurrency
+        return is_full and any(attempt.is_prefetched for attempt in self._running)
+
     def _next_prefetched(self, auto: AutoPrefetch, count: int, now_s: float) -> list[Attempt]:
         attempts: list[Attempt] = []
         while len(attempts) < count and (first := auto.pop(now_s)) is not None:
@@ -570,8 +577,11 @@ class Machine:
     def _release_surplus(self, _: float) -> None:
         for attempt in self.waiting.surplus:
             self.waiting.discard(attempt)
-            self._passed_over[attempt.group] = None
-            self._release(attempt)
+            self._pass_over(attempt)
+
+    def _pass_over(self, attempt: Attempt) -> None:
+        self._passed_over[attempt.group] = None
+        self._release(attempt)
 
     def _end_head_start(self, _: float) -> None:
         """Another worker may have taken the job that was released."""

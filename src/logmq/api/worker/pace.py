@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections import deque
 from math import exp, inf
 
-from logmq.limits import JOBS_PREFETCHED_MAX, QUICK_KINDS_MAX
+from logmq.limits import JOB_PREFETCHED_WAIT_MAX_MS, JOBS_PREFETCHED_MAX, KIB, QUICK_KINDS_MAX
 
 _ROUND_TRIPS = 3
 """An outcome may wait one for its request, and the job in its place takes another. The third is a margin."""
 _HORIZON_MIN_S = 0.025
 """A busy machine pauses a process for about this long."""
-_HORIZON_MAX_S = 1.5
+_HORIZON_MAX_S = JOB_PREFETCHED_WAIT_MAX_MS / 2000
 _SAMPLE_COUNT = 5
 """The shortest of so many round trips counts, so that a stall makes no job look quick."""
 _WEIGHT = 1 / 8
@@ -22,6 +22,9 @@ _WEIGHT = 1 / 8
 _DURATION_MIN_S = 1e-6
 _GROWTH = 4
 """Slots may share a processor, so durations alone promise too much. The pace is trusted to rise only by this factor."""
+_SIZE_MIN = 128 * KIB
+_SIZE_PERIOD_S = _HORIZON_MAX_S
+"""Bytes are counted for longer than jobs, so that one large message does not make a slow link look fast."""
 
 
 class Pace:
@@ -36,6 +39,9 @@ class Pace:
         self._recent_count = 0.0
         """About how many quick jobs have ended in the horizon before `_counted_s`."""
         self._counted_s = -inf
+        self._recent_size = 0.0
+        self._sized_s = -inf
+        """The same for the bytes that have arrived."""
 
     @property
     def wait_max_s(self) -> float:
@@ -63,6 +69,12 @@ class Pace:
 
     def _recent_count_at(self, now_s: float) -> float:
         return self._recent_count * exp((self._counted_s - now_s) / self.horizon_s)
+
+    def size_max(self, received_size: int, now_s: float) -> int:
+        """How many bytes to ask for, after so many since the last call. More could clog the link for urgent jobs."""
+        self._recent_size = self._recent_size * exp((self._sized_s - now_s) / _SIZE_PERIOD_S) + received_size
+        self._sized_s = now_s
+        return max(_SIZE_MIN, round(_GROWTH * self.horizon_s * self._recent_size / _SIZE_PERIOD_S))
 
     def is_quick(self, group: str, kind: str) -> bool:
         """False for a kind that has not run yet."""

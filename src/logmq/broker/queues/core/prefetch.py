@@ -5,9 +5,11 @@ Prefetching never passes over a job. It stops at the first that needs a free slo
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from heapq import heapify, heappop, heappush
 from itertools import chain
+from math import ceil, inf
 
 from msgspec import Struct
 
@@ -17,6 +19,10 @@ from logmq.broker.queues.state.values import Lock
 from logmq.config.groups import is_task_queue
 from logmq.wire.job_records import task_in
 from logmq.wire.jobs import JobId, Prefetch, TakeRequest, job_kind
+
+_PAUSE_S = 1.0
+"""For how long after `settle` nothing is prefetched. That covers the time between two steps of a search."""
+_SETTLE_CHECK_S = 0.01
 
 
 class _Choice(Struct):
@@ -36,11 +42,26 @@ class PrefetchRules:
         self._has_tasks = is_task_queue(queue.state.group, queue.state.topic)
         self._slow_kinds: dict[int, dict[int, str]] = {}
         """By partition and offset, for the jobs that were last found to be too slow. This saves reading them again."""
+        self._clock = queue.context.clock
+        self._settled_s = -inf
+        """By when the jobs that are prefetched now have started or are back, unless their workers are frozen."""
+        self._paused_until_s = -inf
+
+    async def settle(self) -> None:
+        """Wait for that time. A request to cancel the ready jobs would otherwise miss those that come back."""
+        now_s = self._clock.monotonic()
+        self._paused_until_s = max(now_s, self._settled_s) + _PAUSE_S
+        for _ in range(ceil(max(0, self._settled_s - now_s) / _SETTLE_CHECK_S)):
+            if not any(lock.is_prefetched for lock in self._queue.state.locks()):
+                break
+            await asyncio.sleep(_SETTLE_CHECK_S)
 
     def allow(self, prefetch: Prefetch) -> bool:
         """Whether the queue may have jobs for it at all. Its limits count a job from when it is locked."""
         settings = self._queue.settings
         if settings.rate_max is not None or settings.running_max is not None:
+            return False
+        if self._clock.monotonic() < self._paused_until_s:
             return False
         return self._has_tasks or self._queue.state.topic in prefetch.kinds
 
@@ -82,8 +103,10 @@ class PrefetchRules:
             # Keys that it holds beyond its slots are left to run out, so that idle workers get them.
             key_count = prefetch.slots if idle_count else None
             self._add_followers(index, choice, count, key_count, prefetch, back_ms)
-        lock = queue.lock_prefetched(index, request, choice.attempts, choice.after) if choice.attempts else None
-        return lock, choice.needs_slot
+        if not choice.attempts:
+            return None, choice.needs_slot
+        self._settled_s = max(self._settled_s, self._clock.monotonic() + 2 * prefetch.wait_ms / 1000)
+        return queue.lock_prefetched(index, request, choice.attempts, choice.after), choice.needs_slot
 
     def _needs_slot(self, index: int, offset: int, tried: int, prefetch: Prefetch, back_ms: int) -> bool:
         queue = self._queue

@@ -191,6 +191,9 @@ class JobSearch:
         for served in queues if wanted.needs_failures else ():
             if not cursor or not served.results.summaries.failed.has_matched_queue:
                 await served.results.update_failures()
+        if wanted.skips_records and JobState.READY in wanted.job_states():  # it chooses jobs to be cancelled
+            for served in queues:
+                await served.prefetch_rules.settle()
 
         deadline_s = self._context.clock.monotonic() + JOB_SEARCH_TIME_S
         logs = await _open_logs(queues, wanted, _places_in(cursor) if cursor else None)

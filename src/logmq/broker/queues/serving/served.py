@@ -58,6 +58,7 @@ class Handout:
     def turn_to_prefetch(self, prefetch: Prefetch) -> None:
         """Collect jobs that wait at the worker from now on, for the slots that will soon be free."""
         self.count_left = prefetch.count * max(0, prefetch.slots - self.slow_count) // prefetch.slots
+        self.size_left = min(self.size_left, prefetch.size_max)
 
     @property
     def is_full(self) -> bool:
@@ -92,7 +93,7 @@ class ServedQueue:
         self.intake = Intake(queue, self.damage)
         self.dead_letters = DeadLetters(queue, self.damage)
         self._keys = KeyReader(queue, self.intake, self.dead_letters.keys)
-        self._prefetch_rules = PrefetchRules(queue)
+        self.prefetch_rules = PrefetchRules(queue)
         self.results = Results(queue, self.dead_letters)
         self.uuids = Uuids(queue, self.results, self.dead_letters)
         self.attendance = Attendance(queue)
@@ -292,7 +293,7 @@ class ServedQueue:
         handout.size_left -= handout.size_left if selection.is_full else selection.size
         handout.count_left -= handout.count_left if is_alone else len(taken.offsets)
         if (prefetch := handout.request.prefetch) is not None:
-            slow = self._prefetch_rules.slow_jobs(index, selection, prefetch)
+            slow = self.prefetch_rules.slow_jobs(index, selection, prefetch)
             handout.slow_count += prefetch.slots if is_alone else len(slow)
 
     async def prefetch(self, handout: Handout, prefetch: Prefetch) -> None:
@@ -303,14 +304,14 @@ class ServedQueue:
         queue.advance()
         if queue.capacity() <= 0:
             return
-        await self._read_ahead(topic, handout, handout.count_left + self._prefetch_rules.idle_slot_count(prefetch))
-        if not self._prefetch_rules.allow(prefetch):
+        await self._read_ahead(topic, handout, handout.count_left + self.prefetch_rules.idle_slot_count(prefetch))
+        if self.requests_lock.locked() or not self.prefetch_rules.allow(prefetch):
             if queue.ready_count(None):
                 handout.count_left = 0
             return
 
         for index in self._partitions_to_prefetch(topic):
-            lock, needs_slot = self._prefetch_rules.lock(index, handout.request, prefetch, handout.count_left)
+            lock, needs_slot = self.prefetch_rules.lock(index, handout.request, prefetch, handout.count_left)
             if lock is not None:
                 needs_slot |= not await self._add_prefetched(topic, lock, handout, prefetch)
                 self._turn = (index + 1) % topic.partition_count
@@ -350,7 +351,7 @@ class ServedQueue:
         handout.locks.append((queue, lock))
         try:
             selection = await self._read(topic, lock, handout)
-            unsuited = self._prefetch_rules.slow_jobs(lock.partition, selection, prefetch)
+            unsuited = self.prefetch_rules.slow_jobs(lock.partition, selection, prefetch)
             if queue.parking.refusals.is_in_use:
                 unfit = queue.parking.unfit_for(handout.request.profile, lock.partition, selection)
                 unsuited = unsuited + [offsets[0] for offsets in unfit.values()]
@@ -365,14 +366,14 @@ class ServedQueue:
             handout.taken.append(queue.taken(lock, selection, handout.request, is_plain=topic.format is Format.PLAIN))
         handout.size_left -= handout.size_left if selection.is_full else selection.size
         handout.count_left -= len(selection.found)
-        return not unsuited
+        return bool(selection.found) and not unsuited
 
     async def _read(self, topic: TopicMetadata, lock: Lock, handout: Handout) -> Selection:
         """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""
         queue = self.queue
         offsets = list(lock.attempts)
         selection = await queue.context.reader.select(
-            topic, lock.partition, offsets, handout.size_left, needs_one=not handout.taken
+            topic, lock.partition, offsets, handout.size_left, needs_one=not (handout.taken or lock.is_prefetched)
         )
         if selection.malformed:
             self._reject_malformed(lock, selection.malformed)

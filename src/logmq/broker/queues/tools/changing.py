@@ -73,6 +73,8 @@ async def cancel(
     served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState], skips_others: bool = False
 ) -> int:
     """Drop jobs; running ones when their attempts end. Returns their number. Arguments and errors: as for `retry`."""
+    if JobState.READY in states and (ids is None or skips_others):
+        await served.prefetch_rules.settle()
     await bring_up_to_date(served)
     count = 0
     is_everything = ids is None and JobState.READY in states and JobState.DELAYED in states

@@ -21,7 +21,7 @@ async def prefetch(rig: Rig, count: int = 10, free_slots: int = 0) -> list[Job]:
     """All takes belong to one worker's stream."""
     await asyncio.sleep(0.01)
     id = rig.clock.now_ms()
-    offer = Prefetch(count, frozenset([TOPIC]), slots=1, depth=10, wait_ms=60_000, first_id=1, last_id=id)
+    offer = Prefetch(count, frozenset([TOPIC]), slots=1, depth=10, wait_ms=3000, first_id=1, last_id=id)
     return await rig.take(free_slots, prefetch=offer, id=id, lock_ms=1000 * LOCK_S, profile=WorkerProfile(slots=1))
 
 

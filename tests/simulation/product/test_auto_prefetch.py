@@ -264,7 +264,8 @@ async def test_only_the_job_that_kills_workers_loses_attempts(simulation: Simula
 async def test_the_events_of_a_key_run_one_at_a_time_and_stop_at_a_failure(simulation: Simulation) -> None:
     shop = Shop(simulation)
     shop.failing = {400}
-    await shop.events.send_many(range(500), key="ada")
+    await shop.events.send(0, key="ada", priority=1)  # which matters only until it is done
+    await shop.events.send_many(range(1, 500), key="ada")
     for name in "ab":
         shop.start(name, **EVENTS, concurrency=4)
     await shop.until_started(400)

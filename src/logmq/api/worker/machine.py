@@ -572,7 +572,8 @@ class Machine:
         if has_line_moved:
             self.deadlines.cancel(self._release_surplus)
         if len(self.waiting.attempts) > self._options.prefetch and self._release_surplus not in self.deadlines:
-            self.deadlines.set(self._release_surplus, now_s + _SURPLUS_WAIT_S)
+            wait_s = _SURPLUS_WAIT_S if self.auto is None else min(_SURPLUS_WAIT_S, self.auto.pace.wait_max_s)
+            self.deadlines.set(self._release_surplus, now_s + wait_s)
 
     def _release_surplus(self, _: float) -> None:
         for attempt in self.waiting.surplus:

@@ -16,7 +16,7 @@ from logmq.diagnostics.metrics import StorageMetrics
 from logmq.limits import KIB, WORK_THREADS
 
 CATCH_UP_SIZE_MIN = 64 * KIB
-"""Smaller reads never give way. They cost the disk little, and somebody waits for each, such as a worker for a job."""
+"""Smaller reads never give way. They cost the disk little, and somebody waits for each, as for a single job."""
 STEP_S = 0.1
 """For each such period without a slow commit, one more read may run."""
 TURN_MAX_S = 0.25

@@ -700,8 +700,8 @@ class QueueCoordinator:
         failing: list[ServedQueue] = []
         errors = self.apply(group, worker, acks, failing)
         last = acks[-1] if acks and not (failing or any(errors)) else None
-        if last is not None and self._queues[group, last.topic].senders.will_commit_soon(last):
-            await self.log.flush(may_wait=True)
+        if last is not None and (senders := self._queues[group, last.topic].senders).will_commit_soon(last):
+            await senders.share_commit(last.partition)
         else:
             await self.store(failing)
         return errors

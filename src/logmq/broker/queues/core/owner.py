@@ -27,7 +27,7 @@ class StateOwner:
         self._after: defaultdict[type, list[Callable[[Any], object]]] = defaultdict(list)
 
     def before(self, kind: type[C], listener: Callable[[C], object]) -> None:
-        """Call `listener` while the state still has what a change is about to replace. It may change only other jobs."""
+        """Call `listener` while the state still has what a change is about to replace. It may only move other jobs."""
         self._before[kind].append(listener)
 
     def after(self, kind: type[C], listener: Callable[[C], object]) -> None:

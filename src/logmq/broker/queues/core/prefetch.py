@@ -47,10 +47,14 @@ class PrefetchRules:
         """By when the jobs that are prefetched now have started or are back, unless their workers are frozen."""
         self._paused_until_s = -inf
 
+    def pause(self) -> None:
+        """Prefetch nothing for a moment."""
+        self._paused_until_s = max(self._clock.monotonic(), self._settled_s) + _PAUSE_S
+
     async def settle(self) -> None:
-        """Wait for that time. A request to cancel the ready jobs would otherwise miss those that come back."""
+        """Pause, and wait for the jobs that come back. A request to cancel the ready jobs would otherwise miss them."""
+        self.pause()
         now_s = self._clock.monotonic()
-        self._paused_until_s = max(now_s, self._settled_s) + _PAUSE_S
         for _ in range(ceil(max(0, self._settled_s - now_s) / _SETTLE_CHECK_S)):
             if not any(lock.is_prefetched for lock in self._queue.state.locks()):
                 break
@@ -99,7 +103,7 @@ class PrefetchRules:
                 choice.needs_slot = True
                 break
             choice.attempts[offset] = tried + 1
-        if jobs.blocked.count and not (choice.needs_slot or queue.state.has_priorities):
+        if jobs.blocked.count and not (choice.needs_slot or jobs.priorities.count):
             # Keys that it holds beyond its slots are left to run out, so that idle workers get them.
             key_count = prefetch.slots if idle_count else None
             self._add_followers(index, choice, count, key_count, prefetch, back_ms)

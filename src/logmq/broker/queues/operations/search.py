@@ -193,6 +193,8 @@ class JobSearch:
                 await served.results.update_failures()
         if wanted.skips_records and JobState.READY in wanted.job_states():  # it chooses jobs to be cancelled
             for served in queues:
+                served.prefetch_rules.pause()  # first all, so that their waits overlap
+            for served in queues:
                 await served.prefetch_rules.settle()
 
         deadline_s = self._context.clock.monotonic() + JOB_SEARCH_TIME_S

@@ -6,13 +6,19 @@ syncs instead of one. But waiting slows the workers down, so it stops when they 
 
 from __future__ import annotations
 
+from contextlib import suppress
 from math import inf
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.storing.state_log import QUEUE_SHARING_DELAY_S
 from logmq.config.groups import is_task_queue
+from logmq.errors import LogMQError
 from logmq.model import TopicPartition
 from logmq.wire.jobs import Ack, Outcome
+
+_IN_VAIN_S = 0.8 * QUEUE_SHARING_DELAY_S
+_PAUSE_S = 0.25
+"""For how long nothing waits after a wait in vain. A sender of short bursts would otherwise lose time at each."""
 
 
 class Senders:
@@ -23,6 +29,7 @@ class Senders:
         self._seen: dict[int, tuple[int, float]] = {}
         """For each partition, its end, and when it last had another one."""
         self._looked_s = -inf
+        self._paused_until_s = -inf
 
     def will_commit_soon(self, ack: Ack) -> bool:
         """Whether an acknowledgement that has just been applied can share a commit with the next task."""
@@ -33,7 +40,7 @@ class Senders:
             return False
 
         now_s = queue.context.clock.monotonic()
-        end = logs.records.bounds(TopicPartition(state.topic, ack.partition)).high_watermark
+        end = self._end_of(ack.partition)
         seen_end, grown_s = self._seen.get(ack.partition, (end, -inf))
         if end != seen_end:
             grown_s = self._looked_s
@@ -44,4 +51,17 @@ class Senders:
         is_busy = now_s - grown_s < 2 * QUEUE_SHARING_DELAY_S
         may_await_result = end <= ack.offsets[-1] + 1  # nothing was sent after this task
         is_kept_up = jobs.ready.count + end - jobs.cursor <= len(jobs.running) + 1
-        return is_busy and is_kept_up and not may_await_result
+        return is_busy and is_kept_up and not may_await_result and now_s >= self._paused_until_s
+
+    async def share_commit(self, index: int) -> None:
+        """Store the queue's changes with the next task of a partition, or after a moment. Raises: Unavailable."""
+        clock = self._queue.context.clock
+        began_s = clock.monotonic()
+        end = self._end_of(index)
+        await self._queue.log.flush(may_wait=True)
+        with suppress(LogMQError):  # the topic has been deleted meanwhile
+            if clock.monotonic() - began_s >= _IN_VAIN_S and self._end_of(index) == end:
+                self._paused_until_s = clock.monotonic() + _PAUSE_S
+
+    def _end_of(self, index: int) -> int:
+        return self._queue.context.logs.records.bounds(TopicPartition(self._queue.state.topic, index)).high_watermark

@@ -339,7 +339,7 @@ class ServedQueue:
         state = self.queue.state
         indexes = [number % topic.partition_count for number in range(self._turn, self._turn + topic.partition_count)]
         in_turn = {index: state.partitions[index] for index in indexes}
-        if not state.has_priorities:
+        if not any(jobs.priorities.count for jobs in in_turn.values()):
             return [index for index, jobs in in_turn.items() if jobs.ready.count or jobs.blocked.count]
         priorities = {index: jobs.most_urgent()[0] for index, jobs in in_turn.items() if jobs.ready.count}
         highest = max(priorities.values(), default=0)

@@ -81,7 +81,7 @@ def a_stall_counts_against_workers(patch: Patch) -> None:
     patch.setattr(ServingClock, "start", lambda _: None)
 
 
-@planted("a_healthy_worker_keeps_its_job", "drop connections of worker", seed=52)
+@planted("a_healthy_worker_keeps_its_job", "drop connections of worker", seed=172)
 def a_renewal_waits_for_a_dropped_connection(patch: Patch) -> None:
     patch.setattr(locks, "_HEDGE_MIN_S", 3600)
     patch.setattr(locks, "SILENCE_S", 3600)
@@ -248,6 +248,6 @@ def a_prefetched_lock_expires_like_any_other(patch: Patch) -> None:
     patch.setattr(Queue, "_expire_lock", expire)
 
 
-@planted("a_prefetched_job_starts_soon_or_not_at_all", "auto", seed=AUTO_SEEDS[7])
+@planted("a_prefetched_job_starts_soon_or_not_at_all", "auto", seed=AUTO_SEEDS[20])
 def a_worker_keeps_jobs_behind_a_slow_one(patch: Patch) -> None:
-    patch.setattr(Pace, "wait_max_s", 5)
+    patch.setattr(Pace, "wait_max_s", 3)  # the most that a broker accepts

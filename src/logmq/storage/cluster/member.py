@@ -159,6 +159,7 @@ class ClusterMember:
 
     async def run(self) -> None:
         """Follow the cluster's state for as long as the broker runs."""
+        self.meta.on_silence(self._note_silence)  # a poll may wait for the topics for longer than the lease lasts
         async with asyncio.TaskGroup() as tasks:
             for prefix in (BROKERS, DRAINS, MOVED):
                 tasks.create_task(follow(self._leadership.keys, prefix, self._kick))
@@ -183,20 +184,24 @@ class ClusterMember:
                 self._drop()  # not in `open`, which must not wait for a lane that nobody can lead
                 self.membership.is_etcd_silent = False
             except (ServiceTimeout, LogMQError) as error:
-                if not self.membership.is_etcd_silent:  # logged once, until it answers again
-                    _log.warning(f"{self._leadership.keys.name} does not answer", extra={"reason": str(error)})
-                self.membership.is_etcd_silent = True
-            self._report_outages()
+                self._note_silence(str(error))
+            self._report_store_outage()
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_INTERVAL_S):
                     await self._kicked.wait()
 
-    def _report_outages(self) -> None:
+    def _note_silence(self, reason: str) -> None:
+        """Report that etcd or PostgreSQL does not answer, until a poll succeeds."""
+        keys = self._leadership.keys
+        message = f"{keys.name} does not answer"
+        if not self.membership.is_etcd_silent:
+            _log.warning(message, extra={"reason": reason})
+        self.membership.is_etcd_silent = True
+        kind = ProblemKind.DATABASE if isinstance(keys, DatabaseKeys) else ProblemKind.ETCD
+        self.store.metrics.problems.report(kind, message, lasts=lambda: self.membership.is_etcd_silent)
+
+    def _report_store_outage(self) -> None:
         problems = self.store.metrics.problems
-        if self.membership.is_etcd_silent:
-            keys = self._leadership.keys
-            kind = ProblemKind.DATABASE if isinstance(keys, DatabaseKeys) else ProblemKind.ETCD
-            problems.report(kind, f"{keys.name} does not answer", lasts=lambda: self.membership.is_etcd_silent)
         if problems.has(ProblemKind.DATABASE, DATABASE_FULL):  # the rest would only repeat it
             return
         if self._store_watch.is_stalled:

@@ -23,7 +23,7 @@ class ClusterMembership:
 
     def __init__(self, node: Node, store: ClusterStore, suspicions: Suspicions, store_watch: StoreWatch) -> None:
         self.is_etcd_silent = False
-        """Whether the last poll got no answer."""
+        """Whether a read has had no answer since the last successful poll."""
         self._keys = store.leadership.keys
         self._incarnation = store.leadership.incarnation
         self._suspicions = suspicions

@@ -106,6 +106,7 @@ class ClusterMeta:
         self._known: dict[str, Fields] = {}
         self._on_change: Callable[[], None] = _nothing
         self._on_drop: Callable[[], None] = _nothing
+        self._on_silence: Callable[[str], None] | None = None
         self.has_earlier = False
         """See `View.has_earlier`. Such a broker fails at a topic whose settings it cannot parse."""
 
@@ -116,6 +117,10 @@ class ClusterMeta:
     def on_drop(self, callback: Callable[[], None]) -> None:
         """Call `callback` when a drop is waiting to be finished."""
         self._on_drop = callback
+
+    def on_silence(self, callback: Callable[[str], None]) -> None:
+        """Call `callback` with the reason whenever a read has to be repeated. Its caller only waits."""
+        self._on_silence = callback
 
     def seen_version(self) -> int:
         """The newest version that this broker has seen. It writes no object until the catalog has that version."""
@@ -475,15 +480,15 @@ class ClusterMeta:
             async with asyncio.timeout(time_max_s), self._lock:
                 while True:
                     # The key first: if the counters have not changed when this commits, nor has the key.
-                    current = None if key is None else await until_answered(lambda: self._keys.get(key))
-                    stored = await until_answered(self._read_counters)
+                    current = None if key is None else await self._until_answered(lambda: self._keys.get(key))
+                    stored = await self._until_answered(self._read_counters)
                     counters: Fields = {"cluster_id": _new_id()} if stored is None else json.loads(stored.value)
                     if made:
-                        if (done := made.get(await until_answered(self._last_token))) is not None:
-                            await until_answered(self._read_counters)  # it may have arrived since the last read
+                        if (done := made.get(await self._until_answered(self._last_token))) is not None:
+                            await self._until_answered(self._read_counters)  # it may have arrived since the last read
                             return done
                         # The token of a broker without a key is deleted, and then the outcome cannot be known.
-                        if not await until_answered(self._is_alive):
+                        if not await self._until_answered(self._is_alive):
                             raise Unavailable("this broker was declared dead")
                     value = change(counters, None if current is None else current.value.decode())
                     if key is not None or entries:
@@ -542,9 +547,12 @@ class ClusterMeta:
         """Repeat a request until it is answered. Raises: Unavailable, when the time is up."""
         try:
             async with asyncio.timeout(_TIME_MAX_S):
-                return await until_answered(ask)
+                return await self._until_answered(ask)
         except TimeoutError:
             raise Unavailable(f"timed out reading the metadata from {self._keys.name}") from None
+
+    async def _until_answered(self, read: Callable[[], Awaitable[T]]) -> T:
+        return await until_answered(read, on_failure=self._on_silence)
 
 
 def topics_in(values: Mapping[str, str], *, with_dropping: bool = False) -> list[TopicMetadata]:

@@ -12,7 +12,7 @@ from tests.unit.storage.cluster.brokers import brokers
 from logmq.diagnostics.problems import ProblemKind
 from logmq.model import Octets, TopicPartition
 from logmq.storage.cluster.confirmation import DOUBTS
-from logmq.storage.cluster.formats import STALLED
+from logmq.storage.cluster.formats import LANES, STALLED
 from logmq.storage.cluster.overview import overview
 from logmq.storage.cluster.reports import PROBLEMS, publish_problems
 from logmq.storage.cluster.services.services import ServiceTimeout
@@ -93,5 +93,36 @@ def test_a_write_that_keeps_failing_is_reported_although_smaller_ones_succeed(mo
             await appending
             assert a.member.membership.outage is None
             assert problems.messages() == []
+
+    run(live())
+
+
+@pytest.mark.parametrize("is_changing", [False, True])
+def test_an_outage_of_etcd_that_begins_during_a_poll_is_reported(is_changing: bool) -> None:
+    """The poll has read the lanes. It then waits for the topics, perhaps behind a change of theirs."""
+
+    async def live() -> None:
+        async with brokers("a") as (a,):
+            under = a.link.under
+            changes = []
+
+            async def fail_after_lanes(prefix: str) -> object:
+                found = await under(prefix)
+                if prefix == LANES:
+                    a.link.under = under
+                    a.link.faults.lost_request = 1
+                    if is_changing:
+                        changes.append(asyncio.create_task(a.create("t")))
+                return found
+
+            a.link.under = fail_after_lanes
+            await asyncio.sleep(1)
+            assert a.member.membership.outage == "etcd does not answer"
+            assert a.member.store.metrics.problems.messages() == ["etcd does not answer"]
+
+            a.link.faults.heal()
+            await asyncio.gather(asyncio.sleep(1), *changes)
+            assert a.member.membership.outage is None
+            assert a.member.store.metrics.problems.messages() == []
 
     run(live())

@@ -2,7 +2,8 @@
 
 import asyncio
 
-from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_a_cluster, on_one_broker
+import pytest
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_a_cluster, on_both_engines, on_one_broker
 from tests.unit.protocols.kafka.share_requests import share_fields
 
 from logmq.broker.broker import BrokerCore
@@ -128,3 +129,24 @@ async def test_after_a_restart_keys_are_read_only_up_to_the_first_job_that_may_s
     (served,) = rig.broker.queues.coordinators.of(GROUP)
     assert served.queue.lacks_keys
     assert await rig.values() == []
+
+
+@pytest.mark.parametrize("has_grown", [False, True])
+@on_both_engines
+async def test_the_backlog_of_a_key_holds_up_no_partition_whose_keys_are_unread(rig: Rig, has_grown: bool) -> None:
+    """A worker with one slot always finds a job of that key."""
+    await rig.create(partitions=1 if has_grown else 2)
+    await rig.configure(queue_key_order=True)
+    await rig.send(*[b"backlog"] * 5_000, key=b"busy")
+    await rig.broker.topics.alter(TOPIC, partition_count=2)
+    await rig.send(b"rare", key=b"other", partition=1)
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await asyncio.sleep(1)
+    await rig.restart()
+
+    values = []
+    for _ in range(4):
+        (job,) = await rig.take(wait_ms=1000)
+        await rig.ack(job)
+        values.append(job.value)
+    assert b"rare" in values

@@ -8,11 +8,12 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
 from itertools import filterfalse
 
 from logmq.broker.queues.core.key_order import KeyOrder, Keys
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.intake.intake import Intake
+from logmq.broker.queues.intake.intake import READ_FAILURES, Intake
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import Jobs, PartitionState
 from logmq.broker.queues.state.values import Range
@@ -35,20 +36,39 @@ class KeyReader:
     async def read(self, partitions: Collection[int] | None) -> None:
         """Put unfinished jobs into the chains of their keys, until one of these partitions has a job that may start.
 
+        Each call also takes one step for the other partitions, or they would wait until that one has run out of jobs.
         If it is cancelled, the next call continues. Raises: as `Intake.fill`.
         """
         queue = self._queue
+        if queue.lacks_keys and not queue.needs_keys(partitions) and (held_up := self._held_up(partitions)):
+            with suppress(*READ_FAILURES):  # it is raised once no other job can start
+                await self._step(held_up)
         while queue.needs_keys(partitions):
-            await queue.context.logs.key_layouts.resumed(self._state.topic)
-            queue.topic()  # which tells the chains of a new boundary
-            async with self._intake.lock:
-                if queue.chains.orders is None and queue.settings.is_ordered:
-                    queue.chains.start()
-                lacking = [(one.known_end, index) for index, one in (queue.chains.orders or {}).items() if one.unread]
-                if queue.chains.orders is not None and lacking:
-                    _, index = min(lacking)  # so the partitions take turns
-                    await self._read_next_keys(index, queue.chains.orders[index])
-            await asyncio.sleep(0)
+            await self._step()
+
+    def _held_up(self, partitions: Collection[int] | None) -> set[int]:
+        """Those of these partitions whose waiting jobs cannot start unless more keys are read."""
+        held_up = set()
+        for index, jobs in self._state.partitions.items():
+            if (partitions is None or index in partitions) and (jobs.ready.count or jobs.blocked.count):
+                known_end = self._queue.chains.known_end(index)
+                if known_end != NEVER and jobs.ready.first_offset() >= known_end:
+                    held_up.add(index)
+        return held_up
+
+    async def _step(self, preferred: Collection[int] = ()) -> None:
+        """Read the next keys of one partition. The partitions take turns."""
+        queue = self._queue
+        await queue.context.logs.key_layouts.resumed(self._state.topic)
+        queue.topic()  # which tells the chains of a new boundary
+        async with self._intake.lock:
+            if queue.chains.orders is None and queue.settings.is_ordered:
+                queue.chains.start()
+            orders = queue.chains.orders or {}
+            if lacking := [index for index, order in orders.items() if order.unread]:
+                index = min(lacking, key=lambda index: (index not in preferred, orders[index].known_end, index))
+                await self._read_next_keys(index, orders[index])
+        await asyncio.sleep(0)
 
     async def _read_next_keys(self, index: int, order: KeyOrder) -> None:
         jobs = self._state.partitions[index]

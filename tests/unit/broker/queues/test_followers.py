@@ -243,3 +243,16 @@ async def test_a_follower_whose_message_is_only_in_a_dead_letter_waits_for_its_t
 
     assert await prefetch(rig) == []
     assert offsets(await finish(rig)) == [0, 1, 2]
+
+
+@pytest.mark.parametrize("source", ["memory", "log"])
+@on_both_engines
+async def test_cancelling_the_ready_jobs_waits_for_prefetched_ones(rig: Rig, source: str) -> None:
+    jobs = await hold_four(rig)
+    await reload(rig, source)
+    cancelling = asyncio.create_task(rig.broker.queues.cancel(GROUP, TOPIC, None, [JobState.READY]))
+    await asyncio.sleep(1)
+    await rig.ack(jobs[1], outcome=Outcome.RETURN)
+    assert await cancelling == 5
+    await rig.ack(jobs[0])
+    assert await finish(rig) == []

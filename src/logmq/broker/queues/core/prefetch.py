@@ -17,6 +17,7 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.messages.reading import Selection
 from logmq.broker.queues.state.values import Lock
 from logmq.config.groups import is_task_queue
+from logmq.limits import JOB_PREFETCHED_WAIT_MAX_MS
 from logmq.wire.job_records import task_in
 from logmq.wire.jobs import JobId, Prefetch, TakeRequest, job_kind
 
@@ -46,6 +47,15 @@ class PrefetchRules:
         self._settled_s = -inf
         """By when the jobs that are prefetched now have started or are back, unless their workers are frozen."""
         self._paused_until_s = -inf
+        if self._has_prefetched_jobs():  # from before a restart or a failover
+            self._expect_back(JOB_PREFETCHED_WAIT_MAX_MS)
+
+    def _has_prefetched_jobs(self) -> bool:
+        return any(lock.is_prefetched for lock in self._queue.state.locks())
+
+    def _expect_back(self, wait_ms: int) -> None:
+        """Note that a worker may hold jobs for so long. They get as much time again to travel."""
+        self._settled_s = max(self._settled_s, self._clock.monotonic() + 2 * wait_ms / 1000)
 
     def pause(self) -> None:
         """Prefetch nothing for a moment."""
@@ -56,7 +66,7 @@ class PrefetchRules:
         self.pause()
         now_s = self._clock.monotonic()
         for _ in range(ceil(max(0, self._settled_s - now_s) / _SETTLE_CHECK_S)):
-            if not any(lock.is_prefetched for lock in self._queue.state.locks()):
+            if not self._has_prefetched_jobs():
                 break
             await asyncio.sleep(_SETTLE_CHECK_S)
 
@@ -109,7 +119,7 @@ class PrefetchRules:
             self._add_followers(index, choice, count, key_count, prefetch, back_ms)
         if not choice.attempts:
             return None, choice.needs_slot
-        self._settled_s = max(self._settled_s, self._clock.monotonic() + 2 * prefetch.wait_ms / 1000)
+        self._expect_back(prefetch.wait_ms)
         return queue.lock_prefetched(index, request, choice.attempts, choice.after), choice.needs_slot
 
     def _needs_slot(self, index: int, offset: int, tried: int, prefetch: Prefetch, back_ms: int) -> bool:

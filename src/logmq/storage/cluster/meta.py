@@ -119,7 +119,7 @@ class ClusterMeta:
         self._on_drop = callback
 
     def on_silence(self, callback: Callable[[str], None]) -> None:
-        """Call `callback` with the reason whenever a read has to be repeated. Its caller only waits."""
+        """Call `callback` with the reason whenever a read gets no answer and is retried."""
         self._on_silence = callback
 
     def seen_version(self) -> int:

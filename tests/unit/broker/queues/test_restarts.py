@@ -8,6 +8,7 @@ from tests.unit.protocols.kafka.share_requests import share_fields
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.queues.messages.reading import JobReader
+from logmq.errors import Unavailable
 from logmq.model import TopicPartition
 from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.wire.jobs import Ack, Outcome, TakeRequest
@@ -144,9 +145,36 @@ async def test_the_backlog_of_a_key_holds_up_no_partition_whose_keys_are_unread(
     await asyncio.sleep(1)
     await rig.restart()
 
-    values = []
-    for _ in range(4):
+    assert b"rare" in [await finish_one(rig) for _ in range(3)]
+
+
+async def finish_one(rig: Rig) -> bytes:
+    async with asyncio.timeout(1):
         (job,) = await rig.take(wait_ms=1000)
-        await rig.ack(job)
-        values.append(job.value)
-    assert b"rare" in values
+    await asyncio.sleep(1)
+    await rig.ack(job)
+    return job.value
+
+
+@on_one_broker
+async def test_keys_that_cannot_be_read_hold_up_no_other_partition(rig: Rig, monkeypatch) -> None:
+    await rig.create(partitions=3)
+    await rig.configure(queue_key_order=True)
+    await rig.send(*[b"backlog"] * 20, key=b"busy")
+    await rig.send(b"away", key=b"one", partition=1)
+    await rig.send(b"rare", key=b"two", partition=2)
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await asyncio.sleep(1)
+    await rig.restart()
+    select_into = JobReader.select_into
+
+    async def fail_slowly(reader, selection, topic, index, offsets):
+        if index == 1:
+            await asyncio.sleep(2)
+            raise Unavailable("its leader does not answer")
+        return await select_into(reader, selection, topic, index, offsets)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(JobReader, "select_into", fail_slowly)
+        assert {await finish_one(rig) for _ in range(5)} == {b"backlog", b"rare"}
+    assert b"away" in [await finish_one(rig) for _ in range(6)]

@@ -1,6 +1,7 @@
 """Reads the keys of a queue's unfinished jobs, for a group that runs keys in order.
 
-The chains of keys are not stored, so they are rebuilt after a queue is loaded, as far as workers need them.
+The chains of keys are not stored, so they are rebuilt after a queue is loaded. A take waits only until one job may
+start. If there are several partitions, the rest is read in the background, so that each gets its turn.
 """
 
 from __future__ import annotations
@@ -8,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Collection
-from contextlib import suppress
 from itertools import filterfalse
 
 from logmq.broker.queues.core.key_order import KeyOrder, Keys
@@ -17,6 +17,8 @@ from logmq.broker.queues.intake.intake import READ_FAILURES, Intake
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import Jobs, PartitionState
 from logmq.broker.queues.state.values import Range
+from logmq.errors import LogMQError
+from logmq.limits import QUEUE_RETRY_S
 
 ReadKeys = Callable[[int, list[int]], Awaitable[Keys]]
 """See `DeadLetters.keys`."""
@@ -32,42 +34,53 @@ class KeyReader:
         self._state = queue.state
         self._intake = intake
         self._keys_of = keys_of
+        self._reading_rest = queue.chore("reading keys", self._read_rest)
 
     async def read(self, partitions: Collection[int] | None) -> None:
         """Put unfinished jobs into the chains of their keys, until one of these partitions has a job that may start.
 
-        Each call also takes one step for the other partitions, or they would wait until that one has run out of jobs.
         If it is cancelled, the next call continues. Raises: as `Intake.fill`.
         """
         queue = self._queue
-        if queue.lacks_keys and not queue.needs_keys(partitions) and (held_up := self._held_up(partitions)):
-            with suppress(*READ_FAILURES):  # it is raised once no other job can start
-                await self._step(held_up)
-        while queue.needs_keys(partitions):
-            await self._step()
+        try:
+            while queue.needs_keys(partitions):
+                await self._step()
+        except READ_FAILURES:
+            self._reading_rest.start()
+            raise
+        if queue.lacks_keys and len(self._state.partitions) > 1:
+            self._reading_rest.start()
 
-    def _held_up(self, partitions: Collection[int] | None) -> set[int]:
-        """Those of these partitions whose waiting jobs cannot start unless more keys are read."""
-        held_up = set()
-        for index, jobs in self._state.partitions.items():
-            if (partitions is None or index in partitions) and (jobs.ready.count or jobs.blocked.count):
-                known_end = self._queue.chains.known_end(index)
-                if known_end != NEVER and jobs.ready.first_offset() >= known_end:
-                    held_up.add(index)
-        return held_up
+    async def _read_rest(self) -> None:
+        """Read the keys of all partitions that can be read. A take reports the errors of the others."""
+        failed = set[int]()
+        while indexes := [index for index in self._lacking() if index not in failed]:
+            for index in indexes:
+                try:
+                    await self._step(index)
+                except LogMQError:
+                    failed.add(index)
+            self._queue.wake()
+        if failed:
+            await asyncio.sleep(QUEUE_RETRY_S)  # the next take after this starts another attempt
 
-    async def _step(self, preferred: Collection[int] = ()) -> None:
-        """Read the next keys of one partition. The partitions take turns."""
+    def _lacking(self) -> dict[int, KeyOrder]:
+        """The chains of the partitions that have unread keys."""
+        return {index: order for index, order in (self._queue.chains.orders or {}).items() if order.unread}
+
+    async def _step(self, index: int | None = None) -> None:
+        """Read the next keys of a partition, by default of the one that is furthest behind."""
         queue = self._queue
         await queue.context.logs.key_layouts.resumed(self._state.topic)
         queue.topic()  # which tells the chains of a new boundary
         async with self._intake.lock:
             if queue.chains.orders is None and queue.settings.is_ordered:
                 queue.chains.start()
-            orders = queue.chains.orders or {}
-            if lacking := [index for index, order in orders.items() if order.unread]:
-                index = min(lacking, key=lambda index: (index not in preferred, orders[index].known_end, index))
-                await self._read_next_keys(index, orders[index])
+            lacking = self._lacking()
+            if index is None and lacking:
+                _, index = min([(order.known_end, number) for number, order in lacking.items()])
+            if index in lacking:
+                await self._read_next_keys(index, lacking[index])
         await asyncio.sleep(0)
 
     async def _read_next_keys(self, index: int, order: KeyOrder) -> None:

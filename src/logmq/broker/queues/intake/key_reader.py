@@ -76,11 +76,11 @@ class KeyReader:
         async with self._intake.lock:
             if queue.chains.orders is None and queue.settings.is_ordered:
                 queue.chains.start()
-            lacking = self._lacking()
-            if index is None and lacking:
+            orders = queue.chains.orders or {}
+            if index is None and (lacking := self._lacking()):
                 _, index = min([(order.known_end, number) for number, order in lacking.items()])
-            if index in lacking:
-                await self._read_next_keys(index, lacking[index])
+            if index in orders and orders[index].unread:
+                await self._read_next_keys(index, orders[index])
         await asyncio.sleep(0)
 
     async def _read_next_keys(self, index: int, order: KeyOrder) -> None:

@@ -39,6 +39,8 @@ ZSTD_SINCE = 10
 TURN_PARTITION_COUNT = 200
 """Partitions read before other clients get their turn."""
 
+_MISFITS_MAX = 3
+"""A response ends after so many batches were read in vain, since they exceed the limit for their partition."""
 _NO_BOUNDS = Bounds(-1, -1, -1, -1)
 _NO_ERROR = ErrorCode.none
 """A constant, since each access to a member of an enumeration costs a call."""
@@ -114,6 +116,7 @@ async def read_all(
     """
     reading = Reading()
     left = size_max
+    misfit_count = 0
     store = context.broker.led
     prefetcher = Prefetcher(store, requested, partial(_planned, context)) if store.is_remote else None
     for number, one in enumerate(requested):
@@ -126,11 +129,14 @@ async def read_all(
             reading.add(Fetched(b"", _NO_BOUNDS, ErrorCode.unknown_topic_id))
             continue
 
-        at_least_one = left == size_max
+        at_least_one = not reading.size
         read = await _read(one, max(0, min(one.size_max, left)), at_least_one, options, context)
         reading.add(read)
-        if read.more and left < one.size_max and not at_least_one and store.is_remote:
-            left = 0  # the few bytes that remain are not worth a download for each of the other partitions
+        if read.more and not read.records and one.size_max > 0:
+            misfit_count += 1
+        is_full = read.more and left < one.size_max and not at_least_one
+        if is_full or misfit_count >= _MISFITS_MAX:
+            left = 0  # the bytes that remain are not worth a read for each of the other partitions
         else:
             left -= len(read.records)
     return reading

@@ -69,6 +69,24 @@ async def test_kio_reads_every_version(staged: Stage, topic: str, version: int) 
     assert missing.error_code.name == "unknown_topic_or_partition"
 
 
+@pytest.mark.parametrize(("size_max", "partition_size_max", "read_count"), [(10_000, 5000, 10), (1 << 20, 500, 4)])
+async def test_partitions_that_cannot_fit_are_not_read(
+    staged: Stage, size_max: int, partition_size_max: int, read_count: int
+) -> None:
+    await staged.broker.topics.create("wide", format=Format.BATCH, partition_count=50)
+    client = staged.session()
+    await put(client, "wide", *[batch(b"x" * 1000)] * 50)
+    metrics = staged.broker.broker.led.metrics
+    before = metrics.reads
+
+    offsets = dict.fromkeys(range(50), 0)
+    await client.ask(
+        "fetch", 11, **fetch_fields("wide", offsets, max_bytes=size_max, partition_max_bytes=partition_size_max)
+    )
+
+    assert metrics.reads - before == read_count
+
+
 async def test_an_unknown_id_has_its_own_error(staged: Stage, topic: str) -> None:
     """An id that no topic has, or no longer has, is UNKNOWN_TOPIC_ID; a topic that is created again gets a new id."""
     client = staged.session()

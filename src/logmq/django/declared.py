@@ -104,6 +104,11 @@ class Declarations(declared.Declarations):
     def _topic_of(self, queue_name: str) -> str:
         return self._store.namespace.topic("queue", queue_name).name
 
+    @property
+    def table(self) -> logmq.Topic[bytes]:
+        """See `declared.Declarations.table`."""
+        return self._store.namespace.topic(_DECLARED)
+
     def _read(self, key: bytes) -> logmq.Record[bytes] | None:
         return self._store.namespace.shared(ResultStore).get(key, _DECLARED)
 

@@ -13,6 +13,8 @@ from dataclasses import dataclass, replace
 from math import inf
 from typing import Any, NamedTuple
 
+import msgspec
+
 from logmq.api.kafka.link import KafkaLink, Links, discard_links
 from logmq.api.kafka.requests import FIND_COORDINATOR, METADATA, Code, RequestType, check, refusal
 from logmq.api.kafka.retry import Retry, full_attempt_s, is_transient
@@ -23,6 +25,7 @@ from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.errors import LogMQError, UnknownTopic
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import Wait
+from logmq.wire.topic_versions import GET_TOPIC_VERSION, VersionRequest, VersionResponse
 
 GROUP, TRANSACTION = 0, 1
 """The kinds of coordinator."""
@@ -48,6 +51,18 @@ class Layout(NamedTuple):
         if leader is None:
             raise refusal(_NO_LEADER, f"partition {topic}/{partition}")
         return leader
+
+
+class TopicVersion(NamedTuple):
+    """If two of these are equal, the topic has not changed in between."""
+
+    link: KafkaLink
+    numbers: tuple[int, ...]
+
+    @property
+    def is_missing(self) -> bool:
+        """Whether the topic does not exist, or is hidden from this user."""
+        return not self.numbers
 
 
 @dataclass(slots=True)
@@ -79,6 +94,8 @@ class ClusterClient:
         self._refused_s: dict[Address, float] = {}
         """When a connection to each address last failed, since the last answer of any broker."""
         self._answered_http_s: dict[Address, float] = {}
+        self._without_versions: KafkaLink | None = None
+        """The connection to a broker that is too old for GetTopicVersion."""
         self.watchdog.add_sibling(self)
 
     def doubt(self) -> None:
@@ -123,6 +140,22 @@ class ClusterClient:
         check(found.code, f"topic {topic!r}")
         partitions = sorted(found.partitions, key=lambda one: one.index)
         return Layout(found.id, [self._brokers.get(one.leader) for one in partitions], partitions[0].leader_epoch)
+
+    async def version(self, topic: str, timeout_s: float, *, covers_messages: bool = False) -> TopicVersion | None:
+        """The version of a topic's layout, or of its messages. None if the broker cannot tell."""
+        request = msgspec.msgpack.encode(VersionRequest(topic, covers_messages))
+        with self.any_broker() as address:
+            link = await self.links.to(address, timeout_s)
+            if link is self._without_versions:
+                return None
+            response = await link.exchange(GET_TOPIC_VERSION, 0, request, timeout_s)
+
+        try:
+            numbers = msgspec.msgpack.decode(response, type=VersionResponse).version
+        except msgspec.DecodeError:
+            self._without_versions = link
+            return None
+        return None if numbers is None else TopicVersion(link, numbers)
 
     async def find_brokers(self) -> None:
         """Look up the brokers unless they are known, so that there are others to turn to if one fails."""

@@ -85,10 +85,12 @@ class AbandonedSchedules(QueueDeclarations):
             if self._existing() and not _has_workers(self._log, self._topic.name):
                 self.apply()
 
-    def check(self) -> None:
-        """Delete the schedules if no running worker declares them."""
-        if self._existing():
-            super().check()
+    def check(self) -> bool:
+        """Delete the schedules if no running worker declares them. Returns whether they were gone already."""
+        if not self._existing():
+            return True
+        super().check()
+        return False
 
     def apply(self) -> None:
         """Delete the schedules, in such a way that a worker that still declares them notices."""

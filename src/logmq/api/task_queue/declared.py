@@ -6,6 +6,8 @@ clocks, and no writes while all workers agree. A compacted topic has these keys:
 
     in force            the hash of the declarations that were applied last
     anybody with HASH   the question, which a worker with these declarations answers by deleting it
+
+A worker reads the keys again only if that topic has changed, which takes one request for all its queues.
 """
 
 from __future__ import annotations
@@ -13,8 +15,9 @@ from __future__ import annotations
 import hashlib
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
@@ -24,6 +27,7 @@ from logmq.errors import LogMQError, NotAuthorized, UnknownSchedule
 
 if TYPE_CHECKING:
     from logmq.api.jobs.blocking import Queue
+    from logmq.api.kafka.cluster import TopicVersion
     from logmq.api.record import Record
     from logmq.api.topic import Topic
 
@@ -52,6 +56,13 @@ class Declarations(ABC):
         """What `_apply_entries` has had to leave out. The worker runs its other jobs, and tries again."""
         self._question_offset: int | None = None
         self._unanswered_count = 0
+        self._settled_at: TopicVersion | None = None
+        """The version of `table` at which the last check has found nothing to do."""
+
+    @property
+    @abstractmethod
+    def table(self) -> Topic[bytes]:
+        """The topic with the keys, which may not exist."""
 
     @abstractmethod
     def _apply_entries(self) -> None:
@@ -90,32 +101,28 @@ class Declarations(ABC):
         """Note that no worker's declarations are in force, so that any running one applies its own again."""
         self._set(_IN_FORCE, _UNKNOWN)
 
-    @contextmanager
-    def watching(self, interval_s: float = CHECK_S) -> Iterator[None]:
-        """Within this block, a thread calls `check` regularly."""
-
-        def watch() -> None:
-            while not ended.wait(interval_s):
-                try:
-                    self.check()
-                except (TimedOut, ClientClosed):  # the client has logged the outage
-                    pass
-                except LogMQError as error:
-                    self._logger.warning("cannot keep %s in force: %s", self._name, error)
-
-        ended = threading.Event()
-        threading.Thread(target=watch, name="declarations", daemon=True).start()
+    def check_if_changed(self, version: TopicVersion | None) -> None:
+        """Call `check`, unless this current version of `table` shows that it would do nothing. It logs errors."""
+        if version is not None and (version == self._settled_at or (version.is_missing and not self._has_entries)):
+            return
+        self._settled_at = None
         try:
-            yield
-        finally:
-            ended.set()
+            if self.check():
+                self._settled_at = version
+        except (TimedOut, ClientClosed):  # the client has logged the outage
+            pass
+        except LogMQError as error:
+            self._logger.warning("cannot keep %s in force: %s", self._name, error)
 
-    def check(self) -> None:
-        """Apply the declarations again if those in force are of workers that have all gone. Raises: LogMQError."""
+    def check(self) -> bool:
+        """Apply the declarations again if those in force are of workers that have all gone.
+
+        Returns whether there is nothing more to do until a key changes. Raises: LogMQError.
+        """
         in_force = self._in_force()
         if in_force is None:
             if not self._has_entries:
-                return
+                return True
             in_force = _UNKNOWN  # the broker has lost data, and each worker's client puts back what it has set
         key = _QUESTION % in_force
         question = self._get(key)
@@ -124,12 +131,15 @@ class Declarations(ABC):
                 self._set(key, None)
             if self._refusals:
                 self.apply()
-        elif question is None:
+            return not self._refusals
+
+        if question is None:
             self._set(key, b"?")
         elif self._count_unanswered(question) >= _UNANSWERED_MAX:
             self._logger.warning("applying %s again, since no running worker has those that are in force", self._name)
             self._set(key, None)
             self.apply()
+        return False
 
     def _count_unanswered(self, question: Record[bytes]) -> int:
         if question.offset != self._question_offset:
@@ -149,6 +159,48 @@ class Declarations(ABC):
             if self._has_entries:
                 raise
             return None  # an application that declares nothing needs no access to the topic
+
+
+@contextmanager
+def watching(declarations: Sequence[Declarations]) -> Iterator[None]:
+    """Within this block, a thread calls `check_all` regularly."""
+
+    def watch() -> None:
+        while not ended.wait(CHECK_S):
+            with suppress(TimedOut, ClientClosed):  # the client has logged the outage
+                check_all(declarations, ended)
+
+    ended = threading.Event()
+    if declarations:
+        threading.Thread(target=watch, name="declarations", daemon=True).start()
+    try:
+        yield
+    finally:
+        ended.set()
+
+
+def check_all(declarations: Sequence[Declarations], ended: threading.Event) -> None:
+    """Check one worker's declarations, which share their `table`, unless it ends. Raises: TimedOut, ClientClosed."""
+    version = _version_of(declarations[0].table)
+    for one in declarations:
+        if not ended.is_set():
+            one.check_if_changed(version)
+
+
+def _version_of(table: Topic[bytes]) -> TopicVersion | None:
+    runner = table._runner()
+    cluster = runner.session.cluster
+
+    async def ask() -> TopicVersion | None:
+        retry = cluster.retry(f"look up topic {table.name}")
+        return await retry.run(partial(cluster.version, table.name, covers_messages=True))
+
+    try:
+        return runner.call(ask())
+    except (TimedOut, ClientClosed):
+        raise
+    except LogMQError:  # the checks report it
+        return None
 
 
 def delete_other_schedules(topic: Topic[Any], prefix: str, wanted: Collection[str], log: Logger = _log) -> None:

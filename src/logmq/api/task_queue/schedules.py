@@ -67,22 +67,22 @@ class QueueKeys:
 
     def __init__(self, log: WorkerClient, topic: str) -> None:
         self._log = log
-        self._table = log.topic(f"{group_of(topic)}.declared")
-        self._table._is_internal = True
+        self.table = log.topic(f"{group_of(topic)}.declared")
+        self.table._is_internal = True
         self._prefix = f"{topic} ".encode()
 
     def read(self, key: bytes) -> Record[bytes] | None:
         """The newest record of a key."""
         try:
-            return self._table.get(self._prefix + key)
+            return self.table.get(self._prefix + key)
         except UnknownTopic:
             return None
 
     def set(self, key: bytes, value: bytes | None) -> None:
         """Store a value durably, or remove the key."""
-        if self._table.name not in self._log.topics():
-            self._log.create_topic(self._table.name, 1, {"cleanup.policy": "compact"}, exist_ok=True)
-        self._table.send(value, key=self._prefix + key)
+        if self.table.name not in self._log.topics():
+            self._log.create_topic(self.table.name, 1, {"cleanup.policy": "compact"}, exist_ok=True)
+        self.table.send(value, key=self._prefix + key)
 
     def deletion_count(self, schedule: str) -> int:
         """How often a schedule was deleted because its task seemed to have moved (abandoned.py)."""
@@ -102,6 +102,11 @@ class QueueDeclarations(Declarations):
         self._log = log
         self._topic = log.topic(topic)
         self._keys = QueueKeys(log, topic)
+
+    @property
+    def table(self) -> Topic[bytes]:
+        """See `Declarations.table`."""
+        return self._keys.table
 
     def _read(self, key: bytes) -> Record[bytes] | None:
         return self._keys.read(key)

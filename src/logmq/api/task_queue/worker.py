@@ -331,8 +331,7 @@ def _with_upkeep(log: WorkerClient, work: Work, applied: Callable[[], Sequence[d
                 stack.enter_context(attempt_log.writing())
             if lost is not None:
                 stack.callback(lost.wait)
-            for one in applied():
-                stack.enter_context(one.watching(declared.CHECK_S))
+            stack.enter_context(declared.watching(applied()))
             if work.application is not None:
                 relays.extend(work.application.relays(log))
             for relay in relays:

@@ -16,6 +16,7 @@ from logmq.wire.conditions import APPEND_IF
 from logmq.wire.fencing import GET_FENCING_TOKENS
 from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, STREAM_JOBS, TAKE_JOBS
 from logmq.wire.key_messages import LOOK_UP_KEY, WATCH_KEYS
+from logmq.wire.topic_versions import GET_TOPIC_VERSION
 
 # The keys of the APIs that code outside the table treats specially.
 PRODUCE = 0
@@ -177,6 +178,7 @@ OWN_APIS: Mapping[int, Api] = {
         (WATCH_KEYS, "keys", "watch_keys", needs("read topic", remark="a job also needs `describe group`")),
         (APPEND_IF, "conditions", "append_if", needs("write topic", remark="and `read` for a condition on a key")),
         (GET_FENCING_TOKENS, "fencing", "get_fencing_tokens", needs("write topic")),
+        (GET_TOPIC_VERSION, "topic_versions", "get_topic_version", needs("describe topic")),
     )
 }
 """LogMQ's own requests for its Python API, which `wire/` describes. They are not advertised."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from logmq.protocols.kafka.cluster_version import ClusterVersion
 from logmq.protocols.kafka.kept_locks import KeptLocks
 from logmq.protocols.kafka.share_sessions import ShareSessions
 
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 class SharedState:
     """State that handlers keep for connections, some of which can move from one to another."""
 
+    cluster_version: ClusterVersion = field(default_factory=ClusterVersion)
     fetch_responses: dict[object, bytes] = field(default_factory=dict)
     """The latest small ones, by their requests and the bounds of their partitions."""
     job_streams: dict[KafkaContext, JobStream] = field(default_factory=dict)

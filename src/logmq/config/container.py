@@ -20,6 +20,7 @@ def _limit_files(root: Path) -> Iterator[Path]:
         for group in (own_group, *own_group.parents):
             if not controllers:  # version 2
                 yield root / "sys/fs/cgroup" / group / "memory.max"
+                yield root / "sys/fs/cgroup" / group / "memory.high"  # beyond it, the kernel throttles the process
             elif "memory" in controllers.split(","):
                 yield root / "sys/fs/cgroup/memory" / group / "memory.limit_in_bytes"
 

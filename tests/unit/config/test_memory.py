@@ -18,8 +18,9 @@ from logmq.limits import GIB, MIB
         ("0::/a.slice/b:c", {"a.slice/memory.max": 300, "a.slice/b:c/memory.max": 400, "other/memory.max": 1}, 300),
         ("5:cpu:/x\n4:memory:/docker/1f\n0::/", {"memory/memory.limit_in_bytes": 200}, 200),
         ("", {}, None),
+        ("0::/a", {"a/memory.max": 500, "a/memory.high": 400, "memory.high": "max"}, 400),
     ],
-    ids=["container", "unlimited", "systemd", "version 1", "no groups"],
+    ids=["container", "unlimited", "systemd", "version 1", "no groups", "throttled"],
 )
 def test_the_limit_is_that_of_the_control_group(tmp_path, groups, files, limit):
     contents = {"proc/self/cgroup": groups} | {f"sys/fs/cgroup/{name}": value for name, value in files.items()}

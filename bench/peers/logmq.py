@@ -8,6 +8,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+import httpx
+from tests.support.exposition import Exposition
+
 import logmq
 from bench.peers.peer import TOPIC
 from bench.peers.process import ServerProcess, free_port
@@ -40,6 +43,11 @@ class LogMQServer(ServerProcess):
     def client(self) -> Client:
         """A connection for questions."""
         return Client(self.address)
+
+    def metric(self, name: str, **labels: str) -> float:
+        """The sum of a metric's series."""
+        url = f"http://{self.address.host}:{self.address.port}/metrics"
+        return Exposition(httpx.get(url, timeout=60, trust_env=False).text).total(name, **labels)
 
     def produce(self, size: int) -> TextProduce:
         """PRODUCE."""

@@ -1096,6 +1096,12 @@ PREFETCH_SIZE_MAX = 64 * MIB
 PREFETCH_TIME_MAX_S = 0.5
 """How long a reader waits for other brokers to prefetch, so that a silent one does not hold up all partitions."""
 
+CLUSTER_OUTLINE_PART_SIZE = 32 * KIB
+"""About the bytes that are downloaded for one job whose message is no longer in memory."""
+
+CLUSTER_OUTLINE_PARTS_MAX = 256 * 1024
+"""Such parts whose places are kept in memory, about 64 MB for 8 GiB of delayed jobs."""
+
 CLUSTER_READ_AHEAD = 4
 """Extents fetched ahead for a reader of old records, which asks for a MiB or so at a time."""
 

@@ -214,6 +214,7 @@ class CompressingStore:
         self.is_remote = store.is_remote
         self.read = store.read
         self.read_nowait = store.read_nowait
+        self.read_around = store.read_around
         self.prefetch = store.prefetch
         self.wait_any = store.wait_any
         self.bounds = store.bounds

@@ -14,7 +14,7 @@ What follows from the broker's state (sizes, offsets, members) is not counted he
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence, Sized
+from collections.abc import Callable, Iterator, Sequence, Sized
 from itertools import accumulate
 
 from logmq.diagnostics.problems import Problems
@@ -98,14 +98,16 @@ class ClusterMetrics:
     """Counters of a broker on an object store since its start."""
 
     __slots__ = (
-        "database_bytes", "etcd_is_full", "etcd_quota_bytes", "etcd_used_bytes", "lanes_begun", "lanes_given",
-        "object_requests", "put_bytes", "put_retries", "put_seconds", "takeover_seconds", "transaction_seconds",
+        "database_bytes", "downloaded_size", "etcd_is_full", "etcd_quota_bytes", "etcd_used_bytes", "lanes_begun",
+        "lanes_given", "object_requests", "put_bytes", "put_retries", "put_seconds", "takeover_seconds",
+        "transaction_seconds",
     )  # fmt: skip
 
     def __init__(self) -> None:
         self.put_seconds = Histogram(COMMIT_BUCKETS_S)
         """Time of the successful attempt to write an object."""
         self.transaction_seconds = Histogram(COMMIT_BUCKETS_S)
+        self.downloaded_size: Callable[[], int] = lambda: 0
         self.put_bytes = 0
         self.put_retries = 0
         """Objects written again, because the outcome of the first attempt was unknown."""

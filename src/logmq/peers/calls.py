@@ -116,6 +116,8 @@ class ReadRequest(msgspec.Struct, frozen=True, array_like=True):
     offset: int
     size_max: int
     uncommitted: bool = False
+    is_around: bool = False
+    """Whether it is for `read_around`. Older brokers ignore this, and send whole batches."""
 
 
 class ReadResponse(msgspec.Struct, frozen=True, array_like=True):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from logmq.config import Config
@@ -187,15 +188,22 @@ class RoutedStore:
 
     async def read(self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False) -> Chunk:
         """See `Records.read`."""
-
-        async def there(node: Node) -> Chunk:
-            answer = await self._peers.ask(node, READ, ReadRequest(partition, offset, size_max, uncommitted))
-            self._learn([answer.fields.known])
-            return Chunk(answer.fields.first_offset, answer.fields.next_offset, answer.body, (), answer.fields.format)
-
+        there = partial(self._read_there, ReadRequest(partition, offset, size_max, uncommitted))
         return await self._routes.ask_leader(
             partition, lambda: self._store.read(partition, offset, size_max, uncommitted=uncommitted), there
         )
+
+    async def read_around(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
+        """See `RecordStore.read_around`."""
+        there = partial(self._read_there, ReadRequest(partition, offset, size_max, uncommitted=True, is_around=True))
+        return await self._routes.ask_leader(
+            partition, lambda: self._store.read_around(partition, offset, size_max), there
+        )
+
+    async def _read_there(self, request: ReadRequest, node: Node) -> Chunk:
+        answer = await self._peers.ask(node, READ, request)
+        self._learn([answer.fields.known])
+        return Chunk(answer.fields.first_offset, answer.fields.next_offset, answer.body, (), answer.fields.format)
 
     @property
     def is_remote(self) -> bool:

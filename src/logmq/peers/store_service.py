@@ -108,7 +108,9 @@ class StoreService:
         partition, offset, size_max = request.partition, request.offset, request.size_max
         await self._check_led(partition)
         chunk = self._store.read_nowait(partition, offset, size_max, uncommitted=request.uncommitted)
-        if chunk is None:
+        if chunk is None and request.is_around:
+            chunk = await self._store.read_around(partition, offset, size_max)
+        elif chunk is None:
             chunk = await self._store.read(partition, offset, size_max, uncommitted=request.uncommitted)
         answer = ReadResponse(chunk.first_offset, chunk.next_offset, known(self._store, partition), chunk.format)
         return Reply(answer, (chunk.data,))

@@ -331,6 +331,14 @@ class RecordStore(Protocol):
         """
         ...
 
+    async def read_around(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
+        """As `read` with `uncommitted`, for a reader that picks single records and is not going forward.
+
+        The chunk may have only a part of a stored batch, with a new header. It says nothing about the offsets before
+        its `first_offset`, even if that header covers them.
+        """
+        ...
+
     @property
     def is_remote(self) -> bool:
         """Whether reads may wait for a network, so that it pays to make many at once."""

@@ -139,6 +139,7 @@ class ClusterEngine:
             keys.on_break(partial(_end_membership, member.store))
             keys.problems = member.store.metrics.problems
         member.store.partitions.metadata_version = member.meta.seen_version
+        member.store.cluster_metrics.downloaded_size = lambda: counted.downloaded_size
         objects.problems = member.store.metrics.problems
         renewing = asyncio.create_task(_keep(presence, config.cluster_lease_ms / 1000, member.store))
         stack.push_async_callback(_withdraw, leadership, presence, renewing)

@@ -268,6 +268,13 @@ class ClusterStore:
         read = self._reader.read if uncommitted else self._reader.read_visible
         return await read(partition, offset, size_max)
 
+    async def read_around(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
+        """See `RecordStore.read_around`."""
+        chunk = self.read_nowait(partition, offset, size_max, uncommitted=True)
+        if chunk is None:
+            chunk = await self._reader.read_part(partition, offset)
+        return chunk or await self.read(partition, offset, size_max, uncommitted=True)
+
     @property
     def is_remote(self) -> bool:
         """See `RecordStore.is_remote`."""
@@ -394,6 +401,7 @@ class ClusterStore:
     def hold_back(self, held_from: HeldFrom) -> None:
         """See `LogStore.hold_back`."""
         self.maintenance.held_from = held_from
+        self._reader.held_from = held_from
 
     def reserve_space_for(self, count_work: object) -> None:
         """See `LogStore.reserve_space_for`. An object store does not tell how much space it has left."""

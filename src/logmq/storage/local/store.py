@@ -424,6 +424,11 @@ class LocalStore:
         """Whether everything that was acknowledged is on disk. Only reliable after `close`."""
         return not self._commits.unsynced
 
+    async def read_around(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
+        """See `RecordStore.read_around`. Only whole batches have checksums here."""
+        chunk = self.read_nowait(partition, offset, size_max, uncommitted=True)
+        return chunk or await self.read(partition, offset, size_max, uncommitted=True)
+
     @property
     def is_remote(self) -> bool:
         """See `RecordStore.is_remote`."""

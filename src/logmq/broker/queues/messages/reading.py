@@ -483,6 +483,10 @@ class JobReader:
         """The window with this offset; or None, and the offset up to which nothing can be read."""
         size_max = min(READ_SIZE, _READ_SIZE_MIN + count * _SIZE_PER_JOB)
         try:
+            if self._records.is_remote:
+                chunk = await self._records.read_around(TopicPartition(topic.name, index), offset, size_max)
+                if chunk.data and chunk.first_offset <= offset < chunk.next_offset:
+                    return self.window_of(topic, index, chunk), offset + 1
             window = await self.read(topic, index, offset, size_max, uncommitted=True)
         except OffsetOutOfRange as error:
             into.log_start_offset = error.log_start_offset

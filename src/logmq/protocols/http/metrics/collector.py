@@ -140,6 +140,7 @@ class BrokerCollector:
         yield _gauge("logmq_cluster_takeover_seconds", done.takeover_seconds)
         yield _histograms("logmq_cluster_object_put_seconds", [((), done.put_seconds)])
         yield _counter("logmq_cluster_object_put_bytes_total", done.put_bytes)
+        yield _counter("logmq_cluster_object_get_bytes_total", done.downloaded_size())
         yield _counter("logmq_cluster_object_retries_total", done.put_retries)
         yield _gauge("logmq_cluster_objects_under_way", cluster.objects_under_way)
         yield _histograms("logmq_cluster_transaction_seconds", [((), done.transaction_seconds)])

@@ -117,6 +117,7 @@ FAMILIES: Mapping[str, Family] = {
     ),
     "logmq_cluster_object_put_seconds": Family("histogram", "Latency of successful writes to the object store"),
     "logmq_cluster_object_put_bytes_total": Family("counter", "Bytes of objects that were written"),
+    "logmq_cluster_object_get_bytes_total": Family("counter", "Bytes of objects that were downloaded"),
     "logmq_cluster_object_retries_total": Family("counter", "Object writes retried because no response came"),
     "logmq_cluster_objects_under_way": Family("gauge", "Objects of commits being written or queued"),
     "logmq_cluster_transaction_seconds": Family("histogram", "Latency of the transaction that decides a commit"),

@@ -9,6 +9,7 @@ batching.py          the next batch, its linger, and the calls that wait
 uploads.py           writes objects until they are known to be there
 buffers.py           keeps large appends without a copy
 reader.py, cache.py  serve committed records
+outlines.py          where the parts of extents are, for reading single jobs
 pages.py, paging.py  read and write the index of old records, which stays in the store (decision 7)
 names.py             names the objects that are written in the background
 key_objects.py       stores the index of keys, and reads single batches for it (decision 33)

@@ -11,11 +11,12 @@ from bisect import bisect_left, bisect_right
 from collections import OrderedDict
 from collections.abc import Iterable
 
-from logmq.limits import CLUSTER_CACHE_SIZE_MAX, CLUSTER_SMALL_EXTENT_SIZE, MIB
+from logmq.limits import CLUSTER_CACHE_SIZE_MAX, CLUSTER_OUTLINE_PARTS_MAX, CLUSTER_SMALL_EXTENT_SIZE, MIB
 from logmq.model import Format
 from logmq.records.codec import CODECS
 from logmq.storage.cluster.formats import WAL, Extent
 from logmq.storage.cluster.log.buffers import Buffers
+from logmq.storage.cluster.log.outlines import Outlines
 
 _ENTRY_SIZE = 600
 """Memory for an entry besides its bytes, which is most of it if each commit has one small message."""
@@ -32,11 +33,12 @@ _Key = tuple[str, int]
 class CachedExtent:
     """The bytes of an extent, and the starts of its frames or batches, which are found when first needed."""
 
-    __slots__ = ("_buffers", "_offsets", "_starts", "extent", "is_passed", "used_s")
+    __slots__ = ("_buffers", "_offsets", "_starts", "extent", "is_passed", "used_s", "was_read")
 
     def __init__(self, extent: Extent, buffers: Buffers) -> None:
         self.extent = extent
         self.is_passed = False
+        self.was_read = False
         self.used_s = 0.0
         self._buffers = buffers
         self._starts: array[int] | None = None
@@ -88,6 +90,7 @@ class ExtentCache:
         self.hits = 0
         """How often readers found an extent here; `misses` counts how often they did not."""
         self.misses = 0
+        self.outlines = Outlines(CLUSTER_OUTLINE_PARTS_MAX * size_max // CLUSTER_CACHE_SIZE_MAX)
         self._wanted: OrderedDict[_Key, CachedExtent] = OrderedDict()
         self._spare: OrderedDict[_Key, CachedExtent] = OrderedDict()
         self._spare_size = 0
@@ -121,6 +124,15 @@ class ExtentCache:
                 self._remove(next(iter(self._spare or self._wanted)))
         return held
 
+    def is_unread(self, extent: Extent) -> bool:
+        """Whether an extent is here and still waits for its first reader."""
+        held = self._wanted.get((extent.object, extent.position))
+        return held is not None and not held.was_read
+
+    def continues_read(self, log_id: int, offset: int) -> bool:
+        """Whether a recent read has ended at this offset, so that whoever reads from there is going forward."""
+        return offset in self._readers.get(log_id, ())
+
     def note_read(self, log_id: int, start: int, end: int, read: Iterable[CachedExtent]) -> None:
         """Note that a reader has got the offsets `[start, end)` from these extents."""
         readers = self._readers.setdefault(log_id, {})
@@ -132,6 +144,7 @@ class ExtentCache:
         slowest = min(readers)
         for held in read:
             extent = held.extent
+            held.was_read = True
             held.is_passed = extent.next_offset <= slowest
             awaits_merge = extent.size < CLUSTER_SMALL_EXTENT_SIZE and extent.object.startswith(WAL)
             if held.is_passed and not awaits_merge:

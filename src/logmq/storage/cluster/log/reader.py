@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import pairwise
 from typing import NamedTuple, NoReturn
 
@@ -11,9 +12,16 @@ from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.metrics import StorageMetrics
 from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import Damaged, LogMQError, NotLeader, OffsetOutOfRange
-from logmq.limits import CLUSTER_DAMAGE_LOOKS, CLUSTER_READ_AHEAD, COLD_READS_AT_ONCE, PREFETCH_SIZE_MAX
+from logmq.limits import (
+    CLUSTER_DAMAGE_LOOKS,
+    CLUSTER_EXTENT_SIZE_MAX,
+    CLUSTER_READ_AHEAD,
+    COLD_READS_AT_ONCE,
+    PREFETCH_SIZE_MAX,
+)
 from logmq.model import Format, TopicPartition
 from logmq.records.checksum import crc32c
+from logmq.records.job_headers import may_have_delays
 from logmq.runtime.background import shielded
 from logmq.runtime.pacing import Backoff
 from logmq.storage.cluster.formats import Extent, lane_of
@@ -24,7 +32,7 @@ from logmq.storage.cluster.log.pages import Pages
 from logmq.storage.cluster.log.partitions import Partitions
 from logmq.storage.cluster.metadata.leadership import Leadership
 from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, ObjectMissing, Objects, ServiceTimeout
-from logmq.storage.engine import Chunk, LogSpec, PlannedRead
+from logmq.storage.engine import Chunk, HeldFrom, LogSpec, PlannedRead
 from logmq.storage.read_checks import wrong_read
 
 _log = logger("logmq.storage.cluster.reader")
@@ -51,7 +59,11 @@ class ExtentReader:
         self._damages: dict[TopicPartition, range] = {}
         """For some partitions, the offsets that were last found unreadable."""
         self._fetching: dict[Extent, asyncio.Future[CachedExtent | None]] = {}
+        self._ahead: set[Extent] = set()
+        """Extents that were read ahead, and may still wait for their readers."""
         self.failure: LogMQError | None = None
+        self.held_from: HeldFrom = lambda _: None
+        """Tells which partitions have queues."""
 
     def read_visible_nowait(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk | None:
         """As `read_visible`; None if that has to look into objects, or further than one chunk."""
@@ -78,7 +90,7 @@ class ExtentReader:
         log = self._partitions.log_to_read(spec, offset)
         if _needs_pages(log, offset):
             return None
-        extents = _extents(log, offset, size_max)
+        extents = _extents(log, offset, size_max, _count_min(spec))
         _check_extents(spec, log, offset, extents)
         held: list[CachedExtent] = []
         for extent in extents:
@@ -94,9 +106,10 @@ class ExtentReader:
         while True:
             spec = self._partitions.find(partition)
             log = self._partitions.log_to_read(spec, offset)
-            extents = await self._locate(log, offset, size_max)
+            extents = await self._locate(spec, log, offset, size_max)
             _check_extents(spec, log, offset, extents)
-            held, error = await self._fetch_good(partition, extents)
+            is_forward = self._partitions.cache.continues_read(spec.log_id, offset)
+            held, error = await self._fetch_good(partition, extents, reads_ahead=is_forward)
             chunk = self._chunk(spec, log, offset, size_max, held)
             if error is None and not chunk.data and chunk.next_offset < log.next_offset:
                 offset = chunk.next_offset  # it was inside the last frame, and more have arrived during the fetch
@@ -108,17 +121,57 @@ class ExtentReader:
                 return chunk
             if isinstance(error, Damaged):
                 raise await self._damage(partition, extents[len(held)], set())
-            if await self._locate(self._partitions.log(spec), offset, size_max) == extents:
+            if await self._locate(spec, self._partitions.log(spec), offset, size_max) == extents:
                 await self._explain_missing(partition, extents[len(held)])
             # else the records have been moved in the meantime
+
+    async def read_part(self, partition: TopicPartition, offset: int) -> Chunk | None:
+        """The few records around an offset; None if `read` is the better way, or has to explain a failure."""
+        spec = self._partitions.find(partition)
+        cache = self._partitions.cache
+        if spec.format is Format.PLAIN:
+            return None
+        extents = await self._locate(spec, self._partitions.log_to_read(spec, offset), offset, 1)
+        if not extents or extents[0] in self._fetching or cache.get(extents[0]) is not None:
+            return None
+        if offset == extents[0].first_offset and cache.continues_read(spec.log_id, offset):
+            return None
+
+        with suppress(Damaged, ObjectMissing, ServiceTimeout):
+            return await self._download_part(spec, extents[0], offset)
+        return None
+
+    async def _download_part(self, spec: LogSpec, extent: Extent, offset: int) -> Chunk | None:
+        cache = self._partitions.cache
+        part = cache.outlines.part_to_read(extent, offset)
+        if part is None:
+            whole = await self._fetch(spec.partition, extent)
+            cache.outlines.add(extent, whole.data)
+            return None
+
+        self._metrics.cold_reads += 1
+        data = part.batches_of(await self._objects.get(extent.object, extent.position + part.position, part.size))
+        if data is None:
+            return None
+        self._metrics.reads += 1
+        self._metrics.read_bytes += len(data)
+        return Chunk(part.first_offset, part.next_offset, data, (), spec.format)
+
+    def _outline_delayed_jobs(self, spec: LogSpec, cached: CachedExtent) -> None:
+        """Their queue will read them again, one by one and long after they have left the cache."""
+        has_queue = spec.format is Format.BATCH and self.held_from(spec.partition) is not None
+        if has_queue and may_have_delays(cached.data):
+            outlines = self._partitions.cache.outlines
+            outlines.delaying_logs.add(spec.log_id)
+            outlines.add(cached.extent, cached.data)
 
     async def prefetch(self, reads: Sequence[PlannedRead], size_max: int) -> int:
         """See `RecordStore.prefetch`. It waits for the index, but not for the records."""
 
         async def locate(read: PlannedRead) -> list[Extent]:
             try:
-                log = self._partitions.log(self._partitions.find(read.partition))
-                return await self._locate(log, read.offset, min(read.size_max, size_max))
+                spec = self._partitions.find(read.partition)
+                return await self._locate(spec, self._partitions.log(spec), read.offset, min(read.size_max, size_max))
             except LogMQError:
                 return []
 
@@ -141,16 +194,16 @@ class ExtentReader:
         size_max = min(PREFETCH_SIZE_MAX, self._partitions.cache.size_max // 4)
         return size_max - sum([extent.size for extent in self._fetching])
 
-    async def _locate(self, log: LaneLog, offset: int, size_max: int) -> list[Extent]:
+    async def _locate(self, spec: LogSpec, log: LaneLog, offset: int, size_max: int) -> list[Extent]:
         """As `_extents`, anywhere in the index."""
         if _needs_pages(log, offset):
-            return await self._pages.extents(log, offset, size=size_max, count=2)
-        return _extents(log, offset, size_max)
+            return await self._pages.extents(log, offset, size=size_max, count=_count_min(spec))
+        return _extents(log, offset, size_max, _count_min(spec))
 
     async def _fetch_good(
-        self, partition: TopicPartition, extents: Sequence[Extent]
+        self, partition: TopicPartition, extents: Sequence[Extent], *, reads_ahead: bool
     ) -> tuple[list[CachedExtent], Damaged | ObjectMissing | None]:
-        """Fetch extents in parallel, and start to fetch a few that come after them.
+        """Fetch extents in parallel, and with `reads_ahead` start to fetch a few that come after them.
 
         Returns those before the first that cannot be read, and the error of that one.
         """
@@ -163,7 +216,7 @@ class ExtentReader:
                 held.append(await self._fetch(partition, extent))
             except (Damaged, ObjectMissing) as error:
                 return held, error
-        if is_cold:
+        if is_cold and reads_ahead:
             await self._read_ahead(partition, extents[-1])
         return held, None
 
@@ -173,7 +226,16 @@ class ExtentReader:
             return
         log = self._partitions.log(spec)
         for extent in await self._pages.extents(log, last.next_offset, count=CLUSTER_READ_AHEAD):
+            if not self._has_room_ahead():
+                return
+            self._ahead.add(extent)
             self._begin(extent)
+
+    def _has_room_ahead(self) -> bool:
+        """A reader of many partitions returns to each so late that more would be evicted before it is read."""
+        cache = self._partitions.cache
+        self._ahead = {extent for extent in self._ahead if extent in self._fetching or cache.is_unread(extent)}
+        return len(self._ahead) * CLUSTER_EXTENT_SIZE_MAX < cache.size_max // 2
 
     async def _explain_missing(self, partition: TopicPartition, extent: Extent) -> NoReturn:
         """Raise the reason for a missing object.
@@ -287,6 +349,9 @@ class ExtentReader:
         data = pieces[0] if len(pieces) == 1 else b"".join(pieces)
         self._metrics.read_bytes += len(data)
         if pieces:
+            for cached in held:
+                if not cached.was_read:
+                    self._outline_delayed_jobs(spec, cached)
             self._partitions.cache.note_read(spec.log_id, offset, following, held)
         marks = [ExtentEnd(cached.extent.next_offset, cached.extent.timestamp_ms) for cached in held]
         return Chunk(first, following if pieces else first, data, marks, spec.format)
@@ -309,11 +374,13 @@ def _needs_pages(log: LaneLog, offset: int) -> bool:
     return log.is_paged(offset) and offset >= log.start_offset
 
 
-def _extents(log: LaneLog, offset: int, size_max: int) -> list[Extent]:
-    """The extents of the tail to read for about `size_max` bytes from `offset` on. Raises: OffsetOutOfRange.
+def _count_min(spec: LogSpec) -> int:
+    """The fewest extents for a read. If its offset is inside a frame, the next frame may be in the second."""
+    return 2 if spec.format is Format.PLAIN else 1
 
-    At least two, if there are as many: the first record at or after `offset` may be in the second.
-    """
+
+def _extents(log: LaneLog, offset: int, size_max: int, count_min: int) -> list[Extent]:
+    """The extents of the tail to read for about `size_max` bytes from `offset` on. Raises: OffsetOutOfRange."""
     if offset < log.start_offset:
         raise OffsetOutOfRange(offset, log.start_offset, log.next_offset)
     found: list[Extent] = []
@@ -322,7 +389,7 @@ def _extents(log: LaneLog, offset: int, size_max: int) -> list[Extent]:
         extent = log.extents[number]
         found.append(extent)
         size += extent.size
-        if size >= size_max and len(found) > 1:
+        if size >= size_max and len(found) >= count_min:
             break
     return found
 

@@ -121,28 +121,28 @@ class SegmentMerge:
             size = sum([extent.size for extent in run])
             if size >= _SMALL:
                 segment = _Object(self._writer.segment_name(log_id, run[0].first_offset, offset))
-                if await self._add(segment, log, run):
+                if await self._add(segment, log_id, log, run):
                     await self._finish(segment)
             else:
                 is_enough = len(run) >= CLUSTER_PACKED_EXTENTS or (
                     limits is not _NO_LIMITS and len(run) > 1 and not last
                 )
-                await self._add_to_pack(log, run if is_enough else _of_commits(run))
+                await self._add_to_pack(log_id, log, run if is_enough else _of_commits(run))
                 if last:
                     log.settled = run[0].first_offset  # until there is more
                     return
         log.settled = max(offset, log.settled)
 
-    async def _add_to_pack(self, log: LaneLog, run: list[Extent]) -> None:
+    async def _add_to_pack(self, log_id: int, log: LaneLog, run: list[Extent]) -> None:
         if not run:
             return
         self._pack = self._pack or _Object(self._writer.next_name(PACKS))
-        await self._add(self._pack, log, run)
+        await self._add(self._pack, log_id, log, run)
         if self._pack.size >= self._segment_size:
             pack, self._pack = self._pack, None
             await self._finish(pack)
 
-    async def _add(self, target: _Object, log: LaneLog, run: list[Extent]) -> bool:
+    async def _add(self, target: _Object, log_id: int, log: LaneLog, run: list[Extent]) -> bool:
         """Copy a run into an object; returns False if an extent is damaged, and then the whole run stays."""
         pieces = await read_extents(self._objects, self._cache, run, self._read_ahead)
         if pieces is None:
@@ -152,6 +152,8 @@ class SegmentMerge:
             moved.append(extent)
             target.body.append(data)
             target.size += len(data)
+            if log_id in self._cache.outlines.delaying_logs:
+                self._cache.outlines.add(extent, data)
             await asyncio.sleep(0)  # let other tasks run after each MiB
         target.moves.append((log, run, moved))
         return True

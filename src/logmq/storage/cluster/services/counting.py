@@ -16,6 +16,7 @@ class CountedObjects:
 
     def __init__(self, objects: Objects) -> None:
         self.counts = {"put": 0, "get": 0, "list": 0}
+        self.downloaded_size = 0
         self._objects = objects
 
     async def put(self, name: str, *parts: Octets) -> None:
@@ -26,7 +27,9 @@ class CountedObjects:
     async def get(self, name: str, start: int, size: int) -> bytes:
         """See `Objects.get`."""
         self.counts["get"] += 1
-        return await self._objects.get(name, start, size)
+        data = await self._objects.get(name, start, size)
+        self.downloaded_size += len(data)
+        return data
 
     async def names(self, prefix: str) -> list[str]:
         """See `Objects.names`."""

@@ -448,7 +448,10 @@ class InvalidTransactionTimeout(RequestError):
     """A producer has asked for a transaction timeout that the broker does not allow."""
 
     def __init__(self, timeout_ms: int, limit_ms: int) -> None:
-        super().__init__(f"transaction.timeout.ms={timeout_ms} is out of range: use 1 to {limit_ms}")
+        super().__init__(
+            f"transaction.timeout.ms={timeout_ms} is out of range: use 1 to {limit_ms},"
+            " or raise the broker's transaction_max_timeout_ms"
+        )
 
 
 class UnknownQueue(RequestError):

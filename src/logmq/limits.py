@@ -326,13 +326,24 @@ TRANSACTIONAL_ID_SIZE_MAX = 1 * KIB
 """Characters of a transactional id, which is kept in memory. Frameworks put the names of applications into it."""
 
 TRANSACTIONAL_ID_COUNT_MAX = 100_000
-"""Transactional ids that are remembered: any producer can create one, for about a kilobyte each."""
+"""Transactional ids outside the archive: any producer can create one, for about a kilobyte each."""
+
+TRANSACTIONAL_IDS_IDLE_MAX = 10_000
+TRANSACTION_ARCHIVE_BLOCK_COUNT = 500
+"""Ids without an open transaction beyond which the oldest are archived, and how many are compressed together."""
+
+TRANSACTION_ARCHIVE_SIZE_MAX = 32 * MIB
+"""Bytes of archived ids: some two million of Flink's. They are in memory, and their snapshot is one append."""
+
+ENDED_PRODUCERS_MAX = 1_000
+ENDED_PRODUCER_KEPT_MS = 3_600_000
+"""A partition with more producers forgets those whose transactions ended so long ago. Their coordinator fences them."""
 
 TRANSACTIONAL_ID_RETENTION_MS = 7 * 24 * 3_600_000
-"""The time after which an unused transactional id is forgotten, as in Kafka (transactional.id.expiration.ms)."""
+"""The default of `transactional_id_expiration_ms`, as in Kafka."""
 
 TRANSACTION_TIMEOUT_MAX_MS = 15 * 60_000
-"""The longest transaction, as in Kafka (transaction.max.timeout.ms): readers wait for as long as it is undecided."""
+"""The default of `transaction_max_timeout_ms`, as in Kafka, and the most that the Python client asks for."""
 
 TRANSACTION_CHECK_INTERVAL_S = 1.0
 """Time between two checks for transactions that have timed out."""

@@ -26,6 +26,8 @@ from logmq.limits import (
     MIB,
     PARTITION_COUNT_MAX,
     SCHEDULES_MAX,
+    TRANSACTION_TIMEOUT_MAX_MS,
+    TRANSACTIONAL_ID_RETENTION_MS,
 )
 
 T = TypeVar("T")
@@ -328,6 +330,14 @@ class Config(Struct, frozen=True):
     )
     producer_id_expiration_ms: int = _setting(
         DAY, kinds.duration(MINUTE), "idle time after which a partition forgets an idempotent producer"
+    )
+    transaction_max_timeout_ms: int = _setting(
+        TRANSACTION_TIMEOUT_MAX_MS,
+        kinds.duration(MINUTE),
+        "longest transaction timeout that a producer may ask for; an abandoned transaction holds up readers so long",
+    )
+    transactional_id_expiration_ms: int = _setting(
+        TRANSACTIONAL_ID_RETENTION_MS, kinds.duration(MINUTE), "idle time after which a transactional id is forgotten"
     )
     cluster_linger_ms: int = _setting(
         20,

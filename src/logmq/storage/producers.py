@@ -24,6 +24,7 @@ from typing import NamedTuple
 from msgspec import Struct, field
 
 from logmq.errors import InvalidTransactionState, LogMQError, OutOfOrderSequence, ProducerFenced, Throttled
+from logmq.limits import ENDED_PRODUCER_KEPT_MS, ENDED_PRODUCERS_MAX
 from logmq.storage.engine import CONTINUES, ActiveProducer, Appended, ProducerBatch, Role
 from logmq.storage.transactions import LogTransactions, Undecided
 
@@ -257,6 +258,23 @@ class Producers:
         silent = [number for number, one in self._by_id.items() if one.last_ms < before_ms and number not in undecided]
         for producer_id in silent:
             del self._by_id[producer_id]
+        if len(self._by_id) > ENDED_PRODUCERS_MAX:
+            self._forget_ended()
+
+    def _forget_ended(self) -> None:
+        """Forget producers whose last batch is an old marker. Flink leaves one behind with each transaction.
+
+        None of their batches can still be repeated, and their coordinator has to verify the next one.
+        """
+        ended_ms = {
+            number: one.last_ms
+            for number, one in self._by_id.items()
+            if one.batches and one.batches[-1].base_sequence == _NONE and number not in self._undecided()
+        }
+        before_ms = max(ended_ms.values(), default=0) - ENDED_PRODUCER_KEPT_MS
+        for producer_id, last_ms in ended_ms.items():
+            if last_ms < before_ms:
+                del self._by_id[producer_id]
 
 
 def _place_of_marker(producer: ProducerState, marker: ProducerBatch) -> Appended | LogMQError | None:

@@ -2,6 +2,7 @@
 
     transaction.py    the state of one transactional id, and how requests change it
     table.py          all of them, stored in `__transaction_state`
+    archive.py        the idle ones, compressed
     ending.py         makes the outcome known to partitions and groups
     coordinator.py    the transactional ids of one partition of that topic
     hanging.py        ends those that no coordinator will end, after damage or a restore

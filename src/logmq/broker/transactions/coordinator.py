@@ -27,6 +27,7 @@ from logmq.broker.transactions.transaction import (
     prepared,
     renewed,
 )
+from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import (
     InvalidTransactionState,
@@ -38,9 +39,11 @@ from logmq.errors import (
     UnknownTransaction,
 )
 from logmq.limits import (
+    TRANSACTION_ARCHIVE_BLOCK_COUNT,
+    TRANSACTION_ARCHIVE_SIZE_MAX,
     TRANSACTION_CHECK_INTERVAL_S,
-    TRANSACTION_TIMEOUT_MAX_MS,
     TRANSACTIONAL_ID_COUNT_MAX,
+    TRANSACTIONAL_IDS_IDLE_MAX,
 )
 from logmq.model import TopicPartition
 from logmq.runtime.background import Tasks
@@ -68,13 +71,15 @@ class TransactionCoordinator:
         new_producer_id: Callable[[], Awaitable[int]],
         is_abandoned: Callable[[str], Awaitable[bool]],
         clock: Clock,
+        config: Config,
         *,
+        may_archive: Callable[[], bool],
         share: int = 1,
         is_alone: bool = False,
     ) -> None:
         """`is_abandoned` tells whether the producer of an id is known to be gone, so that nobody need wait for the
         timeout. The number of transactional ids is limited to a `share` of the limit. `is_alone` is for a single
-        broker, whose table may be a restored copy.
+        broker, whose table may be a restored copy. `may_archive` tells whether all brokers can read an archive.
         """
         self.table = table
         self._endings = endings
@@ -82,12 +87,20 @@ class TransactionCoordinator:
         self._is_abandoned = is_abandoned
         self._clock = clock
         self._is_alone = is_alone
-        self._count_max = TRANSACTIONAL_ID_COUNT_MAX // share
-        self._doubtful_ids = {row.producer_id for row in table} if is_alone or table.damage else set()
+        self._config = config
+        self._may_archive = may_archive
+        self.count_max = TRANSACTIONAL_ID_COUNT_MAX // share
+        self.archive_size_max = TRANSACTION_ARCHIVE_SIZE_MAX // share
+        self._idle_count_max = TRANSACTIONAL_IDS_IDLE_MAX // share
+        is_doubtful = is_alone or table.damage is not None
+        self._doubtful_ids = {row.producer_id for row in table if is_doubtful}
         """Producer ids whose later epochs may have been given out already. Their next epoch is a new id instead."""
+        self._doubtful_end = max([block.producer_ids[1] + 1 for block in table.archive if is_doubtful], default=0)
+        """The same goes for all below this one, which saves reading the archive."""
         self._first_producer_id = table.store.epochs.loss.first_producer_id
         self._timer: asyncio.TimerHandle | None = None
         self._sweeps = Tasks()
+        self._tidying = asyncio.Lock()
         self._seen: set[tuple[str, int]] = set()
         """The ids and last decisions of the transactions that were open at the last check."""
         self._unused_s = clock.monotonic()
@@ -133,8 +146,8 @@ class TransactionCoordinator:
         A transaction that is still undecided is aborted. `before` is what a producer had that goes on after an error.
         Raises: InvalidTransactionTimeout, TransactionFenced.
         """
-        if not 0 < timeout_ms <= TRANSACTION_TIMEOUT_MAX_MS:
-            raise InvalidTransactionTimeout(timeout_ms, TRANSACTION_TIMEOUT_MAX_MS)
+        if not 0 < timeout_ms <= self._config.transaction_max_timeout_ms:
+            raise InvalidTransactionTimeout(timeout_ms, self._config.transaction_max_timeout_ms)
 
         async def change(known: TransactionState | None) -> ProducerIdentity:
             if known is not None:
@@ -156,12 +169,13 @@ class TransactionCoordinator:
 
     async def _next_id(self, row: TransactionState) -> int:
         """A new producer id if the current one cannot have another epoch; otherwise NO_PRODUCER."""
-        is_old = row.producer_id in self._doubtful_ids or row.producer_id < self._first_producer_id
+        is_doubtful = row.producer_id in self._doubtful_ids or row.producer_id < self._doubtful_end
+        is_old = is_doubtful or row.producer_id < self._first_producer_id
         return await self._new_producer_id() if row.is_exhausted or is_old else NO_PRODUCER
 
     async def _new_row(self, id: str, timeout_ms: int) -> TransactionState:
-        if len(self.table) >= self._count_max:
-            raise Throttled(f"transactional id limit reached ({self._count_max}); unused ids expire after a week")
+        if len(self.table) >= self.count_max:
+            raise Throttled(f"transactional id limit reached ({self.count_max}); lower transactional_id_expiration_ms")
         return TransactionState(id, await self._new_producer_id(), 0, timeout_ms, self._clock.now_ms())
 
     def check(
@@ -254,7 +268,7 @@ class TransactionCoordinator:
     # -- looking after them ------------------------------------------------------------------------------------------
 
     def rows(self) -> list[TransactionState]:
-        """All transactional ids here."""
+        """The transactional ids here, except for the archived ones."""
         return list(self.table)
 
     def describe(self, id: str) -> TransactionState:
@@ -266,21 +280,38 @@ class TransactionCoordinator:
         return row
 
     async def sweep(self) -> None:
-        """Finish or abort what is due, and forget ids that nobody uses."""
+        """Finish or abort what is due, and archive or forget ids that nobody uses."""
         now_ms, seen, rows = self._clock.now_ms(), self._seen, self.table.open()
         self._seen = {(row.id, row.decision) for row in rows}
         due = [row for row in rows if row.is_ending or row.is_late(now_ms) or (row.id, row.decision) in seen]
         await asyncio.gather(*[asyncio.ensure_future(self._conclude(row)) async for row in in_turns(due)])
-        if self._clock.monotonic() >= self._unused_s:
-            self._unused_s = self._clock.monotonic() + _UNUSED_INTERVAL_S
-            async for row in in_turns(self.table):
-                if row.is_unused(now_ms):
-                    with suppress(LogMQError):
-                        await self._change(row.id, self._forget)
+        async with self._tidying:
+            with suppress(LogMQError):  # a later sweep tries again
+                if self._clock.monotonic() >= self._unused_s:
+                    await self._forget_unused()
+                while self._is_archiving_due():
+                    await self.table.archive_oldest(TRANSACTION_ARCHIVE_BLOCK_COUNT)
 
-    async def _forget(self, row: TransactionState | None) -> None:
-        if row is not None and row.is_unused(self._clock.now_ms()):
-            await self.table.write([Forgotten(row.id, forgotten=True)])
+    def _is_archiving_due(self) -> bool:
+        table = self.table
+        has_surplus = table.idle_count >= self._idle_count_max + TRANSACTION_ARCHIVE_BLOCK_COUNT
+        return has_surplus and table.archive.size < self.archive_size_max and not table.closed and self._may_archive()
+
+    async def _forget_unused(self) -> None:
+        expiration_ms = self._config.transactional_id_expiration_ms
+        self._unused_s = self._clock.monotonic() + min(_UNUSED_INTERVAL_S, expiration_ms / 1000)
+        since_ms = self._clock.now_ms() - expiration_ms
+
+        async def forget(row: TransactionState | None) -> None:
+            # An archived state of the id would come back, and with it a fenced producer.
+            if row is not None and row.is_unused(since_ms) and self.table.archive.get(row.id) is None:
+                await self.table.write([Forgotten(row.id, forgotten=True)])
+
+        await self.table.expire_blocks(since_ms)
+        async for row in in_turns(self.table):
+            if row.is_unused(since_ms):
+                with suppress(LogMQError):
+                    await self._change(row.id, forget)
 
     async def _conclude(self, seen: TransactionState) -> None:
         """Finish this transaction if it is decided, and abort it if it is late or its producer is gone."""

@@ -66,13 +66,16 @@ class HangingTransactions:
 
     async def end_all(self) -> None:
         """End them before there are clients. What fails is left to the next start."""
-        rows = {row.producer_id: row for row in self._transactions.rows()}
         parts = self._transactions.undecided()
+        decisions = self._groups.offsets_in(0).decisions
+        rows = {row.producer_id: row for row in self._transactions.rows()}
+        if others := {*decisions, *[part.producer_id for part in parts]} - rows.keys():
+            rows |= {row.producer_id: row for row in await self._transactions.listed(others)}
+
         history = _History(self._store, parts)
         if parts:
             with suppress(UnknownTopic):  # only the other logs were copied
                 await history.load()
-        decisions = self._groups.offsets_in(0).decisions
         outdated = {id for id, row in rows.items() if decisions.get(id, 0) > row.decision}
         first_id = self._store.epochs.loss.first_producer_id
         outdated |= {id for id, row in rows.items() if row.is_open and id < first_id}

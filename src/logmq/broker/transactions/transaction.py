@@ -23,7 +23,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from logmq.errors import InvalidTransactionState, TransactionFenced, UnknownProducer
-from logmq.limits import TRANSACTIONAL_ID_RETENTION_MS
 from logmq.model import TopicPartition
 
 NO_PRODUCER = -1
@@ -112,9 +111,9 @@ class TransactionState(Struct, frozen=True, omit_defaults=True):
         """Whether its transaction has taken too long."""
         return self.phase is Phase.ONGOING and now_ms >= self.began_ms + self.timeout_ms
 
-    def is_unused(self, now_ms: int) -> bool:
-        """Whether it can be forgotten."""
-        return not self.is_open and now_ms >= self.changed_ms + TRANSACTIONAL_ID_RETENTION_MS
+    def is_unused(self, since_ms: int) -> bool:
+        """Whether nothing has happened to it after this time."""
+        return not self.is_open and self.changed_ms <= since_ms
 
     def repeats(self, producer_id: int, epoch: int) -> bool:
         """Whether a request repeats the one that led to this state."""

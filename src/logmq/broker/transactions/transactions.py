@@ -18,11 +18,12 @@ from logmq.broker.tables.routing import Router, routed, served
 from logmq.broker.topics import Topics
 from logmq.broker.transactions.transaction import ProducerIdentity, TransactionState
 from logmq.errors import LogMQError, RequestError, shown
-from logmq.limits import GROUP_PARTITION_COUNT, PEER_CALL_TIME_MAX_S, TRANSACTIONAL_ID_SIZE_MAX
+from logmq.limits import GROUP_PARTITION_COUNT, PEER_CALL_TIME_MAX_S, PRODUCER_ID_BLOCK_SIZE, TRANSACTIONAL_ID_SIZE_MAX
 from logmq.model import TRANSACTIONS_TOPIC, Format, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore, RecordStore
+from logmq.storage.member_features import MemberFeature
 
 if TYPE_CHECKING:
     from logmq.broker.transactions.coordinator import TransactionCoordinator
@@ -97,11 +98,17 @@ class Transactions:
             self._new_producer_id,
             self._is_abandoned,
             self._clock,
+            self._topics.config,
+            may_archive=self._may_archive,
             share=self.coordinators.partition_count,
             is_alone=self.coordinators.router is None,
         )
         coordinator.start()
         return coordinator
+
+    def _may_archive(self) -> bool:
+        router = self.coordinators.router
+        return router is None or MemberFeature.ARCHIVES_TRANSACTIONAL_IDS in router.membership.features
 
     # -- on this broker ----------------------------------------------------------------------------------------------
 
@@ -114,8 +121,18 @@ class Transactions:
         return self.coordinators.of(_checked(id))
 
     def rows(self) -> list[TransactionState]:
-        """All transactional ids that this broker coordinates."""
+        """The transactional ids that this broker coordinates, except for the archived ones."""
         return [row for coordinator in self.coordinators.all().values() for row in coordinator.rows()]
+
+    async def listed(self, producer_ids: set[int]) -> list[TransactionState]:
+        """The ids here with these producer ids. Without any, all of them, or the latest if there are too many."""
+        rows = []
+        for coordinator in list(self.coordinators.all().values()):
+            if producer_ids:
+                rows += await coordinator.table.with_producers(producer_ids)
+            else:
+                rows += await coordinator.table.latest(coordinator.count_max)
+        return rows
 
     def undecided(self) -> set[Participant]:
         """All that waits for the end of a transaction in the partitions and groups that this broker leads."""
@@ -136,6 +153,12 @@ class Transactions:
         known = {row.producer_id for row in self.rows()} | {part.producer_id for part in self.undecided()}
         known.update(*(offsets.decisions for offsets in self._groups.all_offsets()))
 
+        lowest_new_id = self._clock.now_ms() * PRODUCER_ID_BLOCK_SIZE
+        blocks = [block for coordinator in self.coordinators.all().values() for block in coordinator.table.archive]
+        async for block in in_turns(blocks, 1):
+            if block.producer_ids[1] >= lowest_new_id:  # the clock was set back
+                known.update(state.producer_id for state in block.states())
+
         async def add(partition: TopicPartition) -> None:
             with suppress(LogMQError):  # it was just dropped or handed over
                 known.update(one.producer_id for one in await self._own.producers(partition))
@@ -154,8 +177,8 @@ class Transactions:
 
     @routed("transactions.begin")
     async def begin(self, id: str, timeout_ms: int) -> ProducerIdentity:
-        """Start a producer with this transactional id, which fences any other. Raises: InvalidTransactionTimeout."""
-        return await self.of(id).begin(id, timeout_ms)
+        """Start a producer of the broker's own, which fences any other with this id. The timeout may be shortened."""
+        return await self.of(id).begin(id, min(timeout_ms, self._topics.config.transaction_max_timeout_ms))
 
     @routed("transactions.take_part")
     async def take_part(
@@ -196,8 +219,8 @@ class Transactions:
     @served("transactions.find")
     async def _find_here(self, producer_ids: set[int]) -> dict[int, list[TransactionState]]:
         return {
-            index: [row for row in coordinator.rows() if row.producer_id in producer_ids]
-            for index, coordinator in self.coordinators.all().items()
+            index: await coordinator.table.with_producers(producer_ids)
+            for index, coordinator in list(self.coordinators.all().items())
             if not coordinator.table.gaps  # or a transaction in a gap would be aborted as one without a coordinator
         }
 

@@ -39,7 +39,7 @@ REMARKS: Mapping[str, str] = {
     "alter_partition_reassignments": "a partition can only be assigned to its leader",
     "list_partition_reassignments": "always returns an empty list",
     "describe_quorum": "the first broker is shown as the leader; offsets are 0",
-    "init_producer_id": "the transaction timeout can be at most 15 minutes",
+    "init_producer_id": "the transaction timeout can be at most `transaction_max_timeout_ms`",
     "add_partitions_to_txn": "for old clients; Produce adds partitions from version 12 on (KIP-890). Versions 4 and"
     " 5 need the same rights, not `cluster_action`",
     "end_txn": "answered when all partitions and groups know the outcome",
@@ -63,7 +63,7 @@ REMARKS: Mapping[str, str] = {
     "describe_cluster": "all brokers; any of them can change topics, and the first is shown as the controller",
     "find_coordinator": "the leader of the partition of `__consumer_offsets` or `__transaction_state`",
     "list_groups": "the groups whose coordinator is this broker",
-    "describe_producers": "producers active within `producer_id_expiration_ms`",
+    "describe_producers": "producers active within `producer_id_expiration_ms`, unless there are over 1,000",
     "consumer_group_heartbeat": "a stable classic group becomes a consumer group (KIP-848) when a member"
     " joins with this"
     " protocol, and"

@@ -165,6 +165,8 @@ def _broker_configs() -> Iterator[BrokerConfig]:
         ("num.partitions", Type.INT, "partition_count"),
         ("producer.id.expiration.ms", Type.INT, "producer_id_expiration_ms"),
         ("socket.request.max.bytes", Type.INT, "kafka_request_size_max_bytes"),
+        ("transaction.max.timeout.ms", Type.INT, "transaction_max_timeout_ms"),
+        ("transactional.id.expiration.ms", Type.INT, "transactional_id_expiration_ms"),
     ):
         yield BrokerConfig(name, kind, setting, meaning=SETTINGS[setting].meaning)
     for name, kind, fixed, meaning in (

@@ -77,6 +77,8 @@ _CHOSEN = dict.fromkeys(_CHUNKS, CHUNK_SIZES) | {
     "api.reading.key_watches._READS_MAX": [1, 8],
     "broker.consuming.key_feeds._PROMPT_MISSES_MAX": [0, 4],
     "broker.queues.messages.reading.QUEUE_CACHE_SIZE": [0, 1 << 20],
+    "broker.transactions.coordinator.TRANSACTIONAL_IDS_IDLE_MAX": [0, 1000],
+    "broker.transactions.coordinator.TRANSACTION_ARCHIVE_BLOCK_COUNT": [1, 2],
     "storage.cluster.log.paging.CLUSTER_PAGE_ENTRIES": [4, 128],
     "storage.cluster.log.paging.CLUSTER_TAIL_EXTENTS": [2, 32],
     "storage.compaction.outdated.COMPACTION_KEYS_MAX": [3, 1000],

@@ -47,12 +47,14 @@ async def produce(
     return code
 
 
-async def add(client: AdminSession, producer: ProducerIdentity, topic: str = "orders", version: int = 3) -> ErrorCode:
+async def add(
+    client: AdminSession, producer: ProducerIdentity, topic: str = "orders", version: int = 3, id: str = "pay"
+) -> ErrorCode:
     """Add the first partition to the transaction, as old clients do."""
     asked = await client.ask(
         "add_partitions_to_txn",
         version,
-        v3_and_below_transactional_id="pay",
+        v3_and_below_transactional_id=id,
         v3_and_below_producer_id=producer.producer_id,
         v3_and_below_producer_epoch=producer.epoch,
         v3_and_below_topics=({"name": topic, "partitions": (0,)},),
@@ -61,9 +63,11 @@ async def add(client: AdminSession, producer: ProducerIdentity, topic: str = "or
     return code
 
 
-async def end(client: AdminSession, producer: ProducerIdentity, *, commit: bool = True, version: int = 5) -> Any:
+async def end(
+    client: AdminSession, producer: ProducerIdentity, *, commit: bool = True, version: int = 5, id: str = "pay"
+) -> Any:
     """End the transaction."""
-    fields = {"transactional_id": "pay", "producer_id": producer.producer_id, "producer_epoch": producer.epoch}
+    fields = {"transactional_id": id, "producer_id": producer.producer_id, "producer_epoch": producer.epoch}
     return await client.ask("end_txn", version, **fields, committed=commit)
 
 

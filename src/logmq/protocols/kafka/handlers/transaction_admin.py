@@ -47,9 +47,8 @@ async def list_transactions(request: requests.ListTransactions, context: KafkaCo
     coordinators = context.broker.transactions.coordinators
     if coordinators.is_loading or coordinators.damages():
         return _list_failure(ErrorCode.coordinator_load_in_progress)
-    rows = [
-        row async for row in in_turns(context.broker.transactions.rows()) if _matches_filters(row, request, context)
-    ]
+    listed = await context.broker.transactions.listed(set(request.producer_id_filters))
+    rows = [row async for row in in_turns(listed) if _matches_filters(row, request, context)]
     if expression := getattr(request, "transactional_id_pattern", None):
         try:
             rows = await asyncio.to_thread(_select_by_id, expression, rows)
@@ -82,8 +81,6 @@ def _select_by_id(expression: str, rows: list[TransactionState]) -> list[Transac
 
 def _matches_filters(row: TransactionState, request: requests.ListTransactions, context: KafkaContext) -> bool:
     if request.state_filters and str(row.phase) not in request.state_filters:
-        return False
-    if request.producer_id_filters and row.producer_id not in request.producer_id_filters:
         return False
     duration_ms = getattr(request, "duration_filter", _NO_DURATION)
     if duration_ms >= 0 and (row.began_ms < 0 or context.clock.now_ms() - row.began_ms <= duration_ms):

@@ -55,6 +55,32 @@ async def test_the_own_time_limit_of_a_job_frees_it_from_a_frozen_worker(rig: Si
         assert await running(rig) == [b"unlimited"]
 
 
+@pytest.mark.parametrize("delay_s", [0.2, 1.2, 1.7, 2.2])
+@on_one_broker
+async def test_a_job_does_not_return_to_the_worker_that_it_has_frozen(rig: SingleRig, delay_s: float) -> None:
+    """On a busy machine, a job starts long after its limit was sent, and its worker is heard from once more.
+
+    A second delivery would have no limit, so the broker would renew its lock for ever.
+    """
+
+    def freeze() -> None:
+        network.on_request = lambda _: False
+        network.cluster.watchdog.watch = lambda _: None
+
+    def start_late(attempt: Attempt) -> None:
+        attempt.renew_until(0)  # the thread that renews gets no turn either
+        asyncio.get_running_loop().call_later(delay_s, freeze)
+
+    await rig.create()
+    async with connected(rig) as network:
+        supply(network.worker(PLAN._replace(own_time_limit_s=lambda _: 1)), 2, start_late)
+        await asyncio.sleep(1.4)
+        await rig.send(b"job")
+        await asyncio.sleep(20)
+        (job,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.READY)
+        assert job.attempts == 1
+
+
 async def cancel(rig: SingleRig, attempt: Attempt) -> None:
     await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(attempt.partition, attempt.record.offset)], list(JobState))
 

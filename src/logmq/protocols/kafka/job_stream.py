@@ -239,7 +239,7 @@ class JobStream(Demand):
         self._follow_up_due_s = inf
         context = self._context
         if request.time_limits:
-            context.shared.kept_locks.limit(self.group, request.time_limits, context)
+            context.shared.kept_locks.limit(self.group, request.time_limits, context, self._hold_jobs_back)
         if request.problem != self._wanted.profile.problem:
             self._wanted = replace(self._wanted, profile=replace(self._wanted.profile, problem=request.problem))
             self.request = replace(self.request, profile=self._wanted.profile)

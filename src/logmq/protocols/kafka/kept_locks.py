@@ -56,7 +56,7 @@ class _Kept(Struct):
     deadlines_s: dict[int, float]
     """By offset, the loop's time at which each job reaches its time limit."""
     on_lapse: Callable[[], None] | None
-    """Called when the worker is silent, and the broker leaves the lock of a job to expire."""
+    """Called repeatedly while the worker is silent, and the broker leaves the lock of a job to expire."""
     timer: asyncio.TimerHandle | None = None
 
 
@@ -122,7 +122,9 @@ class KeptLocks:
             limit_s = self._own_limits_ms.get((id, offset), inf) / 1000
             kept.deadlines_s[offset] = min(kept.deadlines_s[offset], now_s + limit_s)
 
-    def limit(self, group: str, limits: Iterable[TimeLimit], context: KafkaContext) -> None:
+    def limit(
+        self, group: str, limits: Iterable[TimeLimit], context: KafkaContext, on_lapse: Callable[[], None] | None = None
+    ) -> None:
         """Note the time limits of single jobs that start now. A renewal may have moved them to another connection."""
         now_s = asyncio.get_running_loop().time()
         for limit in limits:
@@ -130,6 +132,7 @@ class KeptLocks:
             kept = self._locks.get(id)
             if kept is None or kept.context.session.principal != context.session.principal:
                 continue
+            kept.on_lapse = on_lapse or kept.on_lapse  # the job may have waited since an earlier stream
             if limit.offset in kept.deadlines_s:
                 kept.deadlines_s[limit.offset] = now_s + limit.keep_ms / 1000
                 self._own_limits_ms[id, limit.offset] = limit.keep_ms
@@ -221,12 +224,14 @@ class KeptLocks:
         is_answering = _is_answering(kept.context.socket, kept.lock_ms)
         if kept.on_lapse is not None and (overdue or not is_answering):
             kept.on_lapse()
-        self._forget(id, overdue)
-        if not (offsets := sorted(kept.deadlines_s)):
+
+        # An overdue job stays until its lock has expired, since its worker may speak once more before it freezes.
+        self._forget(id, [offset for offset in overdue if now_s >= kept.deadlines_s[offset] + kept.lock_ms / 1000])
+        if not kept.deadlines_s:
             return
 
         kept.timer = loop.call_later(kept.lock_ms / 6000, self._on_timer, id)
-        if is_answering:
+        if is_answering and (offsets := sorted(kept.deadlines_s.keys() - overdue)):
             self._extend(id, kept, offsets, max(JOB_LOCK_MIN_MS, kept.lock_ms * 2 // 3))
 
     def _extend(self, id: _LockId, kept: _Kept, offsets: list[int], duration_ms: int) -> None:

@@ -15,10 +15,12 @@ from msgspec.structs import replace
 from logmq.records.job_headers import LINE
 from logmq.records.records import BatchRecord
 from logmq.wire.celery_messages import CELERY_HEADER, HIDES_ARGUMENTS
-from logmq.wire.http.schedules import NAME_HEADER
+from logmq.wire.http.schedules import is_tick
 from logmq.wire.job_records import as_uuid
 
 _NAMES = b',"names":'
+_TICK_UUID = re.compile(rb'\{"id":"([0-9a-f]{32})",')
+_PART_OF_UUID = re.compile(r"[0-9a-fA-F-]{8}")
 _CELERY_NOTE = re.compile(rf', "{HIDES_ARGUMENTS}": (?:true|false)(?=, "properties": )'.encode())
 
 
@@ -32,14 +34,28 @@ class _Call(Struct, gc=False):
 _decode_call = msgspec.json.Decoder(_Call).decode
 
 
-def without_notes(message: BatchRecord) -> BatchRecord:
-    """Everything else keeps its bytes, so a text may span several fields."""
+def without_notes(message: BatchRecord, sought: str) -> BatchRecord:
+    """A message as the search for `sought` sees it. All else keeps its bytes, so a text may span several fields."""
     headers = [
         (name, _CELERY_NOTE.sub(b"", value) if name == CELERY_HEADER and value else value)
         for name, value in message.headers
         if name != LINE
     ]
-    return replace(message, value=_value_without_names(message), headers=tuple(headers))
+    value = _value_without_names(message)
+    if value and is_tick(message.headers):
+        value = _value_of_tick(value, sought)
+    return replace(message, value=value, headers=tuple(headers))
+
+
+def _value_of_tick(value: bytes, sought: str) -> bytes:
+    """Show a tick's uuid only to a search that cannot match it by chance, and with hyphens if that has any."""
+    if (field := _TICK_UUID.match(value)) is None:
+        return value
+    if not _PART_OF_UUID.search(sought):
+        return b"{" + value[field.end() :]
+    if "-" in sought and (uuid := as_uuid(field[1].decode())):
+        return value.replace(field[1], uuid.encode(), 1)
+    return value
 
 
 def _value_without_names(message: BatchRecord) -> bytes | None:
@@ -52,7 +68,7 @@ def _value_without_names(message: BatchRecord) -> bytes | None:
         return value
 
     # An application's own JSON can have such fields too.
-    is_call = as_uuid(call.id) is not None or NAME_HEADER in dict(message.headers)
+    is_call = as_uuid(call.id) is not None or is_tick(message.headers)
     ending = _NAMES + bytes(call.names) + b"}"
     if is_call and value.endswith(ending):
         return value.removesuffix(ending) + b"}"

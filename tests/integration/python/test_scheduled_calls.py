@@ -193,3 +193,35 @@ def test_sites_keep_the_schedules_that_release_0_5_1_has_left(mq, start):
     stored = b'{"tasks":["nightly"],"schedules":[],"namesakes":[["shop.queue.a","task:nightly"]]}'
     mq.topic("shop.declared").send(stored, key="shop.queue.b application")
     assert list(map(start, "bac")) == ["ab", "ab", "abc"]
+
+
+def test_a_tick_takes_duplicates_only_from_its_own_queue(mq):
+    """Three sites run one unique task, each in a queue of its own."""
+    sites = ["berlin", "lima", "osaka"]
+    ran = []
+    sync = mq.task(name="sync", unique=True)(lambda: ran.append(logmq.current_job().topic))
+    for site in sites:
+        mq.schedule(site, sync.using(queue=site).bind(), every=DAY_S)
+    for site in sites:
+        for _ in range(2):
+            mq.topic(f"shop.queue.{site}").run_schedule(site)
+
+    mq.work(queues=sites, timeout=0)
+    assert sorted(ran) == [f"shop.queue.{site}" for site in sites]
+
+
+def test_a_search_finds_a_tick_by_its_uuid_but_not_by_chance(mq, logmq_own_broker):
+    mq.schedule("daily", mq.task(name="bill")(lambda customer: None).bind("x123"), every=DAY_S)
+    topic = mq.topic("shop.queue.default", dict)
+    topic.run_schedule("daily")
+    (tick,) = topic.read()
+    uuid = UUID(tick.value["id"])
+
+    def count(text):
+        return len(mq.queue("shop", topic).list_jobs("ready", search=text))
+
+    assert [count(text) for text in ("x123", '{"task":"bill"', str(uuid), uuid.hex, uuid.hex[:8])] == [1] * 5
+    assert count(uuid.hex[-7:]) == 0
+    for text, match_count in {uuid.hex: 1, uuid.hex[-7:]: 0}.items():
+        with urlopen(f"http://{logmq_own_broker.address}/topics/{topic.name}/search?query={text}") as events:
+            assert events.read().count(b"event: match") == match_count

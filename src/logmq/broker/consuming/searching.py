@@ -39,6 +39,7 @@ class Text:
     """The text to search for, and the fields to search."""
 
     def __init__(self, text: str, fields: Collection[str], *, ignore_case: bool) -> None:
+        self._text = text
         self._fields = frozenset(fields)
         self._is_written_in: Callable[[bytes], bool]
         self._can_be_escaped = not text.isascii() or not _OFTEN_ESCAPED.isdisjoint(text)
@@ -64,7 +65,7 @@ class Text:
 
     def matches(self, record: BatchRecord) -> bool:
         """Whether one of the fields contains the text. Only a hit is worth removing LogMQ's notes from."""
-        return self._is_in_record(record) and self._is_in_record(without_notes(record))
+        return self._is_in_record(record) and self._is_in_record(without_notes(record, self._text))
 
     def _is_in_record(self, record: BatchRecord) -> bool:
         return any(self._is_in(field) for field in self._given(record) if field)

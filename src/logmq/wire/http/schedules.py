@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
@@ -94,3 +95,8 @@ LIST_SCHEDULES = Call("GET", "/schedules", query=SchedulesQuery, answer=Schedule
 SET_SCHEDULE = Call("PUT", _SCHEDULE_PATH, body=NewSchedule, answer=ScheduleAnswer)
 RUN_SCHEDULE = Call("POST", f"{_SCHEDULE_PATH}/run", answer=Placed)
 DELETE_SCHEDULE: Call[None] = Call("DELETE", _SCHEDULE_PATH)
+
+
+def is_tick(headers: Iterable[tuple[str, bytes | None]]) -> bool:
+    """Whether the message with these headers was sent by a schedule."""
+    return NAME_HEADER in dict(headers)

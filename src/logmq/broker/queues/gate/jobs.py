@@ -12,6 +12,7 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.records.job_headers import Conditions
 from logmq.records.records import BatchRecord
+from logmq.wire.http.schedules import is_tick
 from logmq.wire.job_records import JobIdentity, identity_of
 from logmq.wire.jobs import JobId
 
@@ -79,17 +80,20 @@ class Job(Struct, eq=False, gc=False):
     max_per_key: int
     line: int
     """The exclusive key whose line it shares, or `NO_KEY`."""
+    is_tick: bool = False
 
     @classmethod
     def of(cls, source: Source, message: BatchRecord, conditions: Conditions) -> Job:
         """The job of a message that has these conditions."""
-        return cls.of_parts(source, message.offset, message.key, identity_of(message), conditions)
+        job = cls.of_parts(source, message.offset, message.key, identity_of(message), conditions)
+        job.is_tick = is_tick(message.headers)
+        return job
 
     @classmethod
     def of_parts(
         cls, source: Source, offset: int, key: bytes | None, identity: JobIdentity, conditions: Conditions
     ) -> Job:
-        """The same, from the parts of the message that count."""
+        """The job of a message that is not a tick, from the parts that count."""
         task, uuid = identity
         unique = conditions.unique
         return cls(
@@ -108,6 +112,15 @@ class Job(Struct, eq=False, gc=False):
     def id(self) -> JobId:
         """Its id in its queue."""
         return JobId(self.source.partition, self.offset)
+
+    @property
+    def serves_other_queues(self) -> bool:
+        """Whether the calls of other queues may be merged into it.
+
+        Their records could not name a job without a uuid. And sites that run one schedule in a queue each need all
+        of their ticks.
+        """
+        return self.uuid is not None and not self.is_tick
 
 
 def _hash_of_key(task: str | None, key: bytes | None) -> int:

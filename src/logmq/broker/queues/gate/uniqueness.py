@@ -132,7 +132,7 @@ def _first_failed_child(source: Source) -> int:
 def _merge(duplicate: Job, original: Job, may_deadlock: Callable[[Job, Job], bool]) -> bool:
     """End a job as the duplicate of another. Returns False if both have to run."""
     queue = original.source.queue
-    if original.uuid is None and queue is not duplicate.source.queue:  # no record could name it
+    if queue is not duplicate.source.queue and not original.serves_other_queues:
         return False
     if may_deadlock(duplicate, original):
         return False

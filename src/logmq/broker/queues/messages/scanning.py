@@ -33,6 +33,7 @@ from logmq.records.job_headers import (
     trailing_priorities,
 )
 from logmq.records.records import BatchRecord, MalformedRecord
+from logmq.wire.http.schedules import is_tick
 from logmq.wire.job_records import JobIdentity, identity_of
 
 _INLINE_COUNT_MAX = 500
@@ -105,7 +106,7 @@ class Message(NamedTuple):
     relative_headers: Headers = ()
     """Its headers, if they have durations that count from an arrival whose time is not stored."""
     identity: JobIdentity | None = None
-    """For a job with a key and no parents. It saves the gate from reading the message again."""
+    """For a job with a key and no parents, unless it is a tick. It saves the gate from reading the message again."""
 
     def arrived_at(self, arrived_ms: int) -> Message:
         """The same message, with durations that count from this time and not from the producer's timestamp."""
@@ -320,7 +321,7 @@ def _message(record: BatchRecord) -> Message:
     if dedup_id is not None:
         sent_ms = read_arrival(record.headers, record.timestamp_ms) or sent_ms
     has_only_keys = (conditions.unique or conditions.exclusive) and not conditions.after
-    identity = identity_of(record) if has_only_keys else None
+    identity = identity_of(record) if has_only_keys and not is_tick(record.headers) else None
     return Message(
         record.offset, sent_ms, record.key, due_ms, dedup_id, priority, "", conditions, relative_headers, identity
     )

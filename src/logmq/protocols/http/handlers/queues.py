@@ -183,7 +183,7 @@ async def _search(request: Request, query: JobsQuery, after: JobId | None) -> tu
     for _ in range(JOBS_SEARCHED_MAX // JOBS_LISTED_MAX):
         jobs = await queues.jobs(*queue_of(request), query.state, after, JOBS_LISTED_MAX)
         async for job in in_turns(jobs, _MASKED_PER_TURN):
-            if any(needle in text.casefold() for text in _texts_of(job)):
+            if any(needle in text.casefold() for text in _texts_of(job, needle)):
                 found.append(job)
                 if len(found) == query.limit:
                     return found, job.id
@@ -193,10 +193,10 @@ async def _search(request: Request, query: JobsQuery, after: JobId | None) -> tu
     return found, after
 
 
-def _texts_of(job: JobReport) -> list[str]:
+def _texts_of(job: JobReport, sought: str) -> list[str]:
     texts = [str(job.id), job.error]
     if job.record is not None:
-        record = without_notes(masked(job.record))
+        record = without_notes(masked(job.record), sought)
         texts += [name for name, _ in record.headers]
         parts = [record.key, record.value, *[value for _, value in record.headers]]
         texts += [_unescaped(part.decode(errors="replace")) for part in parts if part]

@@ -14,6 +14,7 @@ from unittest.mock import patch
 from msgspec.structs import asdict
 from tests.simulation.product.jobs.history import History
 
+from logmq.broker.queues.state.facts import FACTS
 from logmq.broker.queues.state.job_list import JobList
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
@@ -64,7 +65,8 @@ def _dedup_ids(state: QueueState) -> dict[bytes, int]:
 
 
 def _fields_of(jobs: PartitionState) -> dict[str, object]:
-    fields = {name: _entries(getattr(jobs, name)) for name in jobs.__slots__ if name not in _STORED_AS_READY}
+    names = [name for name in (*jobs.__slots__, *FACTS) if name not in _STORED_AS_READY and not name.startswith("_")]
+    fields = {name: _entries(getattr(jobs, name)) for name in names}
     fields["ready"] = sorted(entry for due in jobs.due if due.count for entry in due.entries())
     fields["bookmarks"] = jobs.bookmarks.by_offset
     fields["stretches"] = [at for one in jobs.stretches for at in range(one.start, one.end)]  # loading may merge them

@@ -272,7 +272,7 @@ async def test_a_restart_reads_no_message_of_a_job_that_was_cleared(
 async def test_jobs_that_an_earlier_release_has_stored_keep_their_keys(
     rig: SingleRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Such a release drops `Cleared` from the log, also if it takes the queue over during an upgrade."""
+    """Such a release drops `cleared` from the log, also if it takes the queue over during an upgrade."""
     await prepare(rig)
     await rig.send(call(1), exclusive="x", delay="1s")
     await rig.send(call(2), exclusive="x")

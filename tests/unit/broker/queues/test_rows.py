@@ -48,8 +48,11 @@ WRITTEN_BY_23754B51 = [
         changes.AttemptsEnded(7, 2, [Ending(8, 4, Outcome.RETRY, 6)]),
         "dc001604070214c400c4008080c0c0c09194080402068090c400c400c0c09090c40090",
     ),
-    (changes.Cancelled(7, 2, b"c"), "dc001604070214c400c4008080c0c0c0908090c400c400c0c09090c4016390"),
-    (changes.DeadFactsKept(7, 2, b"p"), "dc001604070214c400c4008080c0c0c0908090c400c40170c0c09090c40090"),
+    (changes.FactsSet(7, 2, {"cancellations": b"c"}), "dc001604070214c400c4008080c0c0c0908090c400c400c0c09090c4016390"),
+    (
+        changes.FactsSet(7, 2, {"dead_priorities": b"p"}),
+        "dc001604070214c400c4008080c0c0c0908090c400c40170c0c09090c40090",
+    ),
     (changes.Paused(7, True), "dc00160407000ac400c4008080c0c0c0908090c400c400c0c39090c40090"),
     (changes.Paused(7, False), "dc00160407000ac400c4008080c0c0c0908090c400c400c0c29090c40090"),
     (
@@ -66,16 +69,16 @@ WRITTEN_BY_23754B51 = [
 
 ADDED_SINCE = [
     MessagesRead(7, 2, 30, gated=[4], conditional=b"c", deadlines=b"t", dedup_jobs=[JOB]),
-    changes.DeadFactsKept(7, 2, conditional=b"c"),
-    changes.Cleared(7, 2, b"c", b"u"),
-    changes.Cleared(7, 2, b"", b"u"),
-    changes.PrefetchBarred(7, 2, b"j"),
-    changes.ReturnsCounted(7, 2, b"j"),
-    changes.Bookmarked(7, 2, {4: Bookmark(b"1", 8, 3, 8), 5: None}),
+    changes.FactsSet(7, 2, {"dead_conditional": b"c"}),
+    changes.FactsSet(7, 2, {"cleared": b"c", "unique_keys": b"u"}),
+    changes.FactsSet(7, 2, {"unique_keys": b"u"}),
+    changes.FactsSet(7, 2, {"unprefetchable": b"j"}),
+    changes.FactsSet(7, 2, {"returns": b"j"}),
+    changes.FactsSet(7, 2, {"bookmarks": {4: Bookmark(b"1", 8, 3, 8), 5: None}}),
     changes.SnoozesKept(7, [(JOB, "later")]),
     changes.Indexed(7, [Block(2, 1, 0, 9, Range(1, 2), Range(3, 4), None)]),
 ]
-DEADLINES_MOVED = changes.DeadlinesMoved(7, 2, b"t")
+DEADLINES_MOVED = changes.FactsSet(7, 2, {"deadlines": b"t"})
 EXAMPLES = [*[change for change, _ in WRITTEN_BY_23754B51], *ADDED_SINCE, DEADLINES_MOVED]
 
 READ_AND_WRITE_AGAIN = """

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from logmq.broker.queues.core.owner import StateOwner
-from logmq.broker.queues.state.changes import Cancelled
+from logmq.broker.queues.state.changes import FactsSet
 from logmq.broker.queues.state.job_list import Columns
 from logmq.broker.queues.state.state import QueueState
 from logmq.runtime.clock import Clock
@@ -36,7 +36,7 @@ class CancelledJobs:
         if offsets:
             jobs = Columns()
             jobs.append_run(offsets, self._clock.now_ms() + self._retention_ms())
-            self._owner.apply(Cancelled(self._state.number, index, jobs.pack()))
+            self._owner.apply(FactsSet(self._state.number, index, {"cancellations": jobs.pack()}))
             self._note_attempts(index, offsets)
 
     def _note_attempts(self, index: int, offsets: Iterable[int]) -> None:

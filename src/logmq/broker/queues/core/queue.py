@@ -33,13 +33,12 @@ from logmq.broker.queues.messages.reading import Selection
 from logmq.broker.queues.messages.scanning import Message
 from logmq.broker.queues.state.changes import (
     Buried,
-    DeadlinesMoved,
+    FactsSet,
     Failed,
     Finished,
     Locked,
     MessagesRead,
     Paused,
-    PrefetchBarred,
     Purged,
     Requeued,
     ResultsMoved,
@@ -414,7 +413,7 @@ class Queue:
 
     def set_deadline(self, id: JobId, deadline_ms: int) -> None:
         """Move the time at which a job expires to a later one, which may be NEVER."""
-        self.apply(DeadlinesMoved(self.state.number, id.partition, pack_run([id.offset], deadline_ms)))
+        self.apply(FactsSet(self.state.number, id.partition, {"deadlines": pack_run([id.offset], deadline_ms)}))
 
     def _expire_locks(self) -> None:
         now_s = self._lock_clock.monotonic()
@@ -439,7 +438,7 @@ class Queue:
             spared.update(lock.attempts)
             self.records.note_lost_prefetch(lock)
         if spared:
-            self.apply(PrefetchBarred(self.state.number, lock.partition, pack_run(sorted(spared), 0)))
+            self.apply(FactsSet(self.state.number, lock.partition, {"unprefetchable": pack_run(sorted(spared), 0)}))
         self.followers.recall(lock.partition, list(lock.attempts))  # also those of cancelled jobs
 
         for worker, offsets in lock.by_worker().items():

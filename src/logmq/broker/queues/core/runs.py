@@ -7,7 +7,7 @@ from collections import defaultdict
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.messages.reading import Selection
-from logmq.broker.queues.state.changes import Bookmarked, ReturnsCounted
+from logmq.broker.queues.state.changes import FactsSet
 from logmq.broker.queues.state.job_list import Columns
 from logmq.broker.queues.state.runs import Bookmark, Returns
 from logmq.broker.queues.state.state import QueueState
@@ -34,6 +34,9 @@ class Runs:
         self._tasks: dict[JobId, str] = {}
         """The tasks of the jobs that were stalled, or about to be, when they were last handed out. It is not stored."""
 
+    def _set(self, index: int, **facts: object) -> None:
+        self._apply(FactsSet(self._state.number, index, facts))
+
     # -- bookmarks -----------------------------------------------------------------------------------------------------
 
     def save(self, lock: Lock, ack: Ack) -> None:
@@ -52,11 +55,11 @@ class Runs:
         new = Bookmark(ack.json, lock.token, ack.sequence, changed_by)
         self._check_room_for(new.size - (0 if old is None else old.size))
         self._charge(lock.user, len(ack.json))
-        self._apply(Bookmarked(self._state.number, lock.partition, {offset: new}))
+        self._set(lock.partition, bookmarks={offset: new})
 
         if changed_by == lock.token and jobs.returns.count and (returns := jobs.returns_of(offset)).fruitless:
             counted = Columns.of([returns._replace(fruitless=0).entry(offset)])
-            self._apply(ReturnsCounted(self._state.number, lock.partition, counted.pack()))
+            self._set(lock.partition, returns=counted.pack())
 
     def _check_room_for(self, size: int) -> None:
         partitions = self._state.partitions.values()
@@ -80,7 +83,7 @@ class Runs:
     def drop_bookmarks(self, index: int, offsets: list[int]) -> None:
         """Let these jobs start afresh."""
         if saved := self.bookmarks_of(index, offsets):
-            self._apply(Bookmarked(self._state.number, index, dict.fromkeys(saved)))
+            self._set(index, bookmarks=dict.fromkeys(saved))
 
     # -- returns -------------------------------------------------------------------------------------------------------
 
@@ -99,7 +102,7 @@ class Runs:
                 fruitless=0 if has_advanced else old.fruitless + 1,
             )
             counted.append(*new.entry(offset))
-        self._apply(ReturnsCounted(self._state.number, lock.partition, counted.pack()))
+        self._set(lock.partition, returns=counted.pack())
 
     def note_handed_out(self, index: int, messages: Selection) -> None:
         """Remember the tasks of the jobs that are stalled if they come back, while their messages are at hand."""

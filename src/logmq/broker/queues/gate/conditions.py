@@ -1,7 +1,7 @@
 """The steps through which each job with conditions passes, in this order:
 
     dependencies.py            uniqueness.py                        exclusion.py
-    its parents have ended ->  no equal call waits  -> `Cleared` -> it is due, and its key has room -> `Requeued`
+    its parents have ended ->  no equal call waits  -> `cleared` -> it is due, and its key has room -> `Requeued`
     or it ends as they did     or one is a duplicate                or it waits in line
 
 The two changes store the decisions. A job that has been cleared needs neither its message nor the records of its
@@ -27,7 +27,7 @@ from logmq.broker.queues.gate.jobs import NO_KEY, Job, Source, short_hash
 from logmq.broker.queues.gate.uniqueness import Uniqueness
 from logmq.broker.queues.messages.scanning import Message
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.broker.queues.state.changes import Cleared, Requeued
+from logmq.broker.queues.state.changes import FactsSet, Requeued
 from logmq.broker.queues.state.job_list import NEVER, Columns, pack_run
 from logmq.broker.queues.state.values import JobEnd
 from logmq.errors import InvalidJobHeader
@@ -219,7 +219,8 @@ class Conditions:
                 [(job.offset, short_hash(job.call), 0) for job in some if job.call and job in mergeable]
             )
             lines = Columns.of([(job.offset, job.line, 0) for job in some if job.line != NO_KEY])
-            queue.apply(Cleared(queue.state.number, index, cleared.pack(), unique.pack(), lines.pack()))
+            facts = {"cleared": cleared.pack(), "unique_keys": unique.pack(), "lines": lines.pack()}
+            queue.apply(FactsSet(queue.state.number, index, facts))
             self.uniqueness.add(source, unique)
             self.exclusion.add(source, cleared)
             self._count_as_due_now(

@@ -11,7 +11,6 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from logmq.broker.queues.state.runs import Bookmark
 from logmq.broker.queues.state.stretches import Stretch
 from logmq.broker.queues.state.summary import SummaryUpdate
 from logmq.broker.queues.state.values import (
@@ -186,60 +185,17 @@ class Searched(PartitionNote, frozen=True):
     stretches: list[Stretch]
 
 
-class DeadlinesMoved(PartitionNote, frozen=True):
-    """Jobs expire at other times."""
-
-    deadlines: bytes
-    """Packed `Columns`."""
-
-
-class Cleared(PartitionNote, frozen=True):
-    """Jobs with conditions wait for no parents any more, and are no duplicates. All fields are packed `Columns`."""
-
-    jobs: bytes
-    """For `PartitionState.cleared`."""
-    unique_keys: bytes = b""
-    lines: bytes = b""
-
-
 class AttemptsEnded(PartitionNote, frozen=True):
     """Attempts have ended without success. Other changes say what has become of their jobs."""
 
     endings: list[Ending]
 
 
-class Cancelled(PartitionNote, frozen=True):
-    """Jobs were cancelled. Some may still be running."""
+class FactsSet(PartitionNote, frozen=True):
+    """Facts of some jobs have new values. See facts.py."""
 
-    jobs: bytes
-    """Packed `Columns`, with the time until which each is remembered."""
-
-
-class PrefetchBarred(PartitionNote, frozen=True):
-    """Jobs have lost the worker that had prefetched them. From now on they go only to free slots."""
-
-    jobs: bytes
-    """Packed `Columns`."""
-
-
-class ReturnsCounted(PartitionNote, frozen=True):
-    """Jobs have new counts of the runs that used no attempt."""
-
-    jobs: bytes
-    """Packed `Columns`, with the entries of `Returns`."""
-
-
-class Bookmarked(PartitionNote, frozen=True):
-    """Jobs have saved their bookmarks, or with None have to start afresh."""
-
-    bookmarks: Mapping[int, Bookmark | None]
-
-
-class DeadFactsKept(PartitionNote, frozen=True):
-    """In a snapshot: packed `Columns` for `PartitionState.dead_priorities` and `dead_conditional`."""
-
-    priorities: bytes = b""
-    conditional: bytes = b""
+    facts: Mapping[str, object]
+    """By the name of each fact, what its `update_packed` takes."""
 
 
 class Paused(QueueNote, frozen=True):

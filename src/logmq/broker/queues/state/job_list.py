@@ -301,6 +301,10 @@ class JobList:
             self.remove(jobs.offsets.tolist())
         self.add(jobs)
 
+    def update_packed(self, packed: bytes) -> None:
+        """The same for jobs as they are stored."""
+        self.update(Columns.unpack(packed))
+
     def put(self, offset: int, value: int, attempts: int) -> None:
         """Add a job that the list does not have."""
         number, index = self._place(offset)

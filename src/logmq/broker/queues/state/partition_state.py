@@ -10,54 +10,44 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import TypeAlias
 
-from logmq.broker.queues.state.job_list import NEVER, DueList, JobList
+from logmq.broker.queues.state.facts import JobFacts, Lifetime
+from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
 from logmq.broker.queues.state.ranked_list import RankedList
-from logmq.broker.queues.state.runs import Bookmarks, Returns
+from logmq.broker.queues.state.runs import Returns
 from logmq.broker.queues.state.stretches import Stretch, append_stretch, stretches_within
-from logmq.broker.queues.state.summary import Fate
 from logmq.broker.queues.state.values import Anchor, Destination, Failure, Lock, ParkingKey, Range
 from logmq.wire.jobs import JobState
 
 Jobs: TypeAlias = JobList | RankedList
 
+_LIVING = (Lifetime.UNTIL_FAILED, Lifetime.UNTIL_BURIED)
 
-class PartitionState:
+
+class PartitionState(JobFacts):
     """The unfinished jobs of a queue in one partition."""
 
     __slots__ = (
+        "_dead_facts",
+        "_other_facts",
         "anchors",
         "blocked",
-        "bookmarks",
-        "cancellations",
         "cancelled",
-        "cleared",
-        "conditional",
         "cursor",
         "dead",
-        "dead_conditional",
-        "dead_kinds",
-        "dead_priorities",
-        "deadlines",
         "delayed",
         "failed",
-        "finished_kinds",
         "gaps",
         "gated",
-        "lines",
         "parked",
-        "priorities",
         "ready",
-        "retrying_kinds",
-        "returns",
         "revived",
         "running",
         "stretches",
-        "unique_keys",
-        "unprefetchable",
         "unreadable",
     )
 
     def __init__(self) -> None:
+        super().__init__()
         self.cursor = 0
         self.gaps: list[Range] = []
         """The unread offsets before the cursor, in ascending order. They are damaged, or later jobs were urgent."""
@@ -75,8 +65,6 @@ class PartitionState:
         """Ready, but some worker cannot run them."""
         self.cancelled = JobList()
         """From the cursor on: messages that will not become jobs when they are read."""
-        self.cancellations = DueList()
-        """Jobs that were cancelled lately, with the time until which that is remembered. Some may still be running."""
         self.delayed = DueList()
         self.gated = JobList()
         """Jobs that wait for other jobs (gate.py), with their due times. They are shown as delayed."""
@@ -86,35 +74,10 @@ class PartitionState:
         self.revived: defaultdict[Destination, JobList] = defaultdict(JobList)
         """The dead letters of jobs that were sent back, and so are also in another collection. They stand in for
         messages that the topic no longer has."""
-        self.priorities = JobList()
-        self.dead_priorities = JobList()
-        """The priorities other than 0. The second list has those of the jobs in `dead`, and the first all others."""
-        self.conditional = JobList()
-        self.dead_conditional = JobList()
-        """Likewise, the jobs that are or have been gated. Those with parents have their times of arrival."""
-        self.cleared = JobList()
-        """Those of `conditional` whose parents have ended, and that are no duplicates. The value is the hash of a job's
-        exclusive key, or 0, and its attempts are its `max_per_key`. It holds that key unless it is gated; until then,
-        its due time is its place in the line for that key."""
-        self.unique_keys = JobList()
-        """Those of `cleared` into which later calls can be merged, each with the hash of its `Job.call`."""
-        self.lines = JobList()
-        """Those of `cleared` that name the line of another exclusive key, each with the hash of that key."""
-        self.deadlines = DueList()
-        """When jobs expire, unless they have started."""
-        self.unprefetchable = JobList()
-        """See `PrefetchBarred`."""
-        self.returns = JobList()
-        """See `Returns`. Like the attempts, they start again if a job fails and is sent back."""
-        self.bookmarks = Bookmarks()
-        self.retrying_kinds = JobList()
-        self.dead_kinds = JobList()
-        self.finished_kinds = JobList()
 
-    @property
-    def failure_kinds(self) -> dict[Fate, JobList]:
-        """Why the last attempts of jobs failed: the value is the time, and the attempts are the number of a `Kind`."""
-        return {"retrying": self.retrying_kinds, "dead": self.dead_kinds, "finished": self.finished_kinds}
+        # Every job passes these, so they are looked up only once.
+        self._dead_facts = self.facts_lasting(Lifetime.WHILE_DEAD)
+        self._other_facts = self.facts_lasting(*_LIVING, Lifetime.UNTIL_FINISHED, Lifetime.BURIED)
 
     @property
     def due(self) -> tuple[Jobs, ...]:
@@ -125,12 +88,6 @@ class PartitionState:
     def waiting(self) -> tuple[Jobs, ...]:
         """The lists of jobs that wait for an attempt."""
         return *self.due, self.delayed, self.gated
-
-    @property
-    def facts(self) -> tuple[JobList, ...]:
-        """The lists that say more about some jobs, other than those in `dead`."""
-        of_conditions = self.conditional, self.cleared, self.unique_keys, self.lines
-        return self.priorities, *of_conditions, self.deadlines, self.unprefetchable, self.retrying_kinds, self.returns
 
     @property
     def waiting_count(self) -> int:
@@ -235,47 +192,74 @@ class PartitionState:
                     del lock.attempts[offset]
             offsets = others
         if offsets and (offsets := self.ready.remove(offsets)):
-            if self.dead_kinds.count:
-                self.dead_kinds.remove(offsets)
+            for values in self._dead_facts:
+                if values.count:
+                    values.remove(offsets)
             offsets = [offset for offset in offsets if self.failed.pop(offset, None) is None]
             for jobs in (*self.waiting[1:], *self.dead.values()):  # the first is `ready`
                 offsets = jobs.remove(offsets)
 
     def forget(self, offsets: list[int]) -> None:
-        """Remove jobs, and all that is known about them but their bookmarks, which dead jobs keep."""
+        """Remove jobs, and the facts that do not outlive them."""
         self.take_out(offsets)
         for copies in self.revived.values():
             copies.remove(offsets)
-        if self.priorities.count or self.dead_priorities.count:
-            self.dead_priorities.remove(self.priorities.remove(offsets))
-        if self.conditional.count or self.dead_conditional.count:
-            self.dead_conditional.remove(self.conditional.remove(offsets))
-        self.forget_keys(offsets)
-        if self.deadlines.count:
-            self.deadlines.remove(offsets)
-        if self.unprefetchable.count:
-            self.unprefetchable.remove(offsets)
-        if self.retrying_kinds.count:
-            self.retrying_kinds.remove(offsets)
-        if self.returns.count:
-            self.returns.remove(offsets)
+        for values in self._other_facts:
+            if values.count:
+                values.remove(offsets)
 
-    def forget_finished_bookmarks(self) -> None:
-        """Remove the bookmarks of the jobs that have ended without being named."""
-        self.bookmarks.remove([offset for offset in self.bookmarks.by_offset if self.state_of(offset) is None])
+    def fail(self, failures: dict[int, Failure]) -> None:
+        """Let jobs wait for their move to the dead-letter topic."""
+        offsets = list(failures)
+        self.take_out(offsets)
+        for values in self.facts_lasting(Lifetime.UNTIL_FAILED):
+            values.remove(offsets)
+        self.failed.update(failures)
 
-    def forget_keys(self, offsets: list[int]) -> None:
-        """Undo `Cleared`. A job that has failed meets all its conditions again if it is sent back."""
-        if self.cleared.count:
-            self.cleared.remove(offsets)
-            self.unique_keys.remove(offsets)
-            self.lines.remove(offsets)
+    def bury(self, letters: Columns, destination: Destination) -> None:
+        """Note that the dead letters of jobs are stored."""
+        offsets = letters.offsets.tolist()
+        kept = [(values, values.get_many(offsets)) for values in self._dead_facts]
+        kept += [(buried, values.get_many(offsets)) for values, buried in self.buried_counterparts]
 
-    def forget_waiting(self, start: int, end: int, facts: JobList) -> None:
-        """Remove the offsets in `[start, end)` from a list of facts about jobs, except for running and failed jobs."""
-        kept = facts.pop(sorted([*self.running, *self.failed]) if facts.count else ())
-        facts.remove_range(start, end)
-        facts.add(kept)
+        self.take_out(offsets)
+        for values in (*self.revived.values(), *self.facts_lasting(*_LIVING, Lifetime.BURIED)):
+            values.remove(offsets)
+
+        for values, entries in kept:
+            values.update(entries)
+        self.dead[destination].add(letters)
+
+    def revive(self, offsets: list[int], time_ms: int) -> None:
+        """Make buried jobs ready. Those with conditions have to meet them again."""
+        for values, buried in self.buried_counterparts:
+            values.add(buried.pop(offsets))
+        for dead in (*self.dead.values(), *self._dead_facts):
+            dead.remove(offsets)
+
+        ready = Columns()
+        ready.append_run(offsets, time_ms)
+        self.ready.add(ready)
+        if self.conditional.count:
+            self.gated.add(self.ready.pop(self.conditional.get_many(offsets).offsets))
+
+    def forget_buried(self, start: int) -> None:
+        """Remove the buried jobs from an offset on. Ordering: before `forget_waiting`, which has their other facts."""
+        for dead in (*self.dead.values(), *self.facts_lasting(Lifetime.WHILE_DEAD, Lifetime.BURIED)):
+            dead.remove_range(start)
+
+    def forget_waiting(self, start: int, end: int) -> None:
+        """Remove the waiting jobs in `[start, end)`, and the facts of all jobs there that are gone."""
+        for waiting in self.waiting:
+            waiting.remove_range(start, end)
+
+        staying = sorted([*self.running, *self.failed])
+        for values in (*self.revived.values(), *self.facts_lasting(*_LIVING)):
+            kept = values.pop(staying if values.count else ())
+            values.remove_range(start, end)
+            values.add(kept)
+        for values in self.facts_lasting(Lifetime.UNTIL_FINISHED):
+            values.remove([offset for offset in values.offsets_in(start, end) if self.state_of(offset) is None])
 
     def locks(self) -> list[Lock]:
         """The locks that hold jobs."""

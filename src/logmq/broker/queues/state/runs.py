@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from msgspec import Struct
 
 from logmq.broker.queues.state.job_list import Entry
+from logmq.broker.queues.state.values import in_pieces
 
 _COUNT_BITS = 30
 _COUNT_MAX = (1 << _COUNT_BITS) - 1
 _FRUITLESS_MAX = 0xFFFF
+_BOOKMARKS_PER_ROW = 50
 _BOOKMARK_OVERHEAD = 250
 """The memory for one bookmark, besides its JSON."""
 
@@ -64,10 +66,11 @@ class Bookmark(Struct, frozen=True, array_like=True, gc=False):
 class Bookmarks:
     """The bookmarks of one partition's jobs, including the dead ones."""
 
-    __slots__ = ("by_offset", "size")
+    __slots__ = ("by_offset", "count", "size")
 
     def __init__(self) -> None:
         self.by_offset: dict[int, Bookmark] = {}
+        self.count = 0
         self.size = 0
 
     def json_of(self, offset: int) -> bytes | None:
@@ -75,16 +78,26 @@ class Bookmarks:
         bookmark = self.by_offset.get(offset)
         return None if bookmark is None else bookmark.json
 
-    def update(self, bookmarks: Mapping[int, Bookmark | None]) -> None:
+    def offsets_in(self, start: int, end: int) -> list[int]:
+        """The jobs in `[start, end)` that have a bookmark."""
+        return [offset for offset in self.by_offset if start <= offset < end]
+
+    def packed(self) -> Iterator[dict[int, Bookmark]]:
+        """The bookmarks that it has now, in pieces."""
+        return in_pieces(self.by_offset, _BOOKMARKS_PER_ROW)
+
+    def update_packed(self, bookmarks: Mapping[int, Bookmark | None]) -> None:
         """Replace the bookmarks of some jobs. None removes one."""
         self.remove(bookmarks)
         for offset, bookmark in bookmarks.items():
             if bookmark is not None:
                 self.by_offset[offset] = bookmark
                 self.size += bookmark.size
+                self.count += 1
 
     def remove(self, offsets: Iterable[int]) -> None:
         """Remove the bookmarks that these jobs have."""
         for offset in offsets:
             if (bookmark := self.by_offset.pop(offset, None)) is not None:
                 self.size -= bookmark.size
+                self.count -= 1

@@ -13,15 +13,11 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.state.changes import (
     AttemptsEnded,
-    Bookmarked,
     Buried,
-    Cancelled,
     Change,
-    Cleared,
     Created,
-    DeadFactsKept,
-    DeadlinesMoved,
     ErrorsKept,
+    FactsSet,
     Failed,
     Finished,
     Indexed,
@@ -30,13 +26,11 @@ from logmq.broker.queues.state.changes import (
     Moving,
     PartitionNote,
     Paused,
-    PrefetchBarred,
     Purged,
     QueueNote,
     RequestsAnswered,
     Requeued,
     ResultsMoved,
-    ReturnsCounted,
     Searched,
     SettingsCopied,
     SnoozesKept,
@@ -163,7 +157,7 @@ class QueueState:
             case Requeued():
                 self._requeue(self.partitions[change.partition], change)
             case Failed():
-                _fail(self.partitions[change.partition], change)
+                self.partitions[change.partition].fail(change.failures)
             case Moving():
                 self.move = change.move
             case Buried():
@@ -181,24 +175,10 @@ class QueueState:
         match change:
             case AttemptsEnded():
                 self._add_endings(change.endings)
-            case Cancelled():
-                _set_values(jobs.cancellations, change.jobs)
-            case Cleared():
-                _set_values(jobs.cleared, change.jobs)
-                _set_values(jobs.unique_keys, change.unique_keys)
-                _set_values(jobs.lines, change.lines)
-            case DeadlinesMoved():
-                _set_values(jobs.deadlines, change.deadlines)
-            case PrefetchBarred():
-                _set_values(jobs.unprefetchable, change.jobs)
-            case ReturnsCounted():
-                _set_values(jobs.returns, change.jobs)
-            case Bookmarked():
-                jobs.bookmarks.update(change.bookmarks)
+            case FactsSet():
+                self._set_facts(jobs, change)
             case Searched():
                 jobs.update_stretches(change.stretches)
-            case DeadFactsKept():
-                self._add_dead_facts(jobs, change)
 
     def _note(self, change: QueueNote) -> None:
         match change:
@@ -283,11 +263,11 @@ class QueueState:
             jobs.cancelled.remove_range(0, jobs.cursor)
         self.dedup_ids.update(change.dedup_ids, change.dedup_jobs)
 
-    def _add_dead_facts(self, jobs: PartitionState, change: DeadFactsKept) -> None:
-        if change.priorities:
+    def _set_facts(self, jobs: PartitionState, change: FactsSet) -> None:
+        for name, packed in change.facts.items():
+            jobs.fact(name).update_packed(packed)
+        if jobs.dead_priorities.count:  # they may be sent back
             self._rank(jobs)
-            jobs.dead_priorities.add(Columns.unpack(change.priorities))
-        jobs.dead_conditional.add(Columns.unpack(change.conditional))
 
     def _add_endings(self, endings: list[Ending]) -> None:
         for ending in endings:
@@ -320,7 +300,7 @@ class QueueState:
     def _update_summary(self, update: SummaryUpdate) -> None:
         self.summary.apply(update)
         for index, fate, packed in update.jobs:
-            _set_values(self.partitions[index].failure_kinds[fate], packed)
+            self.partitions[index].failure_kinds[fate].update_packed(packed)
         for index, offsets in update.expired:
             self.partitions[index].finished_kinds.remove(offsets)
 
@@ -363,61 +343,35 @@ class QueueState:
         self._add_results(change.records if change.result is None else [change.result, *change.records])
 
         jobs.forget(offsets)
-        if jobs.bookmarks.size:
-            jobs.bookmarks.remove(offsets)
         if offsets and offsets[-1] >= jobs.cursor:
             unread = Columns()
             unread.append_run([offset for offset in offsets if offset >= jobs.cursor], 0)
             jobs.cancelled.add(unread)
 
     def _bury(self, jobs: PartitionState, change: Buried) -> None:
-        columns = Columns.unpack(change.jobs)
-        offsets = columns.offsets.tolist()
+        letters = Columns.unpack(change.jobs)
         if not change.is_revived:
-            priorities = Columns.of(filter(None, map(jobs.priorities.get, offsets)))
-            conditional = jobs.conditional.pop(offsets)
-            kinds = jobs.dead_kinds.pop(offsets)
-            jobs.forget(offsets)
-            jobs.dead_kinds.add(kinds)
-            jobs.dead_priorities.add(priorities)
-            jobs.dead_conditional.add(conditional)
-            jobs.dead[change.destination].add(columns)
+            jobs.bury(letters, change.destination)
             self.move = None
             return
-        jobs.revived[change.destination].add(columns)
+        jobs.revived[change.destination].add(letters)
         if change.time_ms is not None:
-            for dead in (*jobs.dead.values(), jobs.dead_kinds):
-                dead.remove(offsets)
-            jobs.priorities.add(jobs.dead_priorities.pop(offsets))
-            ready = Columns()
-            ready.append_run(offsets, change.time_ms)
-            jobs.ready.add(ready)
-            if jobs.dead_conditional.count:
-                conditional = jobs.dead_conditional.pop(offsets)
-                jobs.conditional.add(conditional)
-                jobs.gated.add(jobs.ready.pop(conditional.offsets))
+            jobs.revive(letters.offsets.tolist(), change.time_ms)
 
     def _purge(self, jobs: PartitionState, change: Purged) -> None:
-        for waiting in jobs.waiting:
-            waiting.remove_range(0, change.end)
+        jobs.forget_waiting(0, change.end)
         self._forget_snoozes(change.partition, [id.offset for id in self.snooze_reasons if id.offset < change.end])
         jobs.gaps = jobs.gaps_without(0, change.end)
         jobs.update_stretches()
-        for facts in (*jobs.revived.values(), *jobs.facts):
-            jobs.forget_waiting(0, change.end, facts)
-        jobs.forget_finished_bookmarks()
 
     def _seek(self, jobs: PartitionState, change: Sought) -> None:
         start = change.offset if change.keeps_earlier else 0
         jobs.take_out([offset for offset in jobs.running if offset >= start])
         jobs.take_out([offset for offset in jobs.failed if offset >= change.offset])
-        for waiting in (*jobs.waiting, jobs.cancelled, jobs.cancellations, *jobs.revived.values()):
-            waiting.remove_range(start)
-        for facts in jobs.facts:
-            jobs.forget_waiting(start, NEVER, facts)
-        for dead in (*jobs.dead.values(), jobs.dead_priorities, jobs.dead_conditional, jobs.dead_kinds):
-            dead.remove_range(change.offset)
-        jobs.forget_finished_bookmarks()
+        for others in (jobs.cancelled, jobs.cancellations, *jobs.revived.values()):
+            others.remove_range(start)
+        jobs.forget_buried(change.offset)
+        jobs.forget_waiting(start, NEVER)
         jobs.gaps = jobs.gaps_without(start, NEVER)
         jobs.anchors = [anchor for anchor in jobs.anchors if anchor.offset < change.offset]
         if self.move is not None and self.move.partition == change.partition and self.move.offsets[-1] >= change.offset:
@@ -437,17 +391,4 @@ class QueueState:
 def _add_conditions(jobs: PartitionState, change: MessagesRead) -> None:
     jobs.gated.add(jobs.delayed.pop(change.gated))
     jobs.conditional.add(Columns.unpack(change.conditional))
-    _set_values(jobs.deadlines, change.deadlines)
-
-
-def _fail(jobs: PartitionState, change: Failed) -> None:
-    offsets = list(change.failures)
-    jobs.take_out(offsets)
-    jobs.forget_keys(offsets)
-    jobs.retrying_kinds.remove(offsets)
-    jobs.returns.remove(offsets)
-    jobs.failed.update(change.failures)
-
-
-def _set_values(jobs: JobList, packed: bytes) -> None:
-    jobs.update(Columns.unpack(packed))
+    jobs.deadlines.update_packed(change.deadlines)

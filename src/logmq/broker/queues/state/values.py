@@ -5,15 +5,20 @@ They are stored as MessagePack arrays, so a new field goes at the end and has a 
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple, TypeAlias
+from collections.abc import Iterator
+from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from msgspec import Struct
 
 from logmq.wire.job_records import RecordOutcome
 from logmq.wire.jobs import JobId, Outcome
 
+K = TypeVar("K")
+V = TypeVar("V")
+
 RESULTS_LOG = -1
 
+_ITEMS_PER_ROW = 5_000
 _RESULT_OVERHEAD = 100
 _OFFSET_SIZE = 8
 
@@ -201,3 +206,11 @@ Place: TypeAlias = tuple[int, int]
 """A partition and an offset. It equals the `JobId`, which takes much longer to make."""
 JobKeys: TypeAlias = tuple[str | None, JobId | None]
 """The uuid and the id by which a message is found."""
+
+
+def in_pieces(items: dict[K, V], count: int = _ITEMS_PER_ROW) -> Iterator[dict[K, V]]:
+    """The items that a dictionary has now, with `count` of them for each row of a snapshot."""
+    keys = list(items)
+    values = list(items.values())
+    starts = range(0, len(keys), count)
+    return (dict(zip(keys[at : at + count], values[at : at + count], strict=True)) for at in starts)

@@ -8,31 +8,28 @@ that moves no cursor therefore repeats the current one: that of partition 0 if t
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from operator import attrgetter
+from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import astuple
 
 from logmq.broker.queues.state.changes import (
     AttemptsEnded,
-    Bookmarked,
-    Cancelled,
-    Cleared,
-    DeadFactsKept,
-    DeadlinesMoved,
     ErrorsKept,
+    FactsSet,
     Indexed,
     MessagesRead,
     PartitionNote,
     Paused,
-    PrefetchBarred,
     RequestsAnswered,
     ResultsMoved,
-    ReturnsCounted,
     Searched,
     SettingsCopied,
     SnoozesKept,
     Untagged,
 )
+from logmq.broker.queues.state.facts import ROW_FACTS
 from logmq.broker.queues.state.runs import Bookmark
 from logmq.broker.queues.state.stretches import Stretch
 from logmq.broker.queues.state.summary import SummaryUpdate
@@ -82,6 +79,27 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     bookmarks: Mapping[int, Bookmark | None] | None = None
 
 
+_NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {
+    AttemptsEnded: ("endings",),
+    Searched: ("stretches",),
+    Paused: ("is_paused",),
+    SettingsCopied: ("settings",),
+    RequestsAnswered: ("results",),
+    ResultsMoved: ("moved_results", "duplicates_start", "summary"),
+    Indexed: ("blocks",),
+    ErrorsKept: ("errors", "crashes"),
+    SnoozesKept: ("snooze_reasons",),
+}
+"""For each kind of note, the fields of the row that have its own fields, in their order."""
+_SEPARATE_FACTS = [name for name in ROW_FACTS if name not in MessagesRead.__struct_fields__]
+"""The other facts are loaded as part of `MessagesRead`, with the same effect."""
+
+_EMPTY = Scanned(0, 0, 0)
+_facts_in = attrgetter(*_SEPARATE_FACTS)
+_notes_in = attrgetter(*[name for names in _NOTE_FIELDS.values() for name in names])
+_NO_NOTES = _notes_in(_EMPTY)
+
+
 def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
     """The row that stores a change. `cursor_of` returns the cursor of a partition."""
     if isinstance(change, MessagesRead):
@@ -102,61 +120,18 @@ def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
             dedup_jobs=change.dedup_jobs,
         )
 
-    if isinstance(change, PartitionNote):
-        return _with_partition_note(Scanned(change.queue, change.partition, cursor_of(change.partition)), change)
-    return _with_queue_note(Scanned(change.queue, 0, cursor_of(0)), change)
-
-
-def _with_partition_note(row: Scanned, change: PartitionNote) -> Scanned:
-    match change:
-        case AttemptsEnded():
-            row = replace(row, endings=change.endings)
-        case Cancelled():
-            row = replace(row, cancellations=change.jobs)
-        case Searched():
-            row = replace(row, stretches=change.stretches)
-        case Cleared():
-            row = replace(row, cleared=change.jobs, unique_keys=change.unique_keys, lines=change.lines)
-        case DeadlinesMoved():
-            row = replace(row, deadlines=change.deadlines)
-        case PrefetchBarred():
-            row = replace(row, unprefetchable=change.jobs)
-        case ReturnsCounted():
-            row = replace(row, returns=change.jobs)
-        case Bookmarked():
-            row = replace(row, bookmarks=change.bookmarks)
-        case DeadFactsKept():
-            row = replace(row, dead_priorities=change.priorities, dead_conditional=change.conditional)
-        case _:
-            raise AssertionError(f"{type(change).__name__} has no stored form")
-    return row
-
-
-def _with_queue_note(row: Scanned, change: Untagged) -> Scanned:
-    match change:
-        case Paused():
-            row = replace(row, is_paused=change.is_paused)
-        case SettingsCopied():
-            row = replace(row, settings=change.settings)
-        case RequestsAnswered():
-            row = replace(row, results=change.counts)
-        case ResultsMoved():
-            row = replace(
-                row, moved_results=change.keys, duplicates_start=change.duplicates_start, summary=change.summary
-            )
-        case Indexed():
-            row = replace(row, blocks=change.blocks)
-        case ErrorsKept():
-            row = replace(row, errors=change.errors, crashes=change.crashes)
-        case SnoozesKept():
-            row = replace(row, snooze_reasons=change.reasons)
-        case _:
-            raise AssertionError(f"{type(change).__name__} has no stored form")
-    return row
+    fields: Mapping[str, Any]
+    if isinstance(change, FactsSet):
+        fields = change.facts
+    else:
+        names = _NOTE_FIELDS[type(change)]
+        fields = dict(zip(names, astuple(change)[-len(names) :], strict=True))
+    index = change.partition if isinstance(change, PartitionNote) else 0
+    return Scanned(change.queue, index, cursor_of(index), **fields)
 
 
 def changes_in(row: Scanned) -> Iterator[Untagged]:
-    """The changes that a row stores. `DeadlinesMoved` comes back as part of `MessagesRead`, with the same effect."""
+    """The changes that a row stores."""
     queue = row.queue
     yield MessagesRead(
         queue,
@@ -174,38 +149,13 @@ def changes_in(row: Scanned) -> Iterator[Untagged]:
         dedup_ids=row.dedup_ids,
         dedup_jobs=row.dedup_jobs,
     )
-    if row.endings:
-        yield AttemptsEnded(queue, row.partition, row.endings)
-    if row.cancellations:
-        yield Cancelled(queue, row.partition, row.cancellations)
-    if row.cleared or row.unique_keys or row.lines:
-        yield Cleared(queue, row.partition, row.cleared, row.unique_keys, row.lines)
-    if row.unprefetchable:
-        yield PrefetchBarred(queue, row.partition, row.unprefetchable)
-    if row.returns:
-        yield ReturnsCounted(queue, row.partition, row.returns)
-    if row.bookmarks:
-        yield Bookmarked(queue, row.partition, row.bookmarks)
-    if row.stretches:
-        yield Searched(queue, row.partition, row.stretches)
-    if row.dead_priorities or row.dead_conditional:
-        yield DeadFactsKept(queue, row.partition, row.dead_priorities, row.dead_conditional)
-    yield from _queue_notes_in(row)
+    if any(facts := _facts_in(row)):
+        named = zip(_SEPARATE_FACTS, facts, strict=True)
+        yield FactsSet(queue, row.partition, {name: packed for name, packed in named if packed})
+    if _notes_in(row) == _NO_NOTES:
+        return
 
-
-def _queue_notes_in(row: Scanned) -> Iterator[Untagged]:
-    queue = row.queue
-    if row.is_paused is not None:
-        yield Paused(queue, row.is_paused)
-    if row.settings is not None:
-        yield SettingsCopied(queue, row.settings)
-    if row.results:
-        yield RequestsAnswered(queue, row.results)
-    if row.moved_results or row.duplicates_start is not None or row.summary is not None:
-        yield ResultsMoved(queue, row.moved_results, row.duplicates_start, row.summary)
-    if row.blocks:
-        yield Indexed(queue, row.blocks)
-    if row.errors:
-        yield ErrorsKept(queue, row.errors, row.crashes)
-    if row.snooze_reasons:
-        yield SnoozesKept(queue, row.snooze_reasons)
+    for kind, names in _NOTE_FIELDS.items():
+        values = [getattr(row, name) for name in names]
+        if values != [getattr(_EMPTY, name) for name in names]:
+            yield kind(queue, row.partition, *values) if issubclass(kind, PartitionNote) else kind(queue, *values)

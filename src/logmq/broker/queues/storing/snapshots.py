@@ -6,47 +6,38 @@ from collections.abc import Iterable, Iterator
 from copy import copy
 from functools import partial
 from itertools import chain, islice
-from typing import TypeVar
 
 from msgspec.structs import replace
 
 from logmq.broker.queues.state.changes import (
-    Bookmarked,
     Buried,
-    Cancelled,
-    Cleared,
     Created,
-    DeadFactsKept,
     ErrorsKept,
+    FactsSet,
     Finished,
     Indexed,
     Locked,
     MessagesRead,
     Moving,
     Paused,
-    PrefetchBarred,
     ResultsMoved,
-    ReturnsCounted,
     SettingsCopied,
     SnoozesKept,
     Tagged,
     Untagged,
 )
 from logmq.broker.queues.state.dedup_ids import unpacked
+from logmq.broker.queues.state.facts import ROW_FACTS
 from logmq.broker.queues.state.job_list import packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.summary import Summary, SummaryUpdate
+from logmq.broker.queues.state.values import in_pieces
 from logmq.broker.queues.storing.rows import Scanned, row_of
 from logmq.wire.jobs import JobId
 
-K = TypeVar("K")
-V = TypeVar("V")
-
-_ITEMS_PER_ROW = 5_000
 _ERRORS_PER_ROW = 50
 _SNOOZE_REASONS_PER_ROW = 250
-_BOOKMARKS_PER_ROW = 50
 _BLOCKS_PER_ROW = 500
 _SUMMARY_ENTRIES_PER_ROW = 200
 
@@ -113,7 +104,7 @@ def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:
     if not (state.dedup_ids or settings or has_outcomes or details):
         return iter(())
     cursor = state.cursor_of(0)
-    pieces = chain.from_iterable(map(_in_pieces, state.dedup_ids.copies()))
+    pieces = chain.from_iterable(map(in_pieces, state.dedup_ids.copies()))
     ids = (MessagesRead(number, 0, cursor, dedup_ids=times, dedup_jobs=jobs) for times, jobs in map(unpacked, pieces))
     outcomes = Scanned(number, 0, cursor, endings=list(state.endings.values()), results=state.results)  # two in one
     return chain(_rows(cursor, ids, settings), [outcomes] if has_outcomes else [], _rows(cursor, details))
@@ -132,31 +123,21 @@ def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterato
     """The part of a snapshot for one partition. It copies now only what is quick to copy."""
     cursor = jobs.cursor
     locks = jobs.locks()
-    failed = _in_pieces(jobs.failed)
+    failed = in_pieces(jobs.failed)
     attempts = [lock.attempts.copy() for lock in locks]
     position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors, stretches=list(jobs.stretches))
     buried = [(one, letters.packed(), False) for one, letters in jobs.dead.items()]
     buried += [(one, letters.packed(), True) for one, letters in jobs.revived.items()]
     ready = chain(*[one.packed() for one in reversed(jobs.due)])
+    facts = [(name, jobs.fact(name).packed()) for name in ROW_FACTS]  # first, since ready jobs are kept by priority
     read = partial(MessagesRead, number, index, cursor)
     lists = _rows(
         cursor,
-        (read(priorities=piece) for piece in jobs.priorities.packed()),
-        (DeadFactsKept(number, index, priorities=piece) for piece in jobs.dead_priorities.packed()),
+        (FactsSet(number, index, {name: piece}) for name, pieces in facts for piece in pieces),
         (read(failed=piece) for piece in failed),
         (read(ready=piece) for piece in ready),
         (read(delayed=piece) for piece in jobs.delayed.packed()),
         (read(delayed=piece, gated=packed_offsets(piece)) for piece in jobs.gated.packed()),
-        (read(conditional=piece) for piece in jobs.conditional.packed()),
-        (DeadFactsKept(number, index, conditional=piece) for piece in jobs.dead_conditional.packed()),
-        (Cleared(number, index, piece) for piece in jobs.cleared.packed()),
-        (Cleared(number, index, b"", piece) for piece in jobs.unique_keys.packed()),
-        (Cleared(number, index, b"", lines=piece) for piece in jobs.lines.packed()),
-        (read(deadlines=piece) for piece in jobs.deadlines.packed()),
-        (PrefetchBarred(number, index, piece) for piece in jobs.unprefetchable.packed()),
-        (ReturnsCounted(number, index, piece) for piece in jobs.returns.packed()),
-        (Bookmarked(number, index, piece) for piece in _in_pieces(jobs.bookmarks.by_offset, _BOOKMARKS_PER_ROW)),
-        (Cancelled(number, index, piece) for piece in jobs.cancellations.packed()),
     )
     return chain(
         (Buried(number, index, one, piece, is_revived) for one, pieces, is_revived in buried for piece in pieces),
@@ -165,11 +146,3 @@ def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterato
         lists,
         (Finished(number, index, packed_offsets(piece)) for piece in jobs.cancelled.packed()),
     )
-
-
-def _in_pieces(items: dict[K, V], count: int = _ITEMS_PER_ROW) -> Iterator[dict[K, V]]:
-    """The items that a dictionary has now."""
-    keys = list(items)
-    values = list(items.values())
-    starts = range(0, len(keys), count)
-    return (dict(zip(keys[at : at + count], values[at : at + count], strict=True)) for at in starts)

@@ -1,0 +1,137 @@
+"""The table of the facts that a queue keeps about some of its jobs, besides their states.
+
+Each fact is declared once, with its type and its lifetime. How it is set, forgotten, stored and put into snapshots
+follows from that. A new fact needs a line in `JobFacts`, and its place in the stored format, at the end of `Scanned`.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Annotated, Any, NamedTuple, Protocol, get_args, get_type_hints
+
+from logmq.broker.queues.state.job_list import DueList, JobList
+from logmq.broker.queues.state.runs import Bookmarks
+from logmq.broker.queues.state.summary import Fate
+
+
+class Lifetime(Enum):
+    """For how long a job has a fact. A job that has failed for good is *buried* once its dead letter is stored.
+
+    waiting or running      failed      buried      finished
+    |-- UNTIL_FAILED ------>|
+    |-- UNTIL_BURIED ------------------>|
+    |-- UNTIL_FINISHED ---------------------------->|
+                            |-- WHILE_DEAD -------->|      These two also end
+                                        |-- BURIED >|      if the job is sent back.
+    """
+
+    UNTIL_FAILED = auto()
+    UNTIL_BURIED = auto()
+    UNTIL_FINISHED = auto()
+    WHILE_DEAD = auto()
+    BURIED = auto()
+    UNTIL_EXPIRED = auto()
+    """It outlives its job, and is removed by its age."""
+
+
+class Fact(NamedTuple):
+    """The declaration of a fact."""
+
+    lifetime: Lifetime
+    buried_as: str = ""
+    """The fact that takes over its value while the job is buried."""
+    fate: Fate | None = None
+    """If set, it is stored under this name in a `SummaryUpdate`. Otherwise `Scanned` has a field for it."""
+
+
+class FactValues(Protocol):
+    """One fact of the jobs in a partition, by their offsets."""
+
+    count: int
+
+    def update_packed(self, packed: Any, /) -> None:
+        """Add or replace some values, which are in their stored form."""
+
+    def packed(self) -> Iterator[Any]:
+        """The values that it has now in their stored form, with one piece for each row."""
+
+    def remove(self, offsets: list[int], /) -> object:
+        """Remove the values that these jobs have."""
+
+    def offsets_in(self, start: int, end: int, /) -> list[int]:
+        """The jobs in `[start, end)` that have a value."""
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class JobFacts:
+    """The facts about the jobs of one partition. A job takes memory only for those that it has."""
+
+    priorities: Annotated[JobList, Fact(Lifetime.UNTIL_BURIED, buried_as="dead_priorities")]
+    dead_priorities: Annotated[JobList, Fact(Lifetime.BURIED)]
+    """The priorities other than 0."""
+
+    conditional: Annotated[JobList, Fact(Lifetime.UNTIL_BURIED, buried_as="dead_conditional")]
+    dead_conditional: Annotated[JobList, Fact(Lifetime.BURIED)]
+    """The jobs that are or have been gated. Those with parents have their times of arrival."""
+
+    cleared: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
+    """Those of `conditional` whose parents have ended, and that are no duplicates. The value is the hash of a job's
+    exclusive key, or 0, and its attempts are its `max_per_key`. It holds that key unless it is gated; until then,
+    its due time is its place in the line for that key."""
+
+    unique_keys: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
+    """Those of `cleared` into which later calls can be merged, each with the hash of its `Job.call`."""
+
+    lines: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
+    """Those of `cleared` that name the line of another exclusive key, each with the hash of that key."""
+
+    deadlines: Annotated[DueList, Fact(Lifetime.UNTIL_BURIED)]
+    """When jobs expire, unless they have started."""
+
+    unprefetchable: Annotated[JobList, Fact(Lifetime.UNTIL_BURIED)]
+    """The jobs that have lost a worker which had prefetched them. They go only to free slots."""
+
+    returns: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
+    """The entries of `Returns`, which count the runs that used no attempt."""
+
+    bookmarks: Annotated[Bookmarks, Fact(Lifetime.UNTIL_FINISHED)]
+    """What jobs have saved for their next runs."""
+
+    cancellations: Annotated[DueList, Fact(Lifetime.UNTIL_EXPIRED)]
+    """Jobs that were cancelled lately, with the time until which that is remembered. Some may still be running."""
+
+    retrying_kinds: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED, fate="retrying")]
+    dead_kinds: Annotated[JobList, Fact(Lifetime.WHILE_DEAD, fate="dead")]
+    finished_kinds: Annotated[JobList, Fact(Lifetime.UNTIL_EXPIRED, fate="finished")]
+    """Why the last attempts of jobs failed: the value is the time, and the attempts are the number of a `Kind`."""
+
+    def __init__(self) -> None:
+        for name, kind in _TYPES.items():
+            setattr(self, name, kind())
+
+    def fact(self, name: str) -> FactValues:
+        """The values of the fact with this name."""
+        values: FactValues = getattr(self, name)
+        return values
+
+    def facts_lasting(self, *lifetimes: Lifetime) -> tuple[Any, ...]:
+        """The values of the facts with these lifetimes. Only those that last `UNTIL_FINISHED` need not be lists."""
+        return tuple([getattr(self, name) for name, fact in FACTS.items() if fact.lifetime in lifetimes])
+
+    @property
+    def buried_counterparts(self) -> list[tuple[JobList, JobList]]:
+        """The values of each fact with `buried_as`, and of the fact that this names."""
+        return [(getattr(self, name), getattr(self, fact.buried_as)) for name, fact in FACTS.items() if fact.buried_as]
+
+    @property
+    def failure_kinds(self) -> dict[Fate, JobList]:
+        """The values of the facts that have a `fate`."""
+        return {fact.fate: getattr(self, name) for name, fact in FACTS.items() if fact.fate}
+
+
+_TYPES = get_type_hints(JobFacts)
+FACTS: dict[str, Fact] = {
+    name: get_args(hint)[1] for name, hint in get_type_hints(JobFacts, include_extras=True).items()
+}
+ROW_FACTS = [name for name, fact in FACTS.items() if fact.fate is None]
+"""The names of those that `FactsSet` can have."""

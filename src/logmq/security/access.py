@@ -43,6 +43,11 @@ class Access:
     limited = False
     """Whether anything is denied to this session: checks made thousands of times a second look here first."""
 
+    @property
+    def version(self) -> int:
+        """Changes whenever an answer of `may` could."""
+        return 0
+
     def may(self, operation: Operation, type: ResourceType, name: str = CLUSTER_NAME) -> bool:
         """Whether this session may do this now. The cluster needs no name."""
         return True
@@ -149,6 +154,11 @@ class RuledAccess(Access):
         self._known: dict[tuple[Operation, ResourceType, str], bool] = {}
         self._rules = authorizer.rules
         self._version = self._rules.version
+
+    @property
+    def version(self) -> int:
+        """See `Access.version`."""
+        return -1 if self._ended else self._rules.version
 
     def may(self, operation: Operation, type: ResourceType, name: str = CLUSTER_NAME) -> bool:
         """See `Access.may`."""

@@ -14,7 +14,8 @@ GET_TOPIC_VERSION = 10_007
 class VersionRequest(Struct, frozen=True, array_like=True):
     """The version changes with the topic's id, its number of partitions, the epoch, and the leaders."""
 
-    topic: str
+    topic: str | None
+    """None asks for one version of all that clients set up: topics, schedules, and the settings of groups."""
     covers_messages: bool = False
     """Whether it follows the messages instead of the leaders. This needs the right to read them."""
 

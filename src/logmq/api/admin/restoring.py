@@ -2,7 +2,8 @@
 
 Programs set these once, at start-up, and outlive a restore or a broker that returns empty. So a client with workers
 looks at what it has set every few seconds. While the broker has lost nothing, a difference is somebody's decision, and
-the client adopts it. After a loss, the client puts back what is missing, and overwrites nothing.
+the client adopts it. After a loss, the client puts back what is missing, and overwrites nothing. While the version
+of the broker's set-up stays the same, such a check is a single request.
 
 Celery's and Django's backends describe their topics while they use them, and report what they see. So a process that
 only sends notices a loss too, and makes no requests while it is idle.
@@ -19,6 +20,8 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from logmq.api.admin.retrying import RetryingCaller
+from logmq.api.kafka.cluster import ClusterClient, TopicVersion
+from logmq.api.kafka.retry import full_attempt_s
 from logmq.api.waiting import abandonable
 from logmq.client.listings import listed_schedules
 from logmq.diagnostics.log_relay import logger
@@ -88,7 +91,10 @@ class _Found(NamedTuple):
 class Restorer:
     """Remembers what one session has set. Not thread-safe."""
 
-    def __init__(self, caller: Callable[[str], RetryingCaller], has_workers: Callable[[], bool]) -> None:
+    def __init__(
+        self, cluster: ClusterClient, caller: Callable[[str], RetryingCaller], has_workers: Callable[[], bool]
+    ) -> None:
+        self._cluster = cluster
         self._caller = caller
         self._has_workers = has_workers
         self._schedules: dict[_Schedule, _Definition] = {}
@@ -98,6 +104,8 @@ class Restorer:
         """Changes when the broker may have lost data."""
         self._next_attempt_s = 0.0
         """When `is_behind` asks for another attempt, after one has failed to restore something."""
+        self._settled_at: TopicVersion | None = None
+        """The version of the broker's set-up at which the last check has found nothing to restore."""
         self._checking = asyncio.Lock()
         self._watching = Tasks()
         self._listed_count = 0
@@ -189,9 +197,17 @@ class Restorer:
             await asyncio.sleep(max(CHECK_INTERVAL_S, self._listed_count * _PAUSE_PER_ITEM_S))
             if self._has_workers() and (self._schedules or self._settings or self._topics):
                 with suppress(LogMQError):  # the workers report an outage
-                    await self._check()
+                    await self._check_if_changed()
 
-    async def _check(self) -> None:
+    async def _check_if_changed(self) -> None:
+        version = None
+        with suppress(LogMQError):  # the check itself makes more attempts
+            version = await self._cluster.version(None, full_attempt_s(self._cluster.timeout_s))
+        if version is None or version != self._settled_at:
+            self._settled_at = version if await self._check() else None
+
+    async def _check(self) -> bool:
+        """Adopt what others have changed, or restore what is lost. Returns whether nothing was lost."""
         async with self._checking:
             # What the program sets during the check is newer than what the check finds.
             schedules = dict(self._schedules)
@@ -202,8 +218,10 @@ class Restorer:
                 self._adopt(found, schedules, settings)
                 for name in list(self._topics):
                     await self.repair_topic(name)
-            elif await self._restore(await self._read()):
+                return True
+            if await self._restore(await self._read()):
                 self._history = history
+            return False
 
     def _adopt(self, found: _Found, schedules: dict[_Schedule, _Definition], settings: dict[_Setting, str]) -> None:
         for schedule, definition in schedules.items():

@@ -66,7 +66,7 @@ class Admin:
         self._cluster = cluster
         self._routes = routes
         self._now_ms = now_ms
-        self.restorer = Restorer(self.caller, has_workers)
+        self.restorer = Restorer(cluster, self.caller, has_workers)
         self.features = BrokerFeatures(cluster)
         self.watches = watches
         self.last_looks = asyncio.Semaphore(_LAST_LOOKS_MAX)

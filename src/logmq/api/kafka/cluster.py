@@ -141,8 +141,10 @@ class ClusterClient:
         partitions = sorted(found.partitions, key=lambda one: one.index)
         return Layout(found.id, [self._brokers.get(one.leader) for one in partitions], partitions[0].leader_epoch)
 
-    async def version(self, topic: str, timeout_s: float, *, covers_messages: bool = False) -> TopicVersion | None:
-        """The version of a topic's layout, or of its messages. None if the broker cannot tell."""
+    async def version(
+        self, topic: str | None, timeout_s: float, *, covers_messages: bool = False
+    ) -> TopicVersion | None:
+        """The version that a `VersionRequest` with these fields gets. None if the broker cannot tell."""
         request = msgspec.msgpack.encode(VersionRequest(topic, covers_messages))
         with self.any_broker() as address:
             link = await self.links.to(address, timeout_s)

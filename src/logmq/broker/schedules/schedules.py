@@ -244,6 +244,11 @@ class Schedules:
 
     # -- listing -----------------------------------------------------------------------------------------------------
 
+    @routed("schedules.version")
+    async def version(self, partition: int) -> int:
+        """See `ScheduleTable.version`. Raises: RetriableError, Unavailable; RequestError from an older broker."""
+        return (await self.coordinators.wait_for(partition)).table.version
+
     async def topics(self) -> list[str]:
         """The names of the topics that have schedules, sorted. Raises: RetriableError, Unavailable."""
         with _needing_upgrade():

@@ -21,6 +21,7 @@ from logmq.broker.tables.table import Table
 from logmq.diagnostics.log_relay import logger
 from logmq.model import TopicPartition
 from logmq.records.job_headers import Headers
+from logmq.runtime.sources import RANDOM
 from logmq.storage.engine import LogStore
 
 _log = logger(__name__)
@@ -124,6 +125,8 @@ class ScheduleTable(Table[Row]):
         self.topics: dict[str, dict[str, Entry]] = {}
         self.outbox: dict[TopicPartition, Outgoing] = {}
         """At most one batch for each partition."""
+        self.version = RANDOM.getrandbits(62)
+        """Changes when a schedule is set or deleted, or the table is loaded again, but not with a tick."""
         self.count = 0
         self.size = 0
         """The sum of the sizes of all entries."""
@@ -197,6 +200,7 @@ class ScheduleTable(Table[Row]):
 
     def _tally(self, entry: Entry, sign: int) -> None:
         owner = entry.definition.owner.principal
+        self.version += 1
         self.count += sign
         self.size += sign * entry.size
         self.owner_counts[owner] += sign

@@ -1,7 +1,8 @@
 """The broker's side of StreamJobs: a worker's demand that stays. `wire/job_messages.py` describes the exchange.
 
 New messages reach `receive` from their commit, without a task. One task takes all other jobs from the log, whenever a
-queue wakes it. Rights are checked for each delivery, and all else that a take depends on at each heartbeat.
+queue wakes it. Rights are checked for each delivery. A heartbeat leads to a take only if a queue has asked for that, or
+the user's rights or quotas have changed. So an idle worker costs the same with any number of queues.
 
 A worker gets a job in place of a finished one only when that one's outcome is durable. On a single broker, the credit
 waits for that. In a cluster it need not, since the job waits for its own lock, which is stored after the outcome or
@@ -92,6 +93,7 @@ class JobStream(Demand):
         self._timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None
         self._has_ended = False
+        self._checked_terms = self._terms()
 
     async def start(self) -> list[Taken]:
         """Take the jobs that are ready, for the first response, and go on in the background. Raises: as `take`."""
@@ -251,7 +253,7 @@ class JobStream(Demand):
             self.end()
         elif credit == self.credit:
             if not (request.acks or request.time_limits):
-                self.wake()  # a heartbeat
+                self._on_heartbeat()
         elif credit < self.credit or not self._is_credit_delayed:
             self._set_limit(request.limit)
 
@@ -273,6 +275,18 @@ class JobStream(Demand):
         except LogMQError as error:
             self._answer(update, error)
         return update
+
+    def _on_heartbeat(self) -> None:
+        if self.is_take_due or self._terms() != self._checked_terms:
+            self.is_take_due = False
+            if self.credit:  # otherwise no take follows
+                self._checked_terms = self._terms()
+            self.wake()
+
+    def _terms(self) -> object:
+        """What a take depends on, apart from its queues."""
+        session = self._context.session
+        return session.access, session.access.version, session.rates.produce
 
     def _answer(self, update: Update, outcome: list[LogMQError | None] | LogMQError) -> None:
         """The new credit may be used at once. Those jobs and the response then share one write."""

@@ -287,3 +287,26 @@ async def test_a_revoked_right_ends_the_stream_before_the_next_job(tmp_path: Pat
         assert worker.deliveries[1].error.kinds[0] == "TopicNotAuthorized"
         assert (await worker.values(1), await counts(staged)) == ([b"allowed"], (1, 1))
         await staged.broker.stop()
+
+
+async def test_a_revoked_right_ends_an_idle_stream_at_its_heartbeat(tmp_path: Path) -> None:
+    async with stage(tmp_path, Config(data_dir=tmp_path, authentication="required")) as staged:
+        _, session = await sessions_of_alice(staged)
+        worker = await Worker(session).start(2)
+        await worker.ask(limit=2)
+
+        await staged.security.rules.remove([EVERY_RULE])
+        await staged.security.rules.add(map(parse_rule, ALICES_RULES[1:]))
+        worker.send(limit=2)
+        await worker.until(lambda: worker.deliveries)
+        assert worker.deliveries[0].error.kinds[0] == "TopicNotAuthorized"
+        await staged.broker.stop()
+
+
+async def test_a_busy_worker_hears_of_a_deleted_topic_at_its_heartbeat(staged: Stage) -> None:
+    worker = await Worker(staged.session()).start(1)
+    await worker.ask(limit=0)
+    await staged.broker.drop_topic("t")
+    worker.send(limit=0)
+    await worker.until(lambda: worker.deliveries)
+    assert worker.deliveries[0].error.kinds[0] == "UnknownTopic"

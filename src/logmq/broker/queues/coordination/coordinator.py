@@ -415,6 +415,7 @@ class QueueCoordinator:
                 served.queue.wake_job_waiters()
                 served.history.sample(served.queue.counters, self._context.clock.now_ms())
                 served.attendance.sample()
+                served.remind_workers()
                 served.intake.tidy()
                 served.uuids.tidy()
                 served.unknown_tasks.tidy()

@@ -45,6 +45,8 @@ class Demand(ABC):
         self.request_id = request.id
         self.turn = next(_turns)
         """The demand with the lowest is served first. It stays the same while a worker only sends heartbeats."""
+        self.is_take_due = False
+        """Whether one of its queues has asked for a take at its next heartbeat, which otherwise looks at no queue."""
         self._queues: Sequence[DemandQueue] = ()
         self._registrations: dict[str, RegisteredDemands] = {}
         self._woken: asyncio.Future[None] | None = None

@@ -29,6 +29,9 @@ async def get_topic_version_frame(frame: Frame, context: KafkaContext) -> bytes:
 
 
 async def _version(request: VersionRequest, context: KafkaContext) -> tuple[int, ...]:
+    if request.topic is None:
+        return await _version_of_set_up(context)
+
     broker = context.broker
     topic = broker.topics.by_name.get(request.topic)
     right = Operation.READ if request.covers_messages else Operation.DESCRIBE
@@ -45,3 +48,11 @@ async def _version(request: VersionRequest, context: KafkaContext) -> tuple[int,
         bounds = broker.records.bounds(partition)
         total += bounds.log_start_offset + bounds.last_stable_offset
     return *identity, total
+
+
+async def _version_of_set_up(context: KafkaContext) -> tuple[int, ...]:
+    """Anybody may ask. The hash shows that something has changed, and nothing else."""
+    broker = context.broker
+    schedules = await broker.schedules.version(0) if broker.has_schedules else 0
+    parts = broker.topics.version, broker.groups.settings.version, schedules, context.access.version
+    return broker.epochs.current, hash(parts)

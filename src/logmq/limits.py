@@ -1008,6 +1008,15 @@ OFFSETS_LOG_SIZE_MIN = 1 * MIB
 MEMORY_AMPLE_SIZE = 2 * GIB
 """With this much memory, caches and buffers have their full sizes. With less, see `Config.scaled`."""
 
+TRANSIT_SIZE_MAX = GIB
+"""Memory for requests, responses and results. With `memory_bytes` it is an eighth of that, since most are copied."""
+
+TRANSIT_SMALL_SIZE = 64 * KIB
+"""Requests and results up to this size are not counted and never wait: a transport reads as much in one go."""
+
+TRANSIT_PATIENCE_S = 1.0
+"""How long others wait for the memory of one request or answer: a megabyte at 8 Mbit/s."""
+
 MEMORY_SIZE_MIN = 64 * MIB
 """The smallest memory budget. The interpreter and its modules need most of it."""
 

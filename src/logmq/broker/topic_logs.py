@@ -11,11 +11,12 @@ from logmq.broker.compressor import CompressingStore, Compressor
 from logmq.broker.key_layouts import KeyLayouts
 from logmq.broker.topics import Topics
 from logmq.errors import InternalTopic, KeyMissing, NotLeader, OffsetOutOfRange
-from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE
+from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE, TRANSIT_SIZE_MAX
 from logmq.model import INTERNAL_TOPICS, Format, TopicMetadata, TopicPartition
 from logmq.records import batches
 from logmq.records.compression import CannotDecompress, is_small
 from logmq.records.records import MalformedRecord, decode
+from logmq.runtime.transit import Transit
 from logmq.storage.engine import Inspectable, LedRecords, LogStore, RecordStore
 
 
@@ -46,6 +47,10 @@ class TopicLogs:
         """For the indexes of the partitions that this broker leads."""
         self.epochs = store.epochs
         """The current epoch, and where the earlier ones ended."""
+        memory_size = topics.config.memory_bytes
+        transit_size = TRANSIT_SIZE_MAX if memory_size is None else memory_size // 8
+        self.transit = Transit(transit_size, asyncio.get_running_loop())
+        """The memory for requests, responses and results."""
 
     @property
     def epoch_for_event_ids(self) -> int | None:

@@ -27,6 +27,7 @@ from logmq.errors import RetriableError
 from logmq.limits import LOGIN_TIME_MAX_S
 from logmq.protocols.client_identity import client_name
 from logmq.runtime.background import shielded
+from logmq.runtime.transit import Transit, Unread
 from logmq.security.freshness import Freshness
 
 _log = logger(__name__)
@@ -58,7 +59,7 @@ class ClientConnection(asyncio.BaseProtocol):
     __slots__ = (
         "_begun_at", "_busy_at", "_came_at", "_check_interval_s", "_has_ended", "_heard_at", "_idle_timeout_s",
         "_is_gone", "_is_paused", "_is_stuck", "_lingers", "_loop", "_lost", "_now", "_on_lost", "_read_due",
-        "_rules_cover", "_slow_reader_timeout_s", "_timer", "_unread_size", "transport",
+        "_rules_cover", "_slow_reader_timeout_s", "_timer", "_unread", "_unread_size", "transport",
     )  # fmt: skip
 
     LINGER_S = 1.0
@@ -68,7 +69,12 @@ class ClientConnection(asyncio.BaseProtocol):
     """Set by `connection_made`."""
 
     def __init__(
-        self, config: Config, loop: asyncio.AbstractEventLoop, now: Callable[[], float], on_lost: Callable[[Any], None]
+        self,
+        config: Config,
+        loop: asyncio.AbstractEventLoop,
+        now: Callable[[], float],
+        on_lost: Callable[[Any], None],
+        transit: Transit,
     ) -> None:
         self._loop = loop
         self._now = now
@@ -95,6 +101,7 @@ class ClientConnection(asyncio.BaseProtocol):
         self._read_due = inf
         """By then, less than `_unread_size` bytes must be waiting for the client."""
         self._unread_size = 0
+        self._unread = Unread(transit)
 
     # -- called by the transport -------------------------------------------------------------------------------------
 
@@ -112,12 +119,14 @@ class ClientConnection(asyncio.BaseProtocol):
     def pause_writing(self) -> None:
         """The client reads more slowly than it is answered."""
         self._is_stuck = True
+        self._unread.begin(self.transport.get_write_buffer_size(), self._now())
         self._watch_reader()
 
     def resume_writing(self) -> None:
         """The client has read most of its answers. One that is being closed has to read them all."""
         self._is_stuck = False
         self._busy_at = self._now()
+        self._unread.end(self._busy_at)
         if not self.transport.is_closing():
             self._read_due = inf
 
@@ -129,6 +138,7 @@ class ClientConnection(asyncio.BaseProtocol):
     def _let_go(self) -> None:
         """Clean up after the transport was lost or passed to another protocol."""
         self._is_gone = True
+        self._unread.release()
         if self._timer is not None:
             self._timer.cancel()
         if self._lost is not None and not self._lost.done():

@@ -79,7 +79,7 @@ class Connections:
         }
         if peers is not None:
             self._factories[WireProtocol.BROKER] = lambda _address: peers.new()
-        self._intake = Intake(config.kafka_receive_queue_size_bytes, clock, self._loop)
+        self._intake = Intake(config.kafka_receive_queue_size_bytes, clock, self._loop, broker.transit)
         self._refused = Refusals(self._loop)
         """Clients that are being refused, which do not count as connections."""
         self._undecided: set[Detector] = set()

@@ -188,7 +188,7 @@ async def serving(world: World) -> AsyncIterator[Stage]:
     broker = await started(world, "serving")
     clock = SplitClock()
     async with core_on(broker.member.meta, broker.member.store, CONFIG, clock) as core:
-        intake = Intake(CONFIG.kafka_receive_queue_size_bytes, clock, asyncio.get_running_loop())
+        intake = Intake(CONFIG.kafka_receive_queue_size_bytes, clock, asyncio.get_running_loop(), core.broker.transit)
         yield Stage(HeldBroker(core.broker), core.security, CONFIG, clock, intake)
     broker.crash()
 

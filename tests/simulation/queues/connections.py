@@ -69,7 +69,7 @@ class Network:
         context = KafkaContext(
             rig.broker, rig.config, rig.clock, "broker", 1, "c" * 22, security, session, self._shared, socket=Socket()
         )
-        intake = Intake(rig.config.kafka_receive_queue_size_bytes, rig.clock, loop)
+        intake = Intake(rig.config.kafka_receive_queue_size_bytes, rig.clock, loop, context.broker.transit)
         server = KafkaConnection(lambda _: context, rig.config, loop=loop, clock=rig.clock, intake=intake, on_lost=id)
         client = new_link()
 

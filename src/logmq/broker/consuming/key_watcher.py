@@ -23,6 +23,7 @@ from logmq.errors import LogMQError
 from logmq.limits import WATCHER_UNSENT_SIZE_MAX
 from logmq.model import Format
 from logmq.runtime.background import Tasks
+from logmq.runtime.transit import Share
 from logmq.runtime.turns import Turns, in_turns
 from logmq.wire.key_messages import KeyNews, WatchResponse
 
@@ -69,6 +70,8 @@ class KeyWatcher:
         self._lookups: asyncio.Task[None] | None = None
         self._news: list[tuple[str, KeyNews]] = []
         self._news_size = 0
+        self._share = Share(logs.transit.answers)
+        self._is_closed = False
         self._dropped: list[int] = []
         self.has_news = asyncio.Event()
         """Set while `take` has something to return."""
@@ -109,6 +112,8 @@ class KeyWatcher:
         if self._lookups is not None:
             self._lookups.cancel()
         self._unread.clear()
+        self._is_closed = True
+        self._share.release()
         if len(self._watches) > _CLOSED_AT_ONCE:
             _closing.start(close_in_turns())
         else:
@@ -127,6 +132,7 @@ class KeyWatcher:
 
         self._news = []
         self._news_size = 0
+        self._share.release()
         self._dropped = []
         self.has_news.clear()
         self._start_lookups()
@@ -171,6 +177,8 @@ class KeyWatcher:
             self._news_size += size_of(record)
         self._news.append((watch.feed.name, news))
         self._news_size += _NEWS_SIZE
+        if not self._is_closed:
+            self._share.hold(self._news_size)
         self.has_news.set()
 
     def _start_lookups(self) -> None:
@@ -180,7 +188,7 @@ class KeyWatcher:
     async def _look_up_unread(self) -> None:
         """Leave half of the memory to new records, which cannot wait for the client as lookups do."""
         turns = Turns()
-        while self._unread and self._news_size < WATCHER_UNSENT_SIZE_MAX / 2:
+        while self._unread and self._news_size < min(WATCHER_UNSENT_SIZE_MAX / 2, self._logs.transit.answer_size_max):
             _, watch = self._unread.popitem(last=False)
             await turns.next()
             try:
@@ -202,4 +210,6 @@ class KeyWatcher:
             return None
         if watch.index is None and is_surely_absent(self._logs, self._indexes, topic, watch.key):
             return None
-        return await find_newest(self._logs, self._indexes, topic, watch.key, watch.index)
+        with Share(self._logs.transit.answers) as share:
+            await share.wait()
+            return await find_newest(self._logs, self._indexes, topic, watch.key, watch.index)

@@ -57,7 +57,15 @@ class HttpService:
 
     def new(self, on_lost: Callable[[asyncio.BaseProtocol], None]) -> HttpConnection:
         """A protocol for a new HTTP connection; `on_lost` is called once when it is gone."""
-        return HttpConnection(self._uvicorn, self._state, self._context.config, self._loop, self._clock.now_ms, on_lost)
+        return HttpConnection(
+            self._uvicorn,
+            self._state,
+            self._context.config,
+            self._loop,
+            self._clock.now_ms,
+            on_lost,
+            self._context.broker.transit,
+        )
 
     def connections(self) -> list[HttpConnection]:
         """Those that are open."""

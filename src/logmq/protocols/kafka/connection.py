@@ -30,9 +30,11 @@ from logmq.protocols.connection import ClientConnection, Overdue
 from logmq.protocols.kafka.api import (
     FETCH,
     JOIN_GROUP,
+    OFFSET_COMMIT,
     PRODUCE,
     SASL_AUTHENTICATE,
     SASL_HANDSHAKE,
+    SHARE_ACKNOWLEDGE,
     SHARE_FETCH,
     SYNC_GROUP,
 )
@@ -46,7 +48,7 @@ from logmq.runtime.clock import Clock
 from logmq.security.buckets import Bucket
 from logmq.security.freshness import Freshness
 from logmq.wire.conditions import APPEND_IF
-from logmq.wire.job_messages import STREAM_JOBS, TAKE_JOBS
+from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, STREAM_JOBS, TAKE_JOBS
 from logmq.wire.key_messages import WATCH_KEYS
 
 T = TypeVar("T")
@@ -59,6 +61,8 @@ _FETCHES = frozenset({FETCH, SHARE_FETCH, WATCH_KEYS})
 _ENDED_BY_NEXT_REQUEST = frozenset({TAKE_JOBS, WATCH_KEYS})
 _ENDED_BY_DRAIN = _LONG_POLLS | {JOIN_GROUP, SYNC_GROUP}
 """These wait for other clients and leave nothing half done, so a broker that stops cancels them."""
+_URGENT = frozenset({ACKNOWLEDGE_JOBS, STREAM_JOBS, SHARE_ACKNOWLEDGE, SHARE_FETCH, OFFSET_COMMIT})
+"""These carry outcomes and renewals, and can be large enough to need a reservation."""
 
 TURN_REQUEST_COUNT = 64
 """Requests processed before other clients get their turn: a chunk can hold ten thousand."""
@@ -125,13 +129,13 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         intake: Intake,
         on_lost: Callable[[KafkaConnection], None],
     ) -> None:
-        super().__init__(config, loop, clock.monotonic, on_lost)
+        super().__init__(config, loop, clock.monotonic, on_lost, intake.transit)
         self._make_context = make_context
         self._queue_size_max = config.connection_queue_size_bytes
         self._request_size_max = config.kafka_request_size_max_bytes
         self._frames = Frames(self._request_size_max, intake.buffers)
         self._buffers = intake.buffers
-        self._reservation = Reservation(intake, self._process_requests, self._evict, self._is_parked)
+        self._reservation = Reservation(intake, self._on_admitted, self._evict, self._is_parked)
         self._requests: deque[Frame] = deque()
         self._in_flight: deque[_Pending] = deque()
         """Requests that are being answered, in order; `_in_flight_size` is their size in bytes."""
@@ -166,7 +170,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         """The buffer for the next bytes; those of a large request go straight to their place."""
         if self._frames.is_large and not self._closing:
             return self._frames.rest()
-        return _BEGINNING if self._frames.expects_large else _SCRATCH
+        may_have_to_wait = self._context.broker.transit.requests.is_full
+        return _BEGINNING if self._frames.expects_large or may_have_to_wait else _SCRATCH
 
     def buffer_updated(self, nbytes: int) -> None:
         """Process the bytes that were received into the buffer."""
@@ -450,13 +455,18 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
     def _may_push(self) -> bool:
         return not (self._closing or self.transport.is_closing())
 
+    def _on_admitted(self) -> None:
+        self._heard_at = self._now()  # the wait for memory was not the client's silence
+        self._process_requests()
+
     def _may_receive(self) -> bool:
         """Whether memory is available for the next request. If not, `_process_requests` is called once it is."""
         if self._frames.pending_size <= KAFKA_SMALL_REQUEST_SIZE and not self._reservation.size:
             return True
         if self._task is not None:  # its request may be large, and keeps its reservation
             return self._frames.pending_size <= KAFKA_SMALL_REQUEST_SIZE
-        return self._reservation.admits(self._frames.pending_size, self._heard_at)
+        is_urgent = self._frames.pending_key in _URGENT
+        return self._reservation.admits(self._frames.pending_size, self._heard_at, is_urgent=is_urgent)
 
     # -- the end -----------------------------------------------------------------------------------------------------
 

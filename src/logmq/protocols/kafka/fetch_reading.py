@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from kio.schema.errors import ErrorCode
@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from logmq.broker.broker import BrokerCore
-from logmq.errors import LogMQError, OffsetOutOfRange
+from logmq.errors import LogMQError, NotLeader, OffsetOutOfRange
 from logmq.limits import SHOWN_BATCH_SIZE_MAX
 from logmq.model import OFFSETS_TOPIC, Bounds, Format, TopicMetadata, TopicPartition
 from logmq.protocols.kafka.api import FETCH
@@ -28,6 +28,7 @@ from logmq.records import batches
 from logmq.records.batches import Compression
 from logmq.records.compacting import gap
 from logmq.records.compression import CannotDecompress, decompress, with_codec
+from logmq.runtime.transit import Share
 from logmq.runtime.turns import Turns
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.compaction.start import from_start
@@ -62,6 +63,8 @@ class ReadOptions(Struct, frozen=True):
     committed_only: bool
     may_wait: bool
     """If not, WouldWait is raised instead."""
+    wait_for_memory: Callable[[], Awaitable[None]] | None = None
+    """Called before the first records are read, so a request that finds none never waits."""
 
 
 class Reading(Struct):
@@ -112,8 +115,23 @@ async def read_all(
 ) -> Reading:
     """Read one partition after another, up to `size_max` bytes.
 
-    Only the first batch of the response is included whatever its size (KIP-74).
+    Only the first batch of the response is included whatever its size (KIP-74). While the broker is short of memory,
+    it reads less, and waits for its turn.
     """
+    transit = context.broker.transit
+    size_max = min(size_max, transit.answer_size_max)
+    if not options.may_wait:  # then the response is written before anybody else needs memory
+        if transit.answers.is_full:
+            raise WouldWait
+        return await _read_each(requested, size_max, options, context)
+    with Share(transit.answers) as share:
+        options = replace(options, wait_for_memory=partial(share.wait, size_max))
+        return await _read_each(requested, size_max, options, context)
+
+
+async def _read_each(
+    requested: Sequence[Requested | None], size_max: int, options: ReadOptions, context: KafkaContext
+) -> Reading:
     reading = Reading()
     left = size_max
     misfit_count = 0
@@ -173,6 +191,10 @@ async def _read(
         if size_max <= 0 and not at_least_one:
             return Fetched(b"", bounds, _NO_ERROR, more=True)
         topic = broker.topics.get(requested.partition.topic)
+        if at_least_one and options.wait_for_memory is not None:
+            await options.wait_for_memory()
+            if broker.topics.get(topic.name).id != topic.id:  # it was replaced meanwhile
+                raise NotLeader(str(requested.partition))
         encode: Encode = encode_payloads
         if requested.partition.topic == OFFSETS_TOPIC:
             size_max = min(size_max, LINES_SIZE_MAX)

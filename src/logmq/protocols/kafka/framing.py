@@ -105,6 +105,7 @@ class Frames:
         "expects_large",
         "failure",
         "is_large",
+        "pending_key",
         "pending_size",
         "size_max",
     )
@@ -118,6 +119,8 @@ class Frames:
         """The buffer for a large request that has begun; its first `_have` bytes are filled."""
         self.pending_size = 0
         """The size in bytes of the incomplete request, with its size field; 0 if there is none or it is unknown."""
+        self.pending_key = -1
+        """The API of that request, if its size is known."""
         self.is_large = False
         """Whether a large request has begun, which is received into `rest`."""
         self.expects_large = False
@@ -238,6 +241,7 @@ class Frames:
                 _check_size(_SIZE.unpack_from(data, position)[0], self.size_max)
             return 0
         size, key = _PREFIX.unpack_from(data, position)
+        self.pending_key = key
         is_plain = key != PRODUCE and self.size_max > PLAIN_REQUEST_SIZE_MAX
         _check_size(size, PLAIN_REQUEST_SIZE_MAX if is_plain else self.size_max)
         return _SIZE.size + int(size)

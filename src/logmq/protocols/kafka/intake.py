@@ -6,6 +6,9 @@ The memory is released when the request is passed to the broker, whose own queue
 `append_queue_size_bytes`. Large requests share one half of the memory and ordinary ones the other, so that a few
 large ones do not block the rest. Kafka has the same bound in queued.max.request.bytes.
 
+A request first takes its turn in the account that all protocols share. An *urgent* one, such as a job's outcome, is
+only counted there, and has a pool of its own, so that it never waits for producers.
+
 A client that never finishes its request could occupy the memory forever. So while others wait, a connection whose
 request has stalled or takes too long is closed. So is one whose request has arrived but only waits, such as a long
 poll.
@@ -25,6 +28,7 @@ from logmq.limits import (
 )
 from logmq.protocols.kafka.framing import BufferPool
 from logmq.runtime.clock import Clock
+from logmq.runtime.transit import Share, Transit
 
 _CHECK_INTERVAL_S = 1.0
 
@@ -44,7 +48,9 @@ class Reservation:
         "_is_parked",
         "_on_admitted",
         "_on_evicted",
+        "_share",
         "_waits",
+        "is_urgent",
         "size",
     )
 
@@ -61,6 +67,8 @@ class Reservation:
         self._on_evicted = on_evicted
         self.size = 0
         """The size in bytes that it has or waits for."""
+        self.is_urgent = False
+        self._share = Share(intake.transit.requests)
         self._complete = False
         self._waits = False
         self._began_at = 0.0
@@ -70,7 +78,7 @@ class Reservation:
         """Note that the request has been received completely."""
         self._complete = True
 
-    def admits(self, size: int, now: float) -> bool:
+    def admits(self, size: int, now: float, *, is_urgent: bool = False) -> bool:
         """Whether to read on, after a request of `size` bytes has begun (0: none). If not, `on_admitted` follows.
 
         Called only while no complete request waits to be processed.
@@ -81,6 +89,11 @@ class Reservation:
             return True
         self._heard_at = now
         if not self.size:
+            if is_urgent:
+                self._share.hold(size)
+            elif not self._share.ask(size, self._on_admitted):
+                return False
+            self.is_urgent = is_urgent
             self._began_at = now
             self.size = size
             self._waits = not self._intake.enter(self)
@@ -89,6 +102,7 @@ class Reservation:
     def leave(self) -> None:
         """Release the memory, or stop waiting for it."""
         self._complete = False
+        self._share.release()
         if self.size:
             size = self.size
             self.size = 0
@@ -141,13 +155,16 @@ class _Pool:
 
 
 class Intake:
-    """The memory of all connections: `size_max` bytes, plus one chunk of each connection that waits."""
+    """The memory of all connections: `size_max` bytes, a quarter more for urgent requests, and a chunk each."""
 
-    def __init__(self, size_max: int, clock: Clock, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, size_max: int, clock: Clock, loop: asyncio.AbstractEventLoop, transit: Transit) -> None:
+        self.transit = transit
         self._clock = clock
         self._loop = loop
         self._ordinary = _Pool(size_max - size_max // 2)
         self._large = _Pool(size_max // 2)
+        self._urgent = _Pool(size_max // 4)
+        self._pools = (self._ordinary, self._large, self._urgent)
         self._timer: asyncio.TimerHandle | None = None
         self.buffers = BufferPool()
         """Where large requests are received."""
@@ -155,16 +172,16 @@ class Intake:
     @property
     def reserved_bytes(self) -> int:
         """The size in bytes of the requests that have memory."""
-        return self._ordinary.reserved + self._large.reserved
+        return sum([pool.reserved for pool in self._pools])
 
     @property
     def waiting_count(self) -> int:
         """The number of connections that wait for memory."""
-        return len(self._ordinary.waiting) + len(self._large.waiting)
+        return sum([len(pool.waiting) for pool in self._pools])
 
     def enter(self, reservation: Reservation) -> bool:
         """Admit a connection if there is memory, else let it wait. Returns whether it is admitted."""
-        pool = self._pool(reservation.size)
+        pool = self._pool(reservation, reservation.size)
         if not pool.waiting and pool.enter(reservation):
             return True
         pool.waiting.append(reservation)
@@ -174,7 +191,7 @@ class Intake:
 
     def leave(self, reservation: Reservation, size: int, *, waited: bool) -> None:
         """Release the memory of a connection, or remove it from those that wait."""
-        pool = self._pool(size)
+        pool = self._pool(reservation, size)
         if waited:
             pool.waiting.remove(reservation)
         else:
@@ -182,7 +199,9 @@ class Intake:
             pool.reserved -= size
         pool.admit_waiting(self._clock.monotonic())
 
-    def _pool(self, size: int) -> _Pool:
+    def _pool(self, reservation: Reservation, size: int) -> _Pool:
+        if reservation.is_urgent:
+            return self._urgent
         if size > KAFKA_LARGE_REQUEST_SIZE:
             return self._large
         return self._ordinary
@@ -191,7 +210,7 @@ class Intake:
         """While connections wait for memory, evict those that are too slow."""
         self._timer = None
         now = self._clock.monotonic()
-        for pool in (self._ordinary, self._large):
+        for pool in self._pools:
             if pool.waiting:
                 for reservation in [each for each in pool.admitted if each.is_too_slow(now)]:
                     reservation.evict()

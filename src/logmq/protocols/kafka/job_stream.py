@@ -124,6 +124,8 @@ class JobStream(Demand):
         session = self._context.session
         if session.rates.fetch is not None or not self._context.outlet.is_ready() or self._is_unresponsive():
             return False
+        if self._context.broker.transit.answers.is_full:
+            return False
         if session.access.limited:
             try:
                 require_work(session.access, self.group, self.request.topics)

@@ -70,6 +70,7 @@ from logmq.protocols.text.requests import (
     Take,
 )
 from logmq.runtime.clock import Clock
+from logmq.runtime.transit import Upload
 from logmq.security.access import Access
 from logmq.security.security import Security
 from logmq.security.session import Session
@@ -110,7 +111,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
     __slots__ = (
         "_admission", "_begun_count", "_broker", "_clock", "_config", "_context", "_cursor", "_ending",
         "_failed_logins", "_following", "_gatherer", "_held", "_in_flight", "_jobs", "_output", "_parser",
-        "_pipeline", "_prepared", "_reading_loop", "_security", "_session", "_taking", "_task", "_worker",
+        "_pipeline", "_prepared", "_reading_loop", "_security", "_session", "_taking", "_task", "_upload", "_worker",
     )  # fmt: skip
 
     _session: Session
@@ -135,7 +136,8 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         on_lost: Callable[[TextConnection], None] = lambda _: None,
         gatherer: Gatherer | None = None,
     ) -> None:
-        super().__init__(config, loop, clock.monotonic, on_lost)
+        super().__init__(config, loop, clock.monotonic, on_lost, broker.transit)
+        self._upload = Upload(broker.transit)
         self._broker = broker
         self._security = security
         self._gatherer = gatherer or Gatherer(broker, loop, clock)
@@ -195,7 +197,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
             or (freshness is not None and freshness.is_stale())
         ):
             worker = self._worker
-            if worker is not None and session.rates.fetch is None:
+            if worker is not None and session.rates.fetch is None and not self._broker.transit.answers.is_full:
                 self._task = self._jobs.take(data, self, worker.name, session.access)
                 if self._task is not None:
                     self._taking = worker
@@ -230,6 +232,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         The garbage collector may take long to find the connection, so it must not hold much.
         """
         super().connection_lost(exc)
+        self._upload.release()
         self._output.close()
         self._cursor.forget()
         self._parser = Parser(self._admission.message_size_max)
@@ -256,7 +259,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
             self._check_follow_end()
         if self._ending is not _IN_USE:
             self._close_if_done()
-        elif self._is_paused or self._is_blocked():
+        elif self._is_paused or self._is_blocked() or self._parser.is_busy or self._upload.size:
             self._update_reading()
 
     def _dispatch_requests(self) -> None:
@@ -492,7 +495,12 @@ class TextConnection(ClientConnection, asyncio.Protocol):
 
     def _update_reading(self) -> None:
         """Read from the transport unless requests are blocked; during a FOLLOW until a line ends it."""
-        if not self._is_blocked() or (self._following is not None and self._held is None) or self._reads_ahead():
+        if not self._is_blocked():
+            if self._upload.admits(self._parser.pending_size, self._process_requests):
+                self.resume_reading()
+            else:
+                self.pause_reading()
+        elif (self._following is not None and self._held is None) or self._reads_ahead():
             self.resume_reading()
         elif self._held is not None or self._parser.has_input:
             self.pause_reading()

@@ -10,6 +10,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.errors import LogMQError
 from logmq.protocols.text.output import OUTPUT_SIZE, TextOutput
 from logmq.protocols.text.reading import Reading, ReadingStep
+from logmq.runtime.transit import Share
 from logmq.security.access import Operation, ResourceType
 from logmq.security.session import Session
 
@@ -24,7 +25,7 @@ class ReadingLoop:
     messages are not waited for: the caller cancels the task if it `waits` at that moment, and `run` goes on.
     """
 
-    __slots__ = ("_broker", "_is_half_closed", "_output", "_session", "waits")
+    __slots__ = ("_broker", "_is_half_closed", "_output", "_session", "_share", "waits")
 
     def __init__(
         self, broker: BrokerCore, session: Session, output: TextOutput, is_half_closed: Callable[[], bool]
@@ -33,11 +34,14 @@ class ReadingLoop:
         self._session = session
         self._output = output
         self._is_half_closed = is_half_closed
+        self._share = Share(broker.transit.answers)
         self.waits = False
         """Whether `run` is waiting for new messages."""
 
     def burst(self, reading: Reading) -> ReadingStep | None:
-        """Take some steps. Returns what the next one needs; None to continue once the output has drained."""
+        """Take some steps. Returns what the next one needs; None to continue once the output has room."""
+        if self._share.line.is_full and not self._share.size:
+            return None
         size = 0
         bucket = self._session.rates.fetch
         if bucket is not None and bucket.delay() > 0:
@@ -60,20 +64,28 @@ class ReadingLoop:
         """Finish a reading, unless the connection is lost first. `need` is what `burst` has returned."""
         while need is not ReadingStep.DONE and self._output.is_open:
             self._output.flush()
-            try:
-                if need is None:
-                    await self._output.drain()
-                    if self._session.rates.fetch is not None:
-                        await self._session.rates.fetch.paid(lambda: not self._output.is_open)
-                elif need is ReadingStep.READ:
-                    reading.take(await self._broker.records.read(reading.partition, reading.offset, reading.size))
-                elif need is ReadingStep.UNPACK:
-                    await asyncio.to_thread(reading.unpack)
-                else:
-                    await self._wait(reading)
-            except LogMQError as error:
-                reading.fail(error)
-            need = self.burst(reading)
+            with self._share:
+                try:
+                    await self._provide(reading, need)
+                except LogMQError as error:
+                    reading.fail(error)
+                need = self.burst(reading)
+
+    async def _provide(self, reading: Reading, need: ReadingStep | None) -> None:
+        """Wait for what the next step needs. Raises: LogMQError."""
+        if need is None:
+            await self._output.drain()
+            if self._session.rates.fetch is not None:
+                await self._session.rates.fetch.paid(lambda: not self._output.is_open)
+            await self._share.wait()
+        elif need is ReadingStep.READ:
+            await self._share.wait()
+            reading.take(await self._broker.records.read(reading.partition, reading.offset, reading.size))
+        elif need is ReadingStep.UNPACK:
+            await self._share.wait()
+            await asyncio.to_thread(reading.unpack)
+        else:
+            await self._wait(reading)
 
     async def _wait(self, reading: Reading) -> None:
         """Wait for new messages, but not once the client has closed its side."""

@@ -81,6 +81,7 @@ _CHOSEN = {
     "broker.queues.state.state.JOB_ERRORS_KEPT_MAX": [1],
     "broker.queues.state.state._TOKEN_RANGES_MAX": [2],
     "broker.queues.state.stretches._COUNT_MAX": [5],
+    "broker.topic_logs.TRANSIT_SIZE_MAX": [2],
     "broker.queues.storing.state_log.QUEUE_LOG_SIZE_MIN": [500, 3000],
     "broker.queues.storing.state_log._APPEND_SIZE": [200],
     "broker.queues.storing.state_log._TURN_WEIGHT": [100],

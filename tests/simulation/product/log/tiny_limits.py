@@ -76,6 +76,7 @@ _CHOSEN = dict.fromkeys(_CHUNKS, CHUNK_SIZES) | {
     "broker.moved_keys.survey._SAMPLE_COUNT": [1, 1, 100],
     "api.reading.key_watches._READS_MAX": [1, 8],
     "broker.consuming.key_feeds._PROMPT_MISSES_MAX": [0, 4],
+    "broker.topic_logs.TRANSIT_SIZE_MAX": [2, 1 << 30],
     "broker.queues.messages.reading.QUEUE_CACHE_SIZE": [0, 1 << 20],
     "broker.transactions.coordinator.TRANSACTIONAL_IDS_IDLE_MAX": [0, 1000],
     "broker.transactions.coordinator.TRANSACTION_ARCHIVE_BLOCK_COUNT": [1, 2],

@@ -14,6 +14,7 @@ from uvicorn.server import ServerState
 from logmq.config import Config
 from logmq.protocols.http.connection.connection import HttpConnection
 from logmq.protocols.http.connection.websocket import SocketConnection
+from logmq.runtime.transit import Transit
 
 SLOW_READER_TIMEOUT_S = Config().slow_reader_timeout_ms / 1000
 
@@ -47,7 +48,15 @@ class HttpConnectionSession:
             cast(Any, app), ws=SocketConnection, lifespan="off", log_config=None, access_log=False, server_header=False
         )
         config.load()
-        self.connection = HttpConnection(config, self.state, Config(), self.time.loop, self.time.now_ms, lambda _: None)
+        self.connection = HttpConnection(
+            config,
+            self.state,
+            Config(),
+            self.time.loop,
+            self.time.now_ms,
+            lambda _: None,
+            Transit(1 << 30, self.time.loop),
+        )
         self.transport.set_protocol(self.connection)
         self.connection.connection_made(self.transport)
 

@@ -253,8 +253,8 @@ async def stage(directory: Path, config: Config | None = None) -> AsyncIterator[
     """A broker in an empty directory."""
     config = config or Config(data_dir=directory, sync=SyncMode("never"))
     clock = SplitClock()
-    intake = Intake(config.kafka_receive_queue_size_bytes, clock, asyncio.get_running_loop())
     async with core_in(directory, config, clock) as core:
+        intake = Intake(config.kafka_receive_queue_size_bytes, clock, asyncio.get_running_loop(), core.broker.transit)
         yield Stage(HeldBroker(core.broker), core.security, config, clock, intake)
 
 

@@ -18,6 +18,7 @@ from tests.unit.protocols.text_session import ManualTime
 from logmq.limits import KAFKA_RECEIVE_SILENCE_MAX_S, KAFKA_RECEIVE_TIME_MAX_S, KAFKA_SMALL_REQUEST_SIZE, KIB, MIB
 from logmq.model import Format
 from logmq.protocols.kafka.intake import Intake, Reservation
+from logmq.runtime.transit import Transit
 
 SIZE_MAX = 20 * MIB
 """Of all requests: 10 MiB of ordinary ones, 10 MiB of large ones."""
@@ -49,7 +50,7 @@ class Hall:
 
     def __init__(self) -> None:
         self.time = ManualTime()
-        self.intake = Intake(SIZE_MAX, self.time, self.time.loop)
+        self.intake = Intake(SIZE_MAX, self.time, self.time.loop, Transit(1 << 40, self.time.loop))
 
     def client(self) -> Client:
         return Client(self.intake, self.time)
@@ -164,7 +165,7 @@ async def topic(staged: Stage) -> str:
 def narrow(staged: Stage) -> Stage:
     """A broker with room for a single request of 256 KiB."""
     time = ManualTime()
-    staged.intake = Intake(600 * KIB, time, time.loop)
+    staged.intake = Intake(600 * KIB, time, time.loop, staged.broker.transit)
     return staged
 
 
@@ -233,7 +234,7 @@ async def test_a_request_that_waits_for_its_turn_keeps_its_room(narrow: Stage, t
 async def test_who_does_not_finish_loses_its_connection_and_no_other(staged: Stage, topic: str) -> None:
     """The stalled client is disconnected, and the waiting one is served."""
     time = ManualTime()
-    staged.intake = Intake(600 * KIB, time, time.loop)
+    staged.intake = Intake(600 * KIB, time, time.loop, staged.broker.transit)
     data = request(topic)
     guilty, waiting = half_sent(staged, data), half_sent(staged, data)
     time.advance(KAFKA_RECEIVE_SILENCE_MAX_S)

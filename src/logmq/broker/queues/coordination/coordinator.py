@@ -676,7 +676,7 @@ class QueueCoordinator:
 
     async def _take_ready(self, queues: list[ServedQueue], request: TakeRequest) -> list[Taken]:
         """Take what is ready now: for the worker's free slots, and then what it may prefetch."""
-        handout = Handout(request)
+        handout = Handout(request, self._logs.transit)
         needs_commit = not self._logs.alone
         try:
             needs_commit |= await _collect(queues, handout, ServedQueue.take)
@@ -692,6 +692,7 @@ class QueueCoordinator:
             # job from the gate.
             # A worker names its unanswered takes only until it gets a response, so a crash must not undo their return.
             if (handout.taken and needs_commit) or request.names_unanswered:
+                handout.note_size()
                 await self.log.flush()
         except BaseException as error:
             handout.give_back()

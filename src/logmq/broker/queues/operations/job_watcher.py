@@ -23,8 +23,9 @@ from typing import TypeAlias
 from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.operations.queues import Queues
 from logmq.errors import LogMQError, RetriableError, Unavailable, UnknownGroup, UnknownQueue
-from logmq.limits import AWAITED_JOBS_MAX, WATCHER_UNSENT_SIZE_MAX
+from logmq.limits import AWAITED_JOBS_MAX, TRANSIT_SMALL_SIZE, WATCHER_UNSENT_SIZE_MAX
 from logmq.runtime.background import Tasks
+from logmq.runtime.transit import Share, Transit
 from logmq.wire.jobs import JobId, JobReport
 from logmq.wire.key_messages import JobNews, NewJobWatch
 
@@ -58,7 +59,9 @@ class _Watch:
 class JobWatcher:
     """The watches of one client, by ids that the client chooses. A watch ends with its report. Not thread-safe."""
 
-    def __init__(self, queues: Queues, drop: Callable[[int], None], has_news: asyncio.Event) -> None:
+    def __init__(self, queues: Queues, drop: Callable[[int], None], has_news: asyncio.Event, transit: Transit) -> None:
+        self._transit = transit
+        self._share = Share(transit.answers)
         self._queues = queues
         self._tell_dropped = drop
         self._has_news = has_news
@@ -69,6 +72,8 @@ class JobWatcher:
         self._stalled: dict[_QueueName, dict[int, _Watch]] = {}
         self._tasks = Tasks()
         self._lookup_count = 0
+        self._lookups_max = _LOOKUPS_MAX
+        """Fewer after a large report, so that they fit into one answer together."""
         self._poll_count = 0
         self._news: list[tuple[_QueueName, JobNews]] = []
         self._news_size = 0
@@ -97,6 +102,7 @@ class JobWatcher:
         for collection in (self._watches, self._unread, self._news):
             collection.clear()
         self._tasks.cancel_nowait()
+        self._share.release()
 
     def take(self, may_read: Callable[[str, str], bool]) -> list[JobNews]:
         """The jobs that have ended since the last call. Those of a queue that may not be read are dropped instead."""
@@ -108,6 +114,7 @@ class JobWatcher:
                 self._tell_dropped(news.id)
         self._news = []
         self._news_size = 0
+        self._share.release()
         self._start_lookups()
         return allowed
 
@@ -132,19 +139,22 @@ class JobWatcher:
         self._start_lookups()
 
     def _start_lookups(self) -> None:
-        for _ in range(min(len(self._unread), _LOOKUPS_MAX - self._lookup_count)):
+        for _ in range(min(len(self._unread), self._lookups_max - self._lookup_count)):
             self._lookup_count += 1
             self._tasks.start(self._look_up_unread())
 
     async def _look_up_unread(self) -> None:
         try:
-            while self._unread and self._news_size < WATCHER_UNSENT_SIZE_MAX:
+            while self._unread and self._lookup_count <= self._lookups_max and self._has_room():
                 _, watch = self._unread.popitem(last=False)
                 await self._look_up(watch)
                 if self._unread:
                     await asyncio.sleep(0)
         finally:
             self._lookup_count -= 1
+
+    def _has_room(self) -> bool:
+        return self._news_size < min(WATCHER_UNSENT_SIZE_MAX, self._transit.answer_size_max)
 
     async def _look_up(self, watch: _Watch) -> None:
         if watch.queue in self._stalled:
@@ -163,11 +173,18 @@ class JobWatcher:
             self._report(watch, job)
 
     def _report(self, watch: _Watch, job: JobReport) -> None:
+        size = _NEWS_SIZE + len(job.result or b"") + len(job.error)
+        if job.record is not None:
+            size += size_of(job.record)
+        self._lookups_max = min(_LOOKUPS_MAX, max(2, self._transit.answer_size_max // size))  # one may be a long poll
+        if size > TRANSIT_SMALL_SIZE and not self._has_room():
+            self._unread[watch.id] = watch  # it is looked up again once the client has taken the others
+            return
+
         self.close(watch.id)
         self._news.append((watch.queue, JobNews(watch.id, job)))
-        self._news_size += _NEWS_SIZE + len(job.result or b"") + len(job.error)
-        if job.record is not None:
-            self._news_size += size_of(job.record)
+        self._news_size += size
+        self._share.hold(self._news_size)
         self._has_news.set()
 
     # -- polling -----------------------------------------------------------------------------------------------------

@@ -40,6 +40,7 @@ from logmq.config.groups import QueueSettings, for_queue, is_task_queue, queue_s
 from logmq.errors import InvalidJobRequest, LogMQError, UnknownGroup, UnknownJob, UnknownQueue, UnknownTopic
 from logmq.limits import GROUP_PARTITION_COUNT, JOBS_LISTED_MAX
 from logmq.model import QUEUES_TOPIC, TopicMetadata, TopicPartition
+from logmq.runtime.transit import Share
 from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.engine import LogStore, PendingWork
 from logmq.storage.member_features import MemberFeature
@@ -329,11 +330,14 @@ class Queues:
     async def _job(self, group: str, topic: str, id: JobId, wait_ms: int = 0, with_history: bool = False) -> JobReport:
         coordinator = self.coordinators.of(group)
         served = coordinator.find(group, topic)
-        job = await wait_for_job(served, id, wait_ms, with_history=with_history)
-        if job.state is None and job.ended is None and job.outcome is None:
-            job = await with_kept_record(coordinator.gate_of(group).queues(), served, job, with_history=with_history)
-        if job.has_ended:
-            await coordinator.log.flush_end(served.queue.state.number, id)
+        with Share(self._context.logs.transit.answers) as share:
+            job = await wait_for_job(served, id, wait_ms, share, with_history=with_history)
+            if job.state is None and job.ended is None and job.outcome is None:
+                job = await with_kept_record(
+                    coordinator.gate_of(group).queues(), served, job, with_history=with_history
+                )
+            if job.has_ended:
+                await coordinator.log.flush_end(served.queue.state.number, id)
         return job
 
     async def topics_of(self, group: str, first: str | None) -> list[str]:

@@ -46,9 +46,18 @@ from logmq.broker.queues.storing.stored_ends import (
     stored_end_of,
 )
 from logmq.errors import Damaged, LogMQError, TopicExists, UnknownTopic
-from logmq.limits import JOB_RESULT_SIZE_MAX, JOB_RESULTS_UNMOVED_SIZE, KIB, MIB, QUEUE_RETRY_S, RETAINED_SEGMENTS
+from logmq.limits import (
+    JOB_RESULT_SIZE_MAX,
+    JOB_RESULTS_UNMOVED_SIZE,
+    KIB,
+    MIB,
+    QUEUE_RETRY_S,
+    RETAINED_SEGMENTS,
+    TRANSIT_SMALL_SIZE,
+)
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord, batch_of, encode, encode_fields
+from logmq.runtime.transit import Share
 from logmq.runtime.turns import in_turns
 from logmq.storage.calls import all_stored, wait_for_capacity
 from logmq.storage.engine import Append
@@ -97,6 +106,8 @@ class Results:
         self.duplicates = DuplicateRange(queue.state.duplicates_start)
         self.summaries = Summaries(queue, dead_letters, self._name, self._oldest())
         self._mover = queue.chore("moving results", self._run)
+        self._share = Share(self._logs.transit.answers)
+        """For the unmoved results, so that all queues together hand out fewer jobs while there are many."""
         self._moving = asyncio.Lock()
         self._has_moved = asyncio.Event()
         self._unreported: OrderedDict[bytes, Enqueued] = OrderedDict()
@@ -112,6 +123,7 @@ class Results:
     def close(self) -> None:
         """Stop counting."""
         self.summaries.activity.close()
+        self._share.release()
 
     @asynccontextmanager
     async def deleting(self) -> AsyncIterator[None]:
@@ -432,6 +444,8 @@ class Results:
     def _start(self, _change: object = None) -> None:
         if self._state.unmoved_results and self._queue.closed is None:
             self._mover.start()
+            if self._state.unmoved_size > self._share.size + TRANSIT_SMALL_SIZE:
+                self._share.hold(self._state.unmoved_size)
 
     async def _run(self) -> None:
         pause_s = _GATHER_S
@@ -583,6 +597,7 @@ class Results:
         for key in self._unreported.keys() & keys:
             del self._unreported[key]
         self._queue.apply(ResultsMoved(self._state.number, keys, self.duplicates.start, counts))
+        self._share.hold(self._state.unmoved_size)
         self._queue.wake()
 
     async def _copy_messages(self) -> None:

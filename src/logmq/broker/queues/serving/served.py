@@ -30,6 +30,7 @@ from logmq.broker.queues.state.values import Lock, Range
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import encode
+from logmq.runtime.transit import Share, Transit
 from logmq.runtime.turns import in_turns
 from logmq.wire.jobs import Ack, JobId, Outcome, Prefetch, Taken, TakeRequest
 
@@ -40,12 +41,13 @@ _LOCKS_PER_TURN = 4
 class Handout:
     """The jobs that one request has collected so far, from any number of queues."""
 
-    __slots__ = ("count_left", "failure", "has_parked", "locks", "request", "size_left", "slow_count", "taken")
+    __slots__ = ("count_left", "failure", "has_parked", "locks", "request", "share", "size_left", "slow_count", "taken")
 
-    def __init__(self, request: TakeRequest) -> None:
+    def __init__(self, request: TakeRequest, transit: Transit) -> None:
         self.request = request
+        self.share = Share(transit.answers)
         self.count_left = request.count_max
-        self.size_left = request.size_max
+        self.size_left = min(request.size_max, transit.answer_size_max)
         self.taken: list[Taken] = []
         self.locks: list[tuple[Queue, Lock]] = []
         self.failure: LogMQError | None = None
@@ -58,7 +60,7 @@ class Handout:
     def turn_to_prefetch(self, prefetch: Prefetch) -> None:
         """Collect jobs that wait at the worker from now on, for the slots that will soon be free."""
         self.count_left = prefetch.count * max(0, prefetch.slots - self.slow_count) // prefetch.slots
-        self.size_left = min(self.size_left, prefetch.size_max)
+        self.size_left = 0 if self.share.line.is_full else min(self.size_left, prefetch.size_max)
 
     @property
     def is_full(self) -> bool:
@@ -73,8 +75,13 @@ class Handout:
         except READ_FAILURES as error:
             self.failure = error
 
+    def note_size(self) -> None:
+        """Keep only the memory that its jobs have turned out to need."""
+        self.share.hold(sum([len(one.data) for one in self.taken]))
+
     def deliver(self) -> None:
         """Start the time of the locks, since the jobs are on their way to the worker."""
+        self.share.release()
         for queue, lock in self.locks:
             queue.deliver(lock)
 
@@ -211,6 +218,8 @@ class ServedQueue:
                     await self.intake.find_priorities(topic, partitions, handout.count_left)
                 except READ_FAILURES as error:
                     handout.failure = error
+            if not handout.taken:
+                await handout.share.wait(handout.size_left)
             indexes = range(topic.partition_count) if partitions is None else partitions
             take_ready = self._take_by_priority if queue.state.has_priorities else self._take_in_turn
             await take_ready(topic, indexes, handout)

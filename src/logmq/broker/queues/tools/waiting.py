@@ -9,31 +9,47 @@ from logmq.broker.queues.lookup.ends import message_of
 from logmq.broker.queues.lookup.states import has_ended, has_unmoved_result, is_running
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.tools.admin import bring_up_to_date
+from logmq.limits import JOB_RESULT_SIZE_MAX, TRANSIT_SMALL_SIZE
 from logmq.records.records import BatchRecord
+from logmq.runtime.transit import Share
 from logmq.wire.jobs import JobId, JobReport
 
 
-async def wait_for_job(served: ServedQueue, id: JobId, wait_ms: int, *, with_history: bool) -> JobReport:
-    """One job with its result, once it is finished or dead, or `wait_ms` have passed. Raises: as `find_job`."""
+async def wait_for_job(served: ServedQueue, id: JobId, wait_ms: int, share: Share, *, with_history: bool) -> JobReport:
+    """One job with its result, once it is finished or dead, or `wait_ms` have passed. Raises: as `find_job`.
+
+    `share` takes the memory for the report, and the caller has to release it.
+    """
     with served.queue.job_waiters.waiting([id]) as ended:
         if wait_ms and is_running(served, id):
-            message = await message_of(served, id)  # while the worker is busy, so that the result does not wait for it
+            # It is read while the worker is busy, so that the result does not wait for it.
+            message = None if share.line.is_full else await message_of(served, id)
         else:
-            job = await _current_report(served, id, None, with_history=with_history)
+            job = await _current_report(served, id, None, share, with_history=with_history)
             if job.has_ended or not wait_ms:
                 return job
             message = job.record
+            del job
+            share.release()
+        if message is not None and len(message.value or b"") > TRANSIT_SMALL_SIZE:
+            message = None  # any number of clients may be waiting
         await asyncio.wait([ended], timeout=wait_ms / 1000)
-    return await _current_report(served, id, message, with_history=with_history)
+    return await _current_report(served, id, message, share, with_history=with_history)
 
 
 async def _current_report(
-    served: ServedQueue, id: JobId, message: BatchRecord | None, *, with_history: bool
+    served: ServedQueue, id: JobId, message: BatchRecord | None, share: Share, *, with_history: bool
 ) -> JobReport:
+    if message is None or share.line.is_full:
+        await share.wait(2 * JOB_RESULT_SIZE_MAX)  # for its message and its result
     if has_unmoved_result(served, id) and not with_history:  # no background work changes a job that is done
-        return await find_done_job(served, id, message)
-    await bring_up_to_date(served)
-    return await find_job(served, id, with_history=with_history)
+        job = await find_done_job(served, id, message)
+    else:
+        await bring_up_to_date(served)
+        job = await find_job(served, id, with_history=with_history)
+    value = None if job.record is None else job.record.value
+    share.hold(len(value or b"") + len(job.result or b""))
+    return job
 
 
 async def ended_jobs(served: ServedQueue, ids: list[JobId], wait_ms: int) -> list[JobId]:

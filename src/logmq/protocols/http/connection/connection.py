@@ -53,6 +53,7 @@ from logmq.protocols.http.problems import (
     WrongVersion,
     problem_of,
 )
+from logmq.runtime.transit import Transit
 
 _log = logger(__name__)
 
@@ -72,14 +73,16 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         loop: asyncio.AbstractEventLoop,
         now_ms: Callable[[], int],
         on_lost: Callable[[asyncio.BaseProtocol], None],
+        transit: Transit,
     ) -> None:
-        ClientConnection.__init__(self, config, loop, loop.time, on_lost)
+        ClientConnection.__init__(self, config, loop, loop.time, on_lost, transit)
         HttpToolsProtocol.__init__(self, uvicorn, state, {}, loop)
         self.logger, self.access_log = LIBRARY_LOG, False
         self._application = self.app
         self.app = self._answer  # what uvicorn runs for each request
         self._idle_timeout_s = HTTP_KEEP_ALIVE_S
         self._now_ms = now_ms
+        self._transit = transit
         self._certificate: str | None = None
         """The subject of the client's certificate."""
         self._ended = asyncio.Event()
@@ -277,7 +280,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
             connections.discard(socket)
             self._on_lost(socket)
 
-        socket = SocketConnection(self._application, scope, self.loop, on_lost)
+        socket = SocketConnection(self._application, scope, self.loop, on_lost, self._transit)
         self._let_go()
         connections.discard(self)
         connections.add(socket)

@@ -22,6 +22,7 @@ from logmq.diagnostics.log_relay import logger
 from logmq.limits import HTTP_SOCKET_CLOSE_TIME_MAX_S, HTTP_SOCKET_MESSAGE_SIZE_MAX, HTTP_SOCKET_PING_INTERVAL_S
 from logmq.protocols.http.access.tunnels import HAND_OVER
 from logmq.protocols.http.connection.output import EXTENSION, HttpOutput
+from logmq.runtime.transit import Transit, Unread, Upload
 
 LIBRARY_LOG = logger("logmq.protocols.http.uvicorn").logger
 """Replaces the loggers of uvicorn and websockets, which belong to the program that the broker may run in."""
@@ -41,11 +42,16 @@ class SocketConnection(asyncio.Protocol):
         scope: Scope,
         loop: asyncio.AbstractEventLoop,
         on_lost: Callable[[asyncio.BaseProtocol], None],
+        transit: Transit,
     ) -> None:
         self._app = app
         self._scope = scope
         self._loop = loop
         self._on_lost = on_lost
+        self._unread = Unread(transit)
+        self._upload = Upload(transit)
+        self._frame_size = 0
+        """About the bytes that have arrived of an unfinished frame."""
         self._protocol = ServerProtocol(state=State.OPEN, max_size=HTTP_SOCKET_MESSAGE_SIZE_MAX, logger=LIBRARY_LOG)
         self._response = self._protocol.accept(Request(scope["path"], _decode_headers(scope["headers"])))
         self._is_accepted = False
@@ -89,6 +95,8 @@ class SocketConnection(asyncio.Protocol):
             self._timer.cancel()
         self._inbox.put_nowait({"type": "websocket.disconnect", "code": CloseCode.ABNORMAL_CLOSURE})
         self.writable.set()
+        self._unread.release()
+        self._upload.release()
         self._on_lost(self)
 
     def data_received(self, data: bytes) -> None:
@@ -103,6 +111,8 @@ class SocketConnection(asyncio.Protocol):
                     self._assemble(frame)
             except UnicodeDecodeError:
                 self._protocol.fail(CloseCode.INVALID_DATA, "a text message is not UTF-8")
+            self._frame_size = 0 if frames else self._frame_size + len(data)
+            self._read_on()
 
         if was_open and self._protocol.state is not State.OPEN and self._protocol.close_rcvd is None:
             self._close_after_bad_input()
@@ -115,10 +125,12 @@ class SocketConnection(asyncio.Protocol):
     def pause_writing(self) -> None:
         """Apply backpressure until the client has read more."""
         self.writable.clear()
+        self._unread.begin(self.transport.get_write_buffer_size(), self._loop.time())
 
     def resume_writing(self) -> None:
         """End the backpressure."""
         self.writable.set()
+        self._unread.end(self._loop.time())
         if self._held_pong and self.is_open():
             self._write(self._held_pong)
             self._held_pong = b""
@@ -164,9 +176,14 @@ class SocketConnection(asyncio.Protocol):
 
     async def _receive(self) -> Message:
         message = await self._inbox.get()
-        if self._inbox.empty() and self._is_accepted:
-            self._set_reading(True)
+        self._read_on()
         return message
+
+    def _read_on(self) -> None:
+        """Read once the application has taken all messages, unless a large one has to wait for memory."""
+        if self._inbox.empty() and self._is_accepted:
+            received_size = len(self._fragments) + self._frame_size if self.is_open() else 0
+            self._set_reading(self._upload.admits(received_size, self._read_on))
 
     async def _send(self, message: Message) -> None:
         """Carry out one of the ASGI messages that LogMQ's handlers use. Does nothing once the WebSocket is closing."""

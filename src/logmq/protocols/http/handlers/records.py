@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 
 import msgspec
 from starlette.requests import Request
@@ -50,6 +49,7 @@ from logmq.protocols.http.requests.long_poll import cancel_on_disconnect, wait_f
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.records.json_input import seconds_warning
 from logmq.records.records import BatchRecord
+from logmq.runtime.transit import Share
 from logmq.security.access import Operation, ResourceType
 from logmq.wire.conditions import EndsAt
 from logmq.wire.http.producing import (
@@ -185,16 +185,25 @@ async def _produce_value(
 
 async def read_records(request: Request) -> Response:
     """Read records from an offset on; with a timeout, wait for new ones if there are none."""
+    with Share(context_of(request).broker.transit.answers) as share:
+        return await _read_records(request, share)
+
+
+async def _read_records(request: Request, share: Share) -> Response:
     query, context = query_of(request, ReadQuery), context_of(request)
     kind, view = negotiate_type(request, (JSON, NDJSON, BYTES)), view_of(query, query.values)
     partition = TopicPartition(request.path_params["topic"], query.partition)
     topic = context.broker.topics.check_partition(partition)
     offset = await resolve_offset(context, partition, query.offset)
     count = 1 if kind == BYTES else query.count
-    find = partial(find_records, context.broker, partition, count_max=count, size_max=query.bytes_max)
+
+    async def find(start: int) -> RecordPage:
+        return await find_records(context.broker, partition, start, count, await share.wait_for_answer(query.bytes_max))
+
     found = await (from_earliest(offset, find) if query.offset == EARLIEST else find(offset))
     deadline = asyncio.get_running_loop().time() + query.timeout_ms / 1000
     while not found.records and (left_s := deadline - asyncio.get_running_loop().time()) > 0:
+        share.release()
         if not await wait_for_client(request, context.broker.records.wait_any({partition: found.next_offset}, left_s)):
             break
         # The right may have been revoked meanwhile.
@@ -247,7 +256,9 @@ async def download_record(request: Request) -> Response:
     context.broker.topics.check_partition(partition)
     offset = _offset_in(request.path_params["offset"])
     try:
-        found = await find_records(context.broker, partition, offset, 1, 1)
+        with Share(context.broker.transit.answers) as share:
+            await share.wait()
+            found = await find_records(context.broker, partition, offset, 1, 1)
     except OffsetOutOfRange as error:
         raise NoRecord(str(error), "offset") from None
     if not found.records or found.records[0].offset != offset:

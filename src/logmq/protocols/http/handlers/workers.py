@@ -28,6 +28,7 @@ from logmq.protocols.http.requests.bodies import (
     query_of,
     utf8_of,
 )
+from logmq.protocols.http.requests.body_budget import claim_of
 from logmq.protocols.http.requests.long_poll import input_ended, wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.protocols.jobs import ack_of, give_back, returns_of, take_for
@@ -109,7 +110,7 @@ def _answer_value(taken: Sequence[Taken]) -> Response:
 async def finish_jobs(request: Request) -> Response:
     """Finish jobs. Once this returns, they are never handed out again."""
     # A result is limited by its size, so its values do not count towards the limit for a body.
-    result = decoded(utf8_of(await hold_body(request)), _RESULT_ALONE).result
+    result = decoded(utf8_of(await hold_body(_urgent(request))), _RESULT_ALONE).result
     body = await json_of(request, _COMPLETION, HTTP_ITEMS_MAX + bytes(result).count(b","))
     if body.result:
         _require_upgraded(request, "store a result")
@@ -118,19 +119,19 @@ async def finish_jobs(request: Request) -> Response:
 
 async def retry_jobs(request: Request) -> Response:
     """Report that jobs failed. They run again after a delay, or fail for good after their last attempt."""
-    body = await json_of(request, _RETRY)
+    body = await json_of(_urgent(request), _RETRY)
     return await _acknowledge(request, body, Outcome.RETRY, body.delay_ms, body.reason)
 
 
 async def reject_jobs(request: Request) -> Response:
     """Report that jobs can never succeed. They fail at once."""
-    body = await json_of(request, _REJECTION)
+    body = await json_of(_urgent(request), _REJECTION)
     return await _acknowledge(request, body, Outcome.REJECT, None, body.reason)
 
 
 async def release_jobs(request: Request) -> Response:
     """Give jobs back. They are ready at once or after a delay, and the attempt does not count."""
-    body = await json_of(request, _RELEASE)
+    body = await json_of(_urgent(request), _RELEASE)
     if body.delay_ms:
         _require_upgraded(request, "snooze a job")
     return await _acknowledge(request, body, Outcome.RETURN, body.delay_ms or None)
@@ -138,20 +139,20 @@ async def release_jobs(request: Request) -> Response:
 
 async def extend_locks(request: Request) -> Response:
     """Start the locks of running jobs again."""
-    body = await json_of(request, _EXTENSION)
+    body = await json_of(_urgent(request), _EXTENSION)
     return await _acknowledge(request, body, Outcome.EXTEND, body.lock_ms)
 
 
 async def report_progress(request: Request) -> Response:
     """Say how far a job has come. For a job that was cancelled, this is refused with `WRONG_JOB_STATE`."""
-    body = await json_of(request, _PROGRESS)
+    body = await json_of(_urgent(request), _PROGRESS)
     _require_upgraded(request, "report progress")
     return await _acknowledge(request, body, Outcome.PROGRESS, json=_json_of_one_job(body, body.progress, "progress"))
 
 
 async def save_bookmark(request: Request) -> Response:
     """Store how far a running job has come. It is durable when this returns, and comes with the job's next run."""
-    body = await json_of(request, _NEW_BOOKMARK)
+    body = await json_of(_urgent(request), _NEW_BOOKMARK)
     group, topic = queue_of(request)
     queues = context_of(request).broker.queues
     queues.preconditions.require_upgraded("save a bookmark", MemberFeature.KEEPS_BOOKMARKS)
@@ -166,6 +167,12 @@ async def save_bookmark(request: Request) -> Response:
 
 def _require_upgraded(request: Request, action: str) -> None:
     context_of(request).broker.queues.preconditions.require_upgraded(action)
+
+
+def _urgent(request: Request) -> Request:
+    """Let the request's body be read even while others wait for memory."""
+    claim_of(request).is_urgent = True
+    return request
 
 
 def _json_of_one_job(body: Receipts, json: msgspec.Raw, field: str) -> bytes | None:

@@ -16,6 +16,7 @@ from logmq.protocols.http.live.positions import LivePositions
 from logmq.protocols.http.problems import problem_of
 from logmq.protocols.http.records.stored_records import RecordView, answers_of
 from logmq.records.records import BatchRecord
+from logmq.runtime.transit import Share
 from logmq.storage.engine import PlannedRead
 from logmq.storage.prefetching import Prefetcher
 
@@ -84,6 +85,11 @@ class LiveReader:
         Unreadable records are skipped, and an event reports it.
         Raises: LogMQError: the stream cannot continue.
         """
+        with Share(self._broker.transit.answers) as share:
+            await share.wait()
+            return await self._read(index, until)
+
+    async def _read(self, index: int, until: int | None) -> bytes:
         self.refresh_topic()
         offset = self.positions[index]
         try:

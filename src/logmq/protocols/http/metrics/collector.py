@@ -63,6 +63,11 @@ class BrokerCollector:
         yield _counter("logmq_connections_refused_total", connections.refused)
         yield _counter("logmq_connections_refused_by_address_total", connections.refused_by_address)
 
+        transit = self._broker.transit
+        yield _gauge("logmq_transit_bytes", transit.size)
+        yield _gauge("logmq_transit_max_bytes", transit.size_max)
+        yield _gauge("logmq_transit_waiting", len(transit.requests.waiting) + len(transit.answers.waiting))
+
     def _tls(self) -> Iterator[Metric]:
         tls = self._broker.metrics.tls
         expiry_s = tls.certificate_expiry_s

@@ -84,6 +84,9 @@ FAMILIES: Mapping[str, Family] = {
     ),
     "logmq_append_queue_bytes": Family("gauge", "Bytes waiting to be committed; a high value means backpressure"),
     "logmq_append_queue_calls": Family("gauge", "Append calls waiting to be committed"),
+    "logmq_transit_bytes": Family("gauge", "Memory for requests, responses and results that are passing through"),
+    "logmq_transit_max_bytes": Family("gauge", "The part of the memory budget that is meant for them"),
+    "logmq_transit_waiting": Family("gauge", "Requests and responses that wait for that memory"),
     "logmq_reads_total": Family("counter", "Reads of a log"),
     "logmq_cold_reads_total": Family("counter", "Reads that waited for the disk, because the page cache had no copy"),
     "logmq_catch_up_wait_seconds_total": Family(

@@ -27,6 +27,7 @@ from logmq.limits import LIVE_CHECK_INTERVAL_S
 from logmq.model import Format
 from logmq.protocols.http.problems import InvalidInput
 from logmq.records.records import BatchRecord
+from logmq.runtime.transit import Share
 from logmq.wire.conditions import LastIs
 from logmq.wire.http.records import tag_of
 from logmq.wire.key_layouts import lost_message
@@ -117,8 +118,12 @@ class KeyFollower:
 
     async def read(self, count: int, size: int) -> UnseenPage:
         """The next records, without moving past them. Raises also Conflict, if one in the position was lost."""
-        self._has_news.clear()
-        page = await read_path(self._broker, self.topic, self._key, lambda path: path.unseen(self._seen, count, size))
+        with Share(self._broker.transit.answers) as share:
+            size = await share.wait_for_answer(size)
+            self._has_news.clear()
+            page = await read_path(
+                self._broker, self.topic, self._key, lambda path: path.unseen(self._seen, count, size)
+            )
         if page is None:
             for last in self._seen.values():
                 raise lost_message(self.topic, last.partition, last.offset)

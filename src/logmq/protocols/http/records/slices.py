@@ -17,10 +17,11 @@ from typing import Protocol
 from starlette.requests import ClientDisconnect, Request
 
 from logmq.errors import LogMQError
-from logmq.limits import HTTP_SLICE_SIZE
+from logmq.limits import HTTP_SLICE_SIZE, HTTP_SMALL_BODY_SIZE
 from logmq.protocols.http.calls.throttling import wait_to_produce
 from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.requests.bodies import body_too_large, chunks_of, wrong_encoding
+from logmq.protocols.http.requests.body_budget import share_of
 from logmq.values.utf8 import Utf8Stream, WrongEncoding
 
 
@@ -46,6 +47,7 @@ class Slices:
 
     def __init__(self, request: Request, splitter: Splitter, part_size_max: int) -> None:
         self._request = request
+        self._share = share_of(request)
         self._splitter = splitter
         self._part_size_max = part_size_max
         self._parts: list[bytes] = []
@@ -63,6 +65,8 @@ class Slices:
                 self._keep(self._splitter.add(text.feed(chunk)))
                 if self._splitter.held_size > self._part_size_max:
                     raise body_too_large(self._part_size_max, "one record")
+                if self._size + self._splitter.held_size > HTTP_SMALL_BODY_SIZE:
+                    await self._share.wait(self._splitter.held_size)
                 while self._size >= HTTP_SLICE_SIZE:
                     self._taken.clear()
                     await self._taken.wait()
@@ -87,6 +91,8 @@ class Slices:
 
         Raises: InvalidInput, BodyTooLarge, BodyTooSlow, ClientDisconnect: after all parts that came before. Throttled.
         """
+        if self._share.size:  # the last slice is with the broker, and the next one takes a new turn
+            self._share.release()
         await wait_to_produce(self._request)
         while not self._parts and not self._ended:
             self._changed.clear()

@@ -23,7 +23,7 @@ from logmq.limits import (
 from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import BodyTooLarge, BodyTooSlow, InvalidInput, invalid_input
-from logmq.protocols.http.requests.body_budget import claim_of
+from logmq.protocols.http.requests.body_budget import claim_of, share_of
 from logmq.records.json_input import syntax_problem
 from logmq.values.utf8 import WrongEncoding, as_utf8
 from logmq.wire.http.call import Query
@@ -32,6 +32,8 @@ T = TypeVar("T")
 
 JSON = "application/json"
 EVENTS = "text/event-stream"
+_COPY_COUNT = 3
+"""A body is in memory as it came, decoded, and as batches."""
 _HELD = "logmq.body"
 _STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 
@@ -121,7 +123,20 @@ async def _read(request: Request) -> bytes:
             raise BodyTooSlow(f"the body did not arrive within {HTTP_BODY_TIME_MAX_S:g} seconds; send less at a time")
         claim.grow(size)
         pieces.append(chunk)
+        if size > HTTP_SMALL_BODY_SIZE:
+            began_s = clock.monotonic()
+            await _count(request, int(declared) if declared.isdecimal() else size)
+            deadline += clock.monotonic() - began_s
     return pieces[0] if len(pieces) == 1 else b"".join(pieces)
+
+
+async def _count(request: Request, size: int) -> None:
+    """Count a large body as data in transit. The first call waits for its turn."""
+    share = share_of(request)
+    if not claim_of(request).is_urgent:
+        await share.wait(_COPY_COUNT * size)
+    if share.size < _COPY_COUNT * size // 2:
+        share.hold(_COPY_COUNT * size)
 
 
 def _size_max(request: Request) -> int:

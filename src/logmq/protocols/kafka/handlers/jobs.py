@@ -92,7 +92,8 @@ async def acknowledge_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
     else:
         response.refusals = [None if refusal is None else failure_of(refusal) for refusal in errors]
         bucket = context.session.rates.fetch
-        if request.take is not None and (bucket is None or not bucket.delay()):
+        would_wait = context.broker.transit.answers.is_full or (bucket is not None and bucket.delay())
+        if request.take is not None and not would_wait:
             with suppress(LogMQError):  # the worker's next TakeJobs gets the error
                 response.taken = await _take(request.group, replace(request.take, wait_ms=0), context)
         response.coordinator = _coordinator(request.group, context)

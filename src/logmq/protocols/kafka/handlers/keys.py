@@ -129,7 +129,7 @@ def _job_watcher_of(context: KafkaContext) -> JobWatcher:
         from logmq.broker.queues.operations.job_watcher import JobWatcher  # noqa: PLC0415 - it loads the queues
 
         keys = _watcher_of(context)
-        watchers[context] = JobWatcher(context.broker.queues, keys.drop, keys.has_news)
+        watchers[context] = JobWatcher(context.broker.queues, keys.drop, keys.has_news, context.broker.transit)
         context.on_close[JobWatcher] = lambda _: watchers.pop(context).close_all()
     return watchers[context]
 

@@ -260,6 +260,8 @@ class _Exchange:
         request = self._request
         session = self._session
         context = self._context
+        if request.has_acks and context.broker.transit.answers.is_full:
+            return []  # their answer must not wait for memory
         bucket = context.session.rates.fetch
         size_max = min(request.size_max, JOBS_TAKEN_SIZE, JOBS_TAKEN_SIZE if bucket is None else int(bucket.rate))
         count_max = min(request.count_max, JOBS_TAKEN_MAX)

@@ -1,0 +1,186 @@
+"""All protocols draw from one account for data in transit. Its time stands still unless a test moves it."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+from tests.support.waiting import eventually, turns
+from tests.unit.protocols.http.http_session import http_stage, scraped
+from tests.unit.protocols.kafka.kafka_session import Stage, batch, encode_request, fetch_fields, produce_fields
+from tests.unit.protocols.kafka.stream_worker import Worker, send
+from tests.unit.protocols.kafka.text_client import Nc
+from tests.unit.protocols.text_session import ManualTime
+
+from logmq.broker.queues.operations.job_watcher import JobWatcher
+from logmq.limits import KIB, MIB, READ_SIZE, TRANSIT_PATIENCE_S
+from logmq.model import Format
+from logmq.protocols.kafka.intake import Intake
+from logmq.runtime.transit import Share, Transit, Unread
+from logmq.wire.key_messages import NewJobWatch
+
+SIZE = 8 * MIB
+LARGE = b"x" * (200 * KIB)
+RESULT = b'"%b"' % LARGE
+QUEUE = "/groups/g/queues/t"
+
+
+@pytest.fixture
+def time():
+    return ManualTime()
+
+
+@pytest.fixture
+def transit(time):
+    return Transit(SIZE, time.loop)
+
+
+@pytest.fixture
+async def http(tmp_path, transit):
+    async with http_stage(tmp_path) as made:
+        made.broker.broker.transit = transit
+        await made.broker.topics.create("t", format=Format.BATCH, partition_count=1)
+        yield made
+        await made.broker.stop()
+
+
+@pytest.fixture
+def staged(http, time, transit):
+    context = http.context
+    return Stage(http.broker, context.security, context.config, http.clock, Intake(SIZE, time, time.loop, transit))
+
+
+def filling(line):
+    share = Share(line)
+    share.hold(SIZE // 2)
+    return share
+
+
+async def fetched_size(session):
+    response = await session.ask("fetch", 11, **fetch_fields("t", {0: 0}, partition_max_bytes=SIZE))
+    return len(response.responses[0].partitions[0].records or b"")
+
+
+async def test_shares_are_admitted_in_turn_unless_they_leave(transit):
+    admitted = []
+    shares = [Share(transit.answers) for _ in range(3)]
+    with filling(transit.answers):
+        for number, share in enumerate(shares):
+            assert not share.ask(10 * SIZE, lambda number=number: admitted.append(number))
+        shares[0].release()
+    await turns(2)
+    assert admitted == [1]
+
+    shares[1].release()
+    await turns(2)
+    assert admitted == [1, 2]
+
+
+async def test_nobody_waits_twice_for_a_slow_reader(transit):
+    unread = Unread(transit)
+    unread.begin(SIZE, 0)
+    assert transit.answers.is_full
+    unread.end(TRANSIT_PATIENCE_S)
+    unread.begin(SIZE, TRANSIT_PATIENCE_S)
+    assert (transit.answers.is_full, transit.size) == (False, SIZE)
+
+
+async def test_readers_that_do_not_read_get_less_and_hold_nobody_up(staged, transit, time):
+    for _ in range(10):
+        await send(staged, LARGE)
+    stuck = [staged.session() for _ in range(30)]
+    sizes = []
+    for session in stuck:
+        session.transport.room = 1000
+        sizes.append(await fetched_size(session))
+        time.advance(TRANSIT_PATIENCE_S)
+    assert sizes[0] > 3 * READ_SIZE
+    assert 0 < await fetched_size(staged.session()) <= READ_SIZE
+
+    stuck.pop().transport.read()
+    for session in stuck:
+        session.transport.lose()
+    assert transit.size == 0
+
+
+async def test_the_readers_of_all_protocols_wait_in_one_line(http, staged, transit):
+    await send(staged, b"a", b"b")
+    await http.broker.queues.open("g", "t")
+    with filling(transit.answers):
+        reading = asyncio.gather(
+            fetched_size(staged.session()),
+            http.read("t"),
+            Nc(staged).say("CONSUME t 0\n"),
+            http.client.post(f"{QUEUE}/take"),
+            Worker(staged.session()).start(1),
+        )
+        await eventually(lambda: len(transit.answers.waiting) == 5)
+        assert (await scraped(http)).value("logmq_transit_waiting") == 5
+
+    size, page, lines, taken, worker = await reading
+    assert (size, len(page["records"]), lines) == (len(batch(b"a", b"b")), 2, ["MESSAGE 0 1 a"])
+    assert len(taken.json()["jobs"]) == len(await worker.values(1)) == 1
+    assert transit.size == 0
+
+
+async def test_the_large_requests_of_all_protocols_wait_in_one_line(http, staged, transit):
+    kafka = staged.session()
+    request = encode_request("produce", 9, produce_fields("t", batch(LARGE)))
+    text = Nc(staged)
+    with filling(transit.requests):
+        kafka.receive(request[:1000])
+        text.connection.data_received(b"PRODUCE t " + LARGE)
+        posting = asyncio.gather(
+            http.post("t", LARGE),
+            http.post("t", b'{"value": %b}' % RESULT, headers={"content-type": "application/jsonl"}),
+        )
+        await eventually(lambda: len(transit.requests.waiting) == 4)
+        assert not kafka.transport.reading and not text.transport.reading
+        await send(staged, b"small")
+
+    await eventually(lambda: kafka.transport.reading and text.transport.reading)
+    kafka.receive(request[1000:])
+    await asyncio.gather(kafka.response(), text.say("\n"), posting)
+    assert (await http.read("t"))["high_watermark"] == 5
+    assert transit.size == 0
+
+
+async def test_outcomes_heartbeats_and_empty_fetches_never_wait(http, staged, transit):
+    await send(staged, b"a", b"b")
+    worker = await Worker(staged.session()).start(1)
+    (job,) = (await http.client.post(f"{QUEUE}/take")).json()["jobs"]
+    result = LARGE.decode() * 2
+    with filling(transit.requests), filling(transit.answers):
+        await staged.session().ask("fetch", 11, **fetch_fields("t", {0: 2}))
+        await worker.ask(limit=1)
+        worker.session.transport.pause_reading = lambda: pytest.fail("an outcome had to wait")
+        assert (await worker.ask(replace(worker.done(0), json=RESULT), limit=1)).refusals == [None]
+        assert (
+            await http.client.post(f"{QUEUE}/done", json={"receipt": job["receipt"], "result": result})
+        ).is_success
+    await eventually(lambda: transit.size == 0)
+
+
+async def test_a_client_gets_large_results_a_few_at_a_time(staged, transit):
+    worker = await Worker(staged.session()).start(1)
+    for number in range(20):
+        await send(staged, b"job")
+        await worker.values(number + 1)
+        await worker.ask(replace(worker.done(number), json=RESULT), limit=number + 2)
+    has_news = asyncio.Event()
+    watcher = JobWatcher(staged.broker.queues, pytest.fail, has_news, transit)
+    for number in range(20):
+        watcher.open(NewJobWatch(number, "g", "t", 0, number))
+
+    ids = []
+    while len(ids) < 20:
+        await has_news.wait()
+        await turns(300)
+        has_news.clear()
+        news = watcher.take(lambda *_: True)
+        assert len(news) <= 6
+        ids += [one.id for one in news]
+    assert sorted(ids) == list(range(20))
+    watcher.close_all()
+    await eventually(lambda: transit.size == 0)

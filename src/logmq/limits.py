@@ -567,6 +567,16 @@ KAFKA_RECEIVE_SILENCE_MAX_S = 5.0
 KAFKA_RECEIVE_TIME_MAX_S = 60.0
 """How long a whole request may take while others wait for memory: 100 MiB at 14 Mbit/s."""
 
+FETCH_SESSION_PARTITIONS_MIN = 16
+"""A fetch for fewer partitions gets no session. Without one, consumers of the same records share their responses."""
+
+FETCH_SESSIONS_SIZE_MAX = 128 * MIB
+"""Memory for all fetch sessions, scaled by `memory_bytes`: enough for some 130,000 partitions. Further consumers name
+all their partitions in each fetch."""
+
+FETCH_SESSION_UNUSED_S = 10.0
+"""After so long without a fetch, a session gives way to one that needs its memory. That costs it one full fetch."""
+
 KAFKA_REQUEST_ITEMS_MAX = 250_000
 """Array items and tagged fields in one request, which take up to 200 bytes each: enough to name every partition that a
 broker has by default. A request with more ends its connection."""

@@ -410,7 +410,7 @@ class LedRecords(RecordStore, Protocol):
     """The records of the partitions that this broker leads."""
 
     def watch(self, partition: TopicPartition, watcher: Callable[[TopicPartition], None]) -> None:
-        """Call `watcher` whenever readers may see more of a partition, and when it is dropped or handed over.
+        """Call `watcher` whenever readers may see more of a partition, or it is trimmed, dropped or handed over.
 
         It is called after the callers of the commit have their results, and has to look at the partition itself.
         Unlike `wait_any`, this costs no future and no turn of the loop for each commit.

@@ -1,6 +1,7 @@
 """The part of Kafka's protocol that the Python API uses.
 
 member.py     a member of a consumer group (KIP-848)
+fetcher.py    a series of fetches, in a session (KIP-227)
 cluster.py    which broker to ask
 retry.py      back-off and deadlines
 api_versions.py asks a broker for its features

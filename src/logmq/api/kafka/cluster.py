@@ -23,6 +23,7 @@ from logmq.client.address import Address, tunnel_hint
 from logmq.client.errors import CannotConnect, ConnectionLost, ProtocolViolation, ServerError
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.errors import LogMQError, UnknownTopic
+from logmq.limits import FETCH_SESSION_PARTITIONS_MIN
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import Wait
 from logmq.wire.topic_versions import GET_TOPIC_VERSION, VersionRequest, VersionResponse
@@ -309,6 +310,32 @@ def _reasons_to_give_up(waits: Sequence[Wait], asked: Address, metadata: Any) ->
         elif leaders.get(wait.subject) not in {None, wait.address}:
             reasons[wait] = "it does not answer, and another broker leads the partition now"
     return reasons
+
+
+class LayoutWatch:
+    """Looks up one topic repeatedly. The layout of a wide topic is sent again only if its version has changed."""
+
+    def __init__(self, cluster: ClusterClient, topic: str) -> None:
+        self._cluster = cluster
+        self._topic = topic
+        self._layout: Layout | None = None
+        self._version: TopicVersion | None = None
+
+    async def layout(self, timeout_s: float) -> Layout:
+        """As `ClusterClient.layout`. It returns the same object if it knows that nothing has changed."""
+        version = None
+        if self._layout is not None and len(self._layout.leaders) >= FETCH_SESSION_PARTITIONS_MIN:
+            version = await self._cluster.version(self._topic, timeout_s)
+            if version is not None and version == self._version and not version.is_missing:
+                return self._layout
+
+        self._layout = await self._cluster.layout(self._topic, timeout_s)
+        self._version = version
+        return self._layout
+
+    def doubt(self) -> None:
+        """Ask for the whole layout next time."""
+        self._version = None
 
 
 class CoordinatorClient:

@@ -18,18 +18,23 @@ from logmq.wire.kafka_writer import count_of
 FETCH_KEY = 1
 FETCH_VERSION = 13
 
-_REQUEST = struct.Struct(">x iiiib ii B16s")
-"""The header's tags | replica, wait, least and most bytes, isolation | session and its epoch | one topic, its id."""
+NO_SESSION = 0
+SESSIONLESS_EPOCH = -1
+
+_REQUEST = struct.Struct(">x iiiib ii")
+"""The header's tags | replica, wait, least and most bytes, isolation | session and its epoch."""
 _WANTED = struct.Struct(">iiqiqi x")
 """Index, leader epoch, offset, last epoch, log start offset, most bytes | tags."""
-_REQUEST_END = b"\x00\x01\x01\x00"
-"""The topic's tags, no forgotten topics, no rack, the request's tags."""
-_RESPONSE = struct.Struct(">4x h 4x")
-_FOUND = struct.Struct(">4x h qqq")
+_ONE_TOPIC = count_of(1, True)
+_NO_TOPICS = count_of(0, True)
+_NO_TAGS = b"\x00"
+_REQUEST_END = b"\x01\x01\x00"
+"""No forgotten topics, no rack, the request's tags."""
+_RESPONSE = struct.Struct(">4x h i")
+_FOUND = struct.Struct(">i h qqq")
 """Index, error code, high watermark, last stable offset, log start offset."""
 _ABORTED = struct.Struct(">qq")
 _UNKNOWN = -1
-_ONE_ITEM = 2
 _ID_SIZE = 16
 _REPLICA_SIZE = 4
 
@@ -54,6 +59,14 @@ class FetchResult(Struct, frozen=True):
     """Where the records that can be read end."""
 
 
+class FetchResponse(Struct, frozen=True):
+    """The error code of the whole request, its session, and the results by partition."""
+
+    code: int
+    session_id: int
+    results: dict[int, FetchResult]
+
+
 def fetch_request(
     topic_id: bytes,
     epoch: int,
@@ -61,41 +74,44 @@ def fetch_request(
     wait_ms: int,
     size_max: int,
     *,
-    committed_only: bool = True,
+    committed_only: bool,
+    session_id: int,
+    session_epoch: int,
 ) -> bytes:
     """A request for the records of one topic. `offsets` has the index and the offset of each partition."""
-    parts = [
-        _REQUEST.pack(_UNKNOWN, wait_ms, 1, size_max, committed_only, 0, _UNKNOWN, _ONE_ITEM, topic_id),
-        count_of(len(offsets), True),
-    ]
+    head = _REQUEST.pack(_UNKNOWN, wait_ms, 1, size_max, committed_only, session_id, session_epoch)
+    if not offsets:
+        return head + _NO_TOPICS + _REQUEST_END
+
+    parts = [head, _ONE_TOPIC, topic_id, count_of(len(offsets), True)]
     for index, offset in offsets:
         parts.append(_WANTED.pack(index, epoch, offset, _UNKNOWN, _UNKNOWN, size_max))
-    parts.append(_REQUEST_END)
+    parts += (_NO_TAGS, _REQUEST_END)
     return b"".join(parts)
 
 
-def fetch_results(response: bytes) -> tuple[int, list[FetchResult]]:
-    """The error code of the whole request, and the result for each partition. Raises: MalformedMessage."""
-    reader = response_reader(response)
-    (code,) = reader.unpack(_RESPONSE)
-    if code:
-        return code, []
-    if reader.uvarint() != _ONE_ITEM:
+def fetch_response(data: bytes) -> FetchResponse:
+    """Decode the response to such a request. Raises: MalformedMessage."""
+    reader = response_reader(data)
+    code, session_id = reader.unpack(_RESPONSE)
+    response = FetchResponse(code, session_id, {})
+    topic_count = 0 if code else reader.uvarint() - 1
+    if not topic_count:
+        return response
+    if topic_count != 1:
         raise MalformedMessage("the response does not have one topic")
     reader.skip(_ID_SIZE)
 
-    results = []
     for _ in range(reader.uvarint() - 1):
-        partition_code, high_watermark, stable_offset, start_offset = reader.unpack(_FOUND)
+        index, code, high_watermark, stable_offset, start_offset = reader.unpack(_FOUND)
         aborted_count = reader.uvarint() - 1
         aborted = _read_aborted(reader, aborted_count) if aborted_count > 0 else ()
         reader.position += _REPLICA_SIZE
         held_back_from = stable_offset if stable_offset < high_watermark else None
-        results.append(
-            FetchResult(partition_code, aborted, reader.octets(), held_back_from, start_offset, stable_offset)
-        )
+        records = reader.octets()
+        response.results[index] = FetchResult(code, aborted, records, held_back_from, start_offset, stable_offset)
         reader.skip_tags()
-    return 0, results
+    return response
 
 
 def _read_aborted(reader: KafkaReader, count: int) -> list[AbortedTransaction]:

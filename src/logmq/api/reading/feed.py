@@ -16,13 +16,14 @@ from collections import deque
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import closing, nullcontext
 from copy import copy
-from itertools import count, islice
+from itertools import islice
 from typing import Any, NamedTuple
 
 from logmq.api.arguments.positions import Parsed, ends_of_epoch, extent_of, resolve
 from logmq.api.kafka.batches import RecordOrigin, decode_batches, end_of
-from logmq.api.kafka.cluster import ClusterClient, Layout
-from logmq.api.kafka.fetch import FETCH_KEY, FETCH_VERSION, FetchResult, fetch_request, fetch_results
+from logmq.api.kafka.cluster import ClusterClient, Layout, LayoutWatch
+from logmq.api.kafka.fetch import FetchResult
+from logmq.api.kafka.fetcher import Fetcher
 from logmq.api.kafka.link import Links
 from logmq.api.kafka.requests import Code, check
 from logmq.api.kafka.retry import Retry, jittered
@@ -35,7 +36,6 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, OffsetOutOfRange, UnknownTopic
 from logmq.limits import MIB
 from logmq.runtime.background import Tasks, shielded
-from logmq.wire.kafka_reader import MalformedMessage
 
 _log = logger("logmq.client")
 
@@ -105,7 +105,16 @@ class PartitionCursor:
         """Those that are going to commit an offset of it."""
         self.is_stopped = False
         self.is_quiet = False
-        """Whether the last fetch found nothing new."""
+        """Whether a fetch for its leader has found nothing new since it last had news."""
+
+
+class _LeaderFetch(NamedTuple):
+    """The fetches for the partitions of one leader."""
+
+    fetcher: Fetcher
+    cursors: Mapping[int, PartitionCursor]
+    active: set[PartitionCursor]
+    """Those of the cursors that are not quiet."""
 
 
 class RecordFeed:
@@ -123,6 +132,7 @@ class RecordFeed:
         """Notified when a cursor is no longer ready, so that its fetcher can go on."""
         self._layout: Layout | None = None
         """The topic as it was when the offsets here were last known to be valid; None while it does not exist."""
+        self._layouts = LayoutWatch(cluster, plan.topic)
         self._looking_up = asyncio.Lock()
         self._starts: dict[int, int] = {}
         self._cursors: dict[int, PartitionCursor] = {}
@@ -283,8 +293,10 @@ class RecordFeed:
             return min(left_s, _WATCH_INTERVAL_S)
         if self.plan.until is not None:
             return _WATCH_INTERVAL_S if self._unread() else 0
-        if self.plan.idle_s is not None and self._is_caught_up():
-            return min(self.plan.idle_s + self._standby_s() - waited_s, _WATCH_INTERVAL_S)
+        if self.plan.idle_s is not None:
+            left_s = self.plan.idle_s + self._standby_s() - waited_s
+            if left_s > 0 or self._is_caught_up():  # in this order, since that looks at every partition
+                return min(left_s, _WATCH_INTERVAL_S)
         return _WATCH_INTERVAL_S
 
     def _standby_s(self) -> float:
@@ -358,10 +370,12 @@ class RecordFeed:
         """Follow the topic's partitions to their leaders. One attempt. Raises: UnknownTopic, if it was deleted."""
         async with self._looking_up:
             try:
-                layout = await self._cluster.layout(self.plan.topic, timeout_s)
+                layout = await self._layouts.layout(timeout_s)
             except UnknownTopic:
                 layout = None
             known = self._layout
+            if layout is not None and layout is known:
+                return
             if known is not None and (layout is None or (layout.id, layout.epoch) != (known.id, known.epoch)):
                 ends = await ends_of_epoch(self._cluster, self.plan.topic, known, layout, timeout_s)
                 if ends is None:
@@ -428,21 +442,35 @@ class RecordFeed:
             # A fetch that waits for new messages holds up its connection, also after it was cancelled.
             is_endless = self.plan.until is None
             with closing(Links(self._cluster.watchdog)) if is_endless else nullcontext(self._links) as links:
+                leader = self._leader_fetch(links, cursors)
                 own = frozenset(cursors)
-                for turn in count():
+                while True:
                     while not own.isdisjoint(self._ready):
                         await self._drained.wait()
-                    first = turn % len(cursors)  # the first partition may use up the whole response
-                    await self._fetch_or_pause(links, [*cursors[first:], *cursors[:first]], retry)
+                    await self._fetch_or_pause(leader, retry)
         finally:
             self._retries.discard(retry)
 
-    async def _fetch_or_pause(self, links: Links, cursors: Sequence[PartitionCursor], retry: Retry) -> None:
+    def _leader_fetch(self, links: Links, cursors: Sequence[PartitionCursor]) -> _LeaderFetch:
+        by_partition = {cursor.partition: cursor for cursor in cursors}
+        fetcher = Fetcher(
+            links,
+            self.plan.topic,
+            list(by_partition),
+            lambda partition: by_partition[partition].fetched,
+            _FETCH_SIZE,
+            committed_only=self.plan.committed_only,
+            wants_session=self.plan.until is None,
+        )
+        return _LeaderFetch(fetcher, by_partition, {cursor for cursor in cursors if not cursor.is_quiet})
+
+    async def _fetch_or_pause(self, leader: _LeaderFetch, retry: Retry) -> None:
         try:
-            await self._fetch(links, cursors, retry.attempt_s)
+            await self._fetch(leader, retry.attempt_s)
             retry.restart()
         except LogMQError as error:
             await retry.pause(error)
+            self._layouts.doubt()
             try:
                 await self._look_up(retry.attempt_s)
             except LogMQError as next_error:
@@ -450,35 +478,30 @@ class RecordFeed:
             await asyncio.sleep(0)  # the lookup may have cancelled this task, whose cursors are then gone
         self._changes.notify()
 
-    async def _fetch(self, links: Links, cursors: Sequence[PartitionCursor], timeout_s: float) -> None:
+    async def _fetch(self, leader: _LeaderFetch, timeout_s: float) -> None:
         """Fetch once for cursors with the same leader."""
         layout = self._layout
         assert layout is not None
         must_know = self.plan.until is not None or self.plan.idle_s is not None
-        wait_s = 0 if must_know and not all(one.is_quiet for one in cursors) else _FETCH_WAIT_S
-        offsets = [(one.partition, one.fetched) for one in cursors]
-        request = fetch_request(
-            layout.id, layout.epoch, offsets, int(wait_s * 1000), _FETCH_SIZE, committed_only=self.plan.committed_only
-        )
-        leader = layout.leader(self.plan.topic, cursors[0].partition)
-        link = links.open(leader) or await links.to(leader, timeout_s + wait_s)
-        response = await link.exchange(FETCH_KEY, FETCH_VERSION, request, timeout_s + wait_s, wait_s)
-        try:
-            code, results = fetch_results(response)
-        except MalformedMessage:
-            raise link.wrong_protocol() from None
-        if code:
-            check(code, f"topic {self.plan.topic!r}")
+        wait_s = 0 if must_know and leader.active else _FETCH_WAIT_S
+        results = await leader.fetcher.fetch(layout, wait_s, timeout_s)
         if self._layout is None or self._layout.epoch != layout.epoch:
             return  # a late answer, whose records the broker may have lost since
 
-        is_quiet = not any(result.records or result.code for result in results)
-        for cursor, result in zip(cursors, results, strict=True):
-            cursor.is_quiet = is_quiet
-            self._arrived(cursor, result)
-        for cursor, result in zip(cursors, results, strict=True):
-            if result.code and cursor.batches is None:
-                await self._recover(cursor, result.code, timeout_s)
+        with_news = [leader.cursors[index] for index, result in results.items() if result.records or result.code]
+        for cursor in with_news:
+            cursor.is_quiet = False
+            leader.active.add(cursor)
+        if not with_news:
+            for cursor in leader.active:
+                cursor.is_quiet = True
+            leader.active.clear()
+
+        for index, result in results.items():
+            self._arrived(leader.cursors[index], result)
+        for cursor in with_news:
+            if (code := results[cursor.partition].code) and cursor.batches is None:
+                await self._recover(cursor, code, timeout_s)
 
     def _arrived(self, cursor: PartitionCursor, result: FetchResult) -> None:
         end = None if result.code else end_of(result.records)

@@ -57,6 +57,8 @@ class GroupFeed(RecordFeed):
         self._has_raised = False
         """Whether the last `take` or `commit` has ended with an error."""
         self._member = GroupMemberClient(cluster, group, plan.topic, self._follow_assignment)
+        self._followed: object = None
+        """The state of the member at the last call of `_follow_assignment`."""
         self._retries.add(self._member.retry)
         self._committing = asyncio.Lock()
         """Commits are made one after another, so that an older offset never overwrites a newer one."""
@@ -153,6 +155,12 @@ class GroupFeed(RecordFeed):
 
     def _follow_assignment(self) -> None:
         """Stop reading partitions that are no longer assigned."""
+        member = self._member
+        state = member.session, member.epoch, member.assigned, member.owned
+        if state == self._followed:
+            return
+        self._followed = state
+
         if not self._cursors.keys() <= self._member.owned:
             _log.warning("group %s has expelled this member; it joins again", self.group)
         for cursor in list(self._cursors.values()):
@@ -221,6 +229,7 @@ class GroupFeed(RecordFeed):
         if not new:
             return
         committed = await self._member.committed(new, timeout_s)
+        self._layouts.doubt()
         await self._look_up(timeout_s)  # the partitions may be new, and the offsets of a later epoch
         if session == self._member.session and self._closing is None:
             for index in sorted(new & self._unadopted()):
@@ -228,6 +237,7 @@ class GroupFeed(RecordFeed):
                 cursor.committed = committed.get(index, -1)
                 cursor.singly_until = self._singly_until.get(index, 0)
                 self._cursors[index] = cursor
+            self._followed = None
             self._rearrange()
             self._changes.notify()
 

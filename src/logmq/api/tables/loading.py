@@ -17,10 +17,11 @@ from typing import Any
 
 from logmq.api.arguments.positions import ReadRange
 from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.fetcher import rotated
 from logmq.api.kafka.link import Links
 from logmq.api.record import Record
 from logmq.api.tables.contents import Contents, portions
-from logmq.api.tables.source import Fetched, Source, rotated
+from logmq.api.tables.source import Fetched, Source
 from logmq.runtime.clock import monotonic
 
 

@@ -14,19 +14,18 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
-from itertools import count
 from math import inf
 from weakref import WeakSet
 
 from logmq.api.arguments.positions import extent_of
-from logmq.api.kafka.cluster import Layout
+from logmq.api.kafka.cluster import Layout, LayoutWatch
 from logmq.api.kafka.link import Links
 from logmq.api.kafka.retry import jittered
 from logmq.api.record import Receipt
 from logmq.api.session.session import ClientSession
 from logmq.api.tables.contents import Contents
 from logmq.api.tables.loading import Load
-from logmq.api.tables.source import Diverged, Fetched, Source, rotated
+from logmq.api.tables.source import Diverged, Fetched, Source
 from logmq.api.waiting import Changes
 from logmq.client.errors import ClientClosed, TimedOut
 from logmq.diagnostics.log_relay import logger
@@ -247,17 +246,20 @@ class Replica:
 
     async def _next_layout(self, source: Source) -> Layout:
         retry = self._cluster.retry(f"follow {self._topic}")
+        layouts = LayoutWatch(self._cluster, self._topic)
+        checked = None
         while True:
             sent_s = monotonic()
             try:
-                layout = await self._cluster.layout(self._topic, retry.attempt_s)
+                layout = await layouts.layout(retry.attempt_s)
             except LogMQError as error:
                 await retry.pause(error)
                 continue
             retry.restart()
 
-            if layout != source.layout and not source.is_ahead_of(layout):
+            if layout is not checked and layout != source.layout and not source.is_ahead_of(layout):
                 return layout
+            checked = layout
             self._looked_up_s = sent_s
             await self._doubts.wait(sent_s + jittered(_LOOKUP_INTERVAL_S) - monotonic())
 
@@ -265,11 +267,12 @@ class Replica:
         retry = self._cluster.retry(f"follow {self._topic}")
         # A fetch that waits for new messages holds up its connection, also after it was cancelled.
         with closing(Links(self._cluster.watchdog)) as links:
-            for turn in count():
-                offsets = [(partition, self._cursors[partition].position) for partition in rotated(partitions, turn)]
+            cursors = [self._cursors[partition] for partition in partitions]
+            fetch = source.series(links, partitions, lambda index: self._cursors[index].position, wants_session=True)
+            while True:
                 sent_s = monotonic()
                 try:
-                    response = await source.fetch(links, offsets, _FETCH_WAIT_S, retry.attempt_s)
+                    response = await fetch(_FETCH_WAIT_S, retry.attempt_s)
                 except LogMQError as error:
                     await retry.pause(error)
                     self._doubts.notify()
@@ -278,6 +281,9 @@ class Replica:
 
                 for fetched in response:
                     await self._apply(fetched, sent_s)
+                for cursor in cursors:
+                    if cursor.goal is None:  # it was at its end, and any newer end would have been reported
+                        cursor.current_s = sent_s
                 self._note_progress()
 
     async def _apply(self, fetched: Fetched, sent_s: float) -> None:

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from logmq.api.arguments.positions import ends_of_epoch
 from logmq.api.kafka.batches import RecordOrigin, decode_batches
 from logmq.api.kafka.cluster import ClusterClient, Layout
-from logmq.api.kafka.fetch import FETCH_KEY, FETCH_VERSION, FetchResult, fetch_request, fetch_results
+from logmq.api.kafka.fetch import FetchResult
+from logmq.api.kafka.fetcher import Fetcher
 from logmq.api.kafka.link import Links
 from logmq.api.kafka.requests import Code, check
 from logmq.api.record import Record
 from logmq.client.address import Address
 from logmq.limits import MIB
 from logmq.records.batches import headers
-from logmq.wire.kafka_reader import MalformedMessage
 
 _FETCH_SIZE = MIB
 TURN_RECORD_COUNT = 2_000
@@ -104,27 +104,24 @@ class Source:
         self, links: Links, offsets: Sequence[tuple[int, int]], wait_s: float, timeout_s: float
     ) -> list[Fetched]:
         """Fetch from partitions with the same leader. The first may use up the whole response. Raises: Diverged."""
-        layout = self.layout
-        request = fetch_request(layout.id, layout.epoch, offsets, int(wait_s * 1000), _FETCH_SIZE)
-        first_partition, _ = offsets[0]
-        link = await links.to(layout.leader(self._topic, first_partition), timeout_s)
-        response = await link.exchange(FETCH_KEY, FETCH_VERSION, request, timeout_s + wait_s, wait_s)
-        try:
-            code, results = fetch_results(response)
-        except MalformedMessage:
-            raise link.wrong_protocol() from None
-        check(code, f"topic {self._topic!r}")
+        by_partition = dict(offsets)
+        fetch = self.series(links, list(by_partition), by_partition.__getitem__, wants_session=False)
+        return await fetch(wait_s, timeout_s)
 
-        fetched = []
-        for (partition, offset), result in zip(offsets, results, strict=True):
-            if result.code == Code.OFFSET_OUT_OF_RANGE:
-                raise Diverged("messages were deleted before it had read them")
-            check(result.code, f"partition {self._topic}/{partition}")
-            fetched.append(Fetched(RecordOrigin(self._topic, partition, 0), offset, result))
-        return fetched
+    def series(
+        self, links: Links, partitions: Sequence[int], offset_of: Callable[[int], int], *, wants_session: bool
+    ) -> Callable[[float, float], Awaitable[list[Fetched]]]:
+        """A function like `fetch`, of the wait and the timeout. With a session it omits partitions without news."""
+        fetcher = Fetcher(links, self._topic, partitions, offset_of, _FETCH_SIZE, wants_session=wants_session)
 
+        async def fetch(wait_s: float, timeout_s: float) -> list[Fetched]:
+            results = await fetcher.fetch(self.layout, wait_s, timeout_s)
+            return [self._checked(partition, offset_of(partition), result) for partition, result in results.items()]
 
-def rotated(partitions: Sequence[int], turn: int) -> list[int]:
-    """The partitions in an order in which each comes first in its turn."""
-    first = turn % len(partitions)
-    return [*partitions[first:], *partitions[:first]]
+        return fetch
+
+    def _checked(self, partition: int, offset: int, result: FetchResult) -> Fetched:
+        if result.code == Code.OFFSET_OUT_OF_RANGE:
+            raise Diverged("messages were deleted before it had read them")
+        check(result.code, f"partition {self._topic}/{partition}")
+        return Fetched(RecordOrigin(self._topic, partition, 0), offset, result)

@@ -6,4 +6,5 @@ and Fetch are parsed by hand, and most other requests by kio.
 
 A Fetch sends the stored bytes unchanged (fetch_reading.py), except that the frames of a plain topic become batches
 (plain.py). If there is too little, it watches its partitions, and the commit that brings enough answers it.
+A session (fetch_sessions.py) keeps watching them between requests.
 """

@@ -22,6 +22,8 @@ from logmq.protocols.kafka.messages import MalformedKafkaRequest
 from logmq.wire.kafka_reader import KafkaReader, MalformedMessage
 
 FLEXIBLE_SINCE = 12
+IDS_SINCE = 13
+_INDEX = struct.Struct(">i")
 _ID = struct.Struct("16s")
 
 
@@ -44,14 +46,22 @@ class FetchTopic(Struct, frozen=True):
 
 
 class FetchRequest(Struct, frozen=True):
-    """The fields that matter to a broker without replicas and fetch sessions."""
+    """The fields that matter to a broker without replicas."""
 
     topics: list[FetchTopic]
     wait_ms: int
     size_min: int
     size_max: int
     isolation_level: int
+    session_id: int = 0
     session_epoch: int = -1
+    forgotten: list[tuple[str | bytes, int]] = []
+    """The topic and the index of each partition that leaves the session."""
+
+    @property
+    def partition_count(self) -> int:
+        """How many partitions it names in `topics`."""
+        return sum([len(topic.partitions) for topic in self.topics])
 
 
 class FetchShape:
@@ -91,7 +101,7 @@ def read_fetch(frame: Frame) -> FetchRequest:
 def _layouts(version: int) -> tuple[struct.Struct, struct.Struct]:
     """The fixed fields of the request and of a partition. Those that are not needed are padding."""
     replica = "4x" if version < 15 else ""
-    session = "4x i" if version >= 7 else ""
+    session = "i i" if version >= 7 else ""
     epoch = "i" if version >= 9 else ""
     last_epoch = "4x" if version >= 12 else ""
     log_start = "8x" if version >= 5 else ""
@@ -115,20 +125,20 @@ def _read_request(reader: KafkaReader, version: int) -> FetchRequest:
         reader.skip_tags()
         request.topics.append(topic)
 
-    # The rest is not used, but a request without it is malformed.
     if version >= 7:
         for _ in reader.array(nullable=False):
-            _read_name_or_id(reader, version)
-            reader.skip(4 * len(reader.array(nullable=False)))
+            name_or_id = _read_name_or_id(reader, version)
+            for _ in reader.array(nullable=False):
+                request.forgotten.append((name_or_id, reader.unpack(_INDEX)[0]))
             reader.skip_tags()
     if version >= 11:
-        reader.string()
+        reader.string()  # the rack is not used, but a request without it is malformed
     reader.skip_tags()
     return request
 
 
 def _read_name_or_id(reader: KafkaReader, version: int) -> str | bytes:
-    name_or_id: str | bytes | None = reader.unpack(_ID)[0] if version >= 13 else reader.string()
+    name_or_id: str | bytes | None = reader.unpack(_ID)[0] if version >= IDS_SINCE else reader.string()
     if name_or_id is None:
         raise MalformedMessage("a topic has no name")
     return name_or_id

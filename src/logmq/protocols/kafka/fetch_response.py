@@ -23,7 +23,7 @@ from logmq.storage.engine import Aborted
 from logmq.wire.kafka_writer import count_of, string_of
 
 NO_TAGS = b"\x00"
-_NO_SESSION = 0
+NO_SESSION = 0
 _I32 = struct.Struct(">i")
 _I16 = struct.Struct(">h")
 _PARTITION = struct.Struct(">ihqqq")
@@ -51,13 +51,14 @@ def pack(
     fetched: Iterator[Fetched],
     throttle_time_ms: int = 0,
     tags: bytes = NO_TAGS,
+    session_id: int = NO_SESSION,
 ) -> list[bytes]:
     """The response in the request's version, in pieces, so that the records are not copied."""
     version = frame.version
     flexible = version >= FLEXIBLE_SINCE
     parts = [b"", _I32.pack(throttle_time_ms)]
     if version >= 7:
-        parts += (_I16.pack(code), _I32.pack(_NO_SESSION))
+        parts += (_I16.pack(code), _I32.pack(session_id))
     parts.append(count_of(len(topics), flexible))
     for topic in topics:
         if isinstance(topic.name_or_id, bytes):

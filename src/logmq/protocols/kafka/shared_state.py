@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from logmq.protocols.kafka.cluster_version import ClusterVersion
+from logmq.protocols.kafka.fetch_sessions import FetchSessions
 from logmq.protocols.kafka.kept_locks import KeptLocks
 from logmq.protocols.kafka.share_sessions import ShareSessions
 
@@ -23,6 +24,7 @@ class SharedState:
     cluster_version: ClusterVersion = field(default_factory=ClusterVersion)
     fetch_responses: dict[object, bytes] = field(default_factory=dict)
     """The latest small ones, by their requests and the bounds of their partitions."""
+    fetch_sessions: FetchSessions = field(default_factory=FetchSessions)
     job_streams: dict[KafkaContext, JobStream] = field(default_factory=dict)
     job_watchers: dict[KafkaContext, JobWatcher] = field(default_factory=dict)
     kept_locks: KeptLocks = field(default_factory=KeptLocks)

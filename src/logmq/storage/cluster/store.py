@@ -212,6 +212,13 @@ class ClusterStore:
         if self._waiters:
             for partition in partitions_of(batch):
                 self._wake(partition)
+            if trimmed := {log_id for section in batch.sections for log_id in section.trims}:
+                self._wake_logs(trimmed)
+
+    def _wake_logs(self, log_ids: Collection[int]) -> None:
+        for partition in self._waiters:
+            if (spec := self.partitions.get(partition)) is not None and spec.log_id in log_ids:
+                self._wake(partition)
 
     def _keep(self, batch: CommitBatch) -> None:
         """Cache a batch's records, as most readers want the latest ones."""

@@ -82,6 +82,7 @@ class LocalMaintenance:
         self.problems = commits.metrics.problems
         self._loop = asyncio.get_running_loop()
         self.held_by_queues: HeldFrom = lambda _: None
+        self.on_trimmed: Callable[[TopicPartition], None] = lambda _: None
         self.find_moved_keys: FindMovedKeys = find_none
         self.is_deletion_suspended: Callable[[], bool] = lambda: False
         self.lock = asyncio.Lock()
@@ -329,6 +330,7 @@ class LocalMaintenance:
                 await self.run_job(lambda: self._trim(log, offset))
             finally:
                 self.erasure.watch(log)
+                self.on_trimmed(log.spec.partition)
 
     async def cut(self, log: PartitionLog) -> bool:
         """See `erasure.Maintenance.cut`. Raises: LogMQError, OSError."""

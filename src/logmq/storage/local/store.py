@@ -128,6 +128,7 @@ class LocalStore:
         self._committer = Committer(self._commits, config.sync, self)
         self.before_next_commit = self._committer.before_next_commit
         self._maintenance = LocalMaintenance(files, recovered, self._commits, config, clock, executor, self._job)
+        self._maintenance.on_trimmed = self._wake
         self.key_storage = KeyFiles(files, self._opened, self._find, self._maintenance)
 
     @classmethod

@@ -50,6 +50,9 @@ _CHUNKS = [
     "storage.local.compaction.sealed._READ_SIZE",
 ]
 _CHOSEN = dict.fromkeys(_CHUNKS, CHUNK_SIZES) | {
+    "api.kafka.cluster.FETCH_SESSION_PARTITIONS_MIN": [1, 16],
+    "protocols.kafka.fetch_sessions.FETCH_SESSION_PARTITIONS_MIN": [1, 2],
+    "protocols.kafka.fetch_sessions.FETCH_SESSIONS_SIZE_MAX": [5000, 1 << 27],
     "api.reading.feed._TAKEN_COUNT": [1, 2000],
     "api.reading.feed._TAKEN_SIZE": [1, 1 << 23],
     "api.reading.history_feed.HTTP_READ_COUNT_MAX": [2, 1000],

@@ -4,7 +4,7 @@ A fetch that waits is demand for one response. It has no task: the commit that b
 that keep up repeat their request with new offsets, and many of them ask for the same records. So such a request is
 compared instead of decoded, and a response is built once for all who want it.
 
-Fetch sessions (KIP-227) are not supported: session id 0 tells a client to send full requests.
+A consumer of many partitions gets a session instead (fetch_sessions.py), and only those that have changed are read.
 """
 
 from __future__ import annotations
@@ -39,7 +39,8 @@ from logmq.protocols.kafka.fetch_reading import (
     requested_partitions,
 )
 from logmq.protocols.kafka.fetch_request import FetchRequest, FetchShape, FetchTopic, read_fetch
-from logmq.protocols.kafka.fetch_response import NO_TAGS, Fetched, pack
+from logmq.protocols.kafka.fetch_response import NO_SESSION, NO_TAGS, Fetched, pack
+from logmq.protocols.kafka.fetch_sessions import FetchSession, SessionRefused, concerns_session
 from logmq.protocols.kafka.framing import Frame, response_to
 from logmq.protocols.kafka.gaps import LATE_S
 from logmq.protocols.kafka.leader_hints import LeaderHints
@@ -52,8 +53,6 @@ _LEADER_TAG = 1
 _NO_ERROR = ErrorCode.none
 _READ_COMMITTED = 1
 """These two are constants, since each access to a member of an enumeration costs a call."""
-_FULL_REQUEST_EPOCHS = frozenset({-1, 0})
-"""Session epochs of requests that name all their partitions: -1 wants no session, 0 a new one."""
 _SHARED_COUNT_MAX = 32
 _SHARED_S = 0.05
 """How many responses are kept for other consumers, and for how long. Those that keep up are a few commits apart."""
@@ -91,8 +90,8 @@ def handle_frame(frame: Frame, context: KafkaContext) -> Answer:
 
 def _plan_for(frame: Frame, request: FetchRequest, context: KafkaContext) -> FetchPlan | None:
     broker = context.broker
-    count = len(request.topics) + sum([len(topic.partitions) for topic in request.topics])
-    is_usual = frame.version >= ZSTD_SINCE and request.session_epoch in _FULL_REQUEST_EPOCHS and request.size_min == 1
+    count = len(request.topics) + request.partition_count
+    is_usual = frame.version >= ZSTD_SINCE and request.size_min == 1 and not concerns_session(request)
     if not (is_usual and broker.alone and count < TURN_PARTITION_COUNT):
         return None
     found = run_now(requested_partitions(request, context))
@@ -110,7 +109,7 @@ class _Fetch(LongPoll):
 
     __slots__ = (
         "_appended", "_context", "_deadline_s", "_frame", "_loop", "_missing_size", "_offsets", "_plan", "_reading",
-        "_request", "_timer", "_watched",
+        "_request", "_session", "_timer", "_watched",
     )  # fmt: skip
 
     def __init__(
@@ -131,7 +130,9 @@ class _Fetch(LongPoll):
         self._loop = asyncio.get_running_loop()
         self._deadline_s = self._loop.time() + (0 if request is None else request.wait_ms / 1000)
         self._reading: asyncio.Task[None] | None = None
+        self._session: FetchSession | None = None
         self._timer: asyncio.TimerHandle | None = None
+        """Set while it waits."""
         self._watched: Sequence[TopicPartition] = ()
         self._missing_size = 0
         self._appended: dict[TopicPartition, int] = {}
@@ -219,14 +220,22 @@ class _Fetch(LongPoll):
         elif self._plan is not None:
             self._request = read_fetch(frame)  # the plan's may have other offsets
         request = self._request
-        if request.session_epoch not in _FULL_REQUEST_EPOCHS:
-            count_error(FETCH, ErrorCode.fetch_session_id_not_found, context)
-            return pack(frame, ErrorCode.fetch_session_id_not_found, (), iter(()))
+        if self._session is None and concerns_session(request):
+            try:
+                self._session = await context.shared.fetch_sessions.begin(request, frame.version, context)
+            except SessionRefused as refusal:
+                count_error(FETCH, refusal.code, context)
+                return pack(frame, refusal.code, (), iter(()))
+        if self._session is not None:
+            request = replace(request, topics=self._session.due_topics(request))
         if not context.broker.alone:
             await look_up(map(_named, request.topics), context.broker)
 
         # Topics are looked up each time, so that an id does not lead to a new topic of the same name.
-        _, pieces = await self._read(request, await requested_partitions(request, context), may_wait=True)
+        requested = await requested_partitions(request, context)
+        if self._session is not None:
+            await self._session.watch(requested, counts_bytes=request.size_min > 1)
+        _, pieces = await self._read(request, requested, may_wait=True)
         return pieces
 
     async def _read(
@@ -244,11 +253,17 @@ class _Fetch(LongPoll):
         if read.size and not read.has_records:
             read.size = 0
             left_s += LATE_S
-        if read.size >= request.size_min or left_s <= 0 or read.is_final or not requested:
-            return read, await _respond(self._frame, request, requested, read, context)
-        partitions = [one.partition for one in requested if one is not None]  # an unknown one would be final
-        self._watch(partitions, left_s)
-        self._count_from(read, request.size_min - read.size)
+        session = self._session
+        is_empty = not requested if session is None else session.is_empty
+        if read.size >= request.size_min or left_s <= 0 or read.is_final or is_empty:
+            return read, await _respond(self._frame, request, requested, read, session, context)
+
+        self._missing_size = request.size_min - read.size
+        if session is None:
+            self._watch([one.partition for one in requested if one is not None], left_s)  # an unknown one is final
+            self._count_from(read)
+        else:
+            self._watch_session(session, left_s)
         return read, None
 
     # -- waiting -----------------------------------------------------------------------------------------------------
@@ -259,10 +274,17 @@ class _Fetch(LongPoll):
             self._context.broker.led.watch(partition, self._on_commit)
         self._timer = self._loop.call_later(timeout_s, self._on_timer)
 
-    def _count_from(self, read: Reading, missing_size: int) -> None:
+    def _watch_session(self, session: FetchSession, timeout_s: float) -> None:
+        session.on_change = self._on_commit
+        self._appended = session.appended
+        if session.has_changed:  # while its partitions were read
+            self._timer = self._loop.call_later(0, self._look_again)
+        else:
+            self._timer = self._loop.call_later(timeout_s, self._on_timer)
+
+    def _count_from(self, read: Reading) -> None:
         """Note how much has to be appended before it is worth reading again."""
         store = self._context.broker.led
-        self._missing_size = missing_size
         self._appended = {}
         try:
             bounds = list(map(store.bounds, self._watched))
@@ -270,13 +292,13 @@ class _Fetch(LongPoll):
             bounds = []
         if bounds != [one.bounds for one in read.fetched]:  # a partition has changed while others were read
             self._loop.call_soon(self._on_commit, self._watched[0])
-        elif missing_size > 1:
+        elif self._missing_size > 1:
             # The end of an open transaction can make much visible with a few bytes, so any commit counts there.
             decided = compress(self._watched, [one.last_stable_offset == one.high_watermark for one in bounds])
             self._appended = {partition: store.statistics(partition).appended_bytes for partition in decided}
 
     def _on_commit(self, partition: TopicPartition) -> None:
-        if self._watched and not (partition in self._appended and self._lacks_bytes(partition)):
+        if self._timer is not None and not (partition in self._appended and self._lacks_bytes(partition)):
             self._look_again()
 
     def _lacks_bytes(self, partition: TopicPartition) -> bool:
@@ -305,12 +327,20 @@ class _Fetch(LongPoll):
         for partition in self._watched:
             self._context.broker.led.unwatch(partition, self._on_commit)
         self._watched = ()
+        if self._session is not None:
+            self._session.on_change = None
         if self._timer is not None:
             self._timer.cancel()
+            self._timer = None
 
 
 async def _respond(
-    frame: Frame, request: FetchRequest, requested: Sequence[Requested | None], read: Reading, context: KafkaContext
+    frame: Frame,
+    request: FetchRequest,
+    requested: Sequence[Requested | None],
+    read: Reading,
+    session: FetchSession | None,
+    context: KafkaContext,
 ) -> list[bytes]:
     fetched = read.fetched
     tags = NO_TAGS
@@ -319,12 +349,18 @@ async def _respond(
         fetched = list(map(partial(_with_hint, hints), requested, fetched))
         tags = hints.of_response()
 
+    topics = request.topics
+    session_id = NO_SESSION
+    if session is not None:
+        topics, fetched = await session.report(fetched)
+        session_id = session.id
+
     throttle_time_ms = 0
     if (bucket := context.session.rates.fetch) is not None:
         bucket.spend(read.size)
         throttle_time_ms = bucket.delay_ms()
 
-    packed = partial(pack, frame, _NO_ERROR, request.topics, iter(fetched), throttle_time_ms, tags)
+    packed = partial(pack, frame, _NO_ERROR, topics, iter(fetched), throttle_time_ms, tags, session_id)
     if len(fetched) > TURN_PARTITION_COUNT:
         return await asyncio.to_thread(packed)
     return packed()

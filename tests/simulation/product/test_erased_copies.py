@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from base64 import b64encode
 
+import pytest
 from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
 
 from logmq.broker.registry.contents import Content
@@ -141,7 +143,9 @@ async def test_the_state_of_a_busy_queue_does_not_grow_with_its_results(simulati
         await succeed(simulation, "POST", "/topics/t/records", {"value": "job"})
         await end_attempt(simulation, "done", result="x" * 10_000)
         await pass_minutes(simulation, 1)
-        assert sum(size for name, size in table_files(simulation).items() if name.startswith(QUEUES_TOPIC)) < 80_000
+        sizes = {name: size for name, size in table_files(simulation).items() if name.startswith(QUEUES_TOPIC)}
+        assert sizes.pop(f"{QUEUES_TOPIC}.mirror") < 80_000
+        assert sum(sizes.values()) < 80_000
 
 
 @on_one_broker(**SETTINGS)
@@ -173,3 +177,53 @@ async def test_a_table_that_was_copied_before_its_last_snapshot_keeps_its_earlie
         assert (await succeed(simulation, "POST", "/groups/g/queues/kept/take"))["jobs"] == []
         await host.restart()
     assert f"--accept-lost-rows={QUEUES_TOPIC}" in caplog.text
+
+
+@on_one_broker(**SETTINGS)
+async def test_erasure_keeps_its_time_although_the_broker_restarts_every_two_minutes(simulation):
+    await run_a_job(simulation)
+    await delete_rows_of_tables(simulation)
+    for _ in range(3):
+        await simulation.hosts[0].restart()
+        await pass_minutes(simulation, 2)
+    await pass_minutes(simulation, 1)
+    assert secrets(simulation) <= {b"secret-dedup"}
+
+
+@pytest.mark.parametrize("has_been_erased", [False, True], ids=["first erasure", "later erasure"])
+@pytest.mark.parametrize("early", ["none", "checkpoint", "journal", "checkpoint|journal", r"\.index", r"__.*\.log"])
+@on_one_broker(**SETTINGS)
+async def test_a_copy_that_gets_to_the_tables_minutes_after_listing_them(simulation, caplog, early, has_been_erased):
+    """As `tar` does it. The files that match `early` are read at once, and the others seven minutes later."""
+    host = simulation.hosts[0]
+    await run_a_job(simulation)
+    await pass_minutes(simulation, 7 if has_been_erased else 0)
+    async with simulation.client() as mq:
+        topic = mq.topic("kept")
+        await topic.schedule("daily", b"", cron="0 0 29 2 *")
+        await topic.send_many([b"finished"] * 20)
+        async for job in topic.jobs("g", timeout=0):
+            await job.done()
+    await asyncio.sleep(2)
+
+    listed = host.disk.names()
+    copied = {name: host.disk.content(name) for name in listed if re.search(early, name)}
+    await pass_minutes(simulation, 7)
+    assert any(name.startswith(QUEUES_TOPIC) for name in listed - host.disk.names())
+    copied = {name: host.disk.content(name) for name in listed & host.disk.names()} | copied
+
+    restarting = asyncio.create_task(host.kill(down_s=2))
+    await asyncio.sleep(1)
+    for name in host.disk.names():
+        host.disk.unlink(name)
+    for name, content in copied.items():
+        host.disk.create(name).write_at(0, [content])
+    await restarting
+
+    for _ in range(2):
+        assert (await succeed(simulation, "POST", "/groups/g/queues/kept/take"))["jobs"] == []
+        async with simulation.client() as mq:
+            assert [schedule.name for schedule in await mq.topic("kept").schedules()] == ["daily"]
+        await host.restart()
+    assert "--accept-lost-rows" not in caplog.text
+    assert not [name for name in table_files(simulation) if ".torn" in name]

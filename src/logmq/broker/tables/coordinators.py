@@ -40,6 +40,9 @@ _FAILED_LOADS_TOLERATED = 3
 _KEEP_EVERYTHING = {"retention.ms": "none", "retention.bytes": "none"}
 
 
+_FIRST_ERASURE_S = 30.0
+
+
 class Coordinator(Protocol):
     """A table, or an object that owns one together with its timers."""
 
@@ -200,7 +203,8 @@ class Coordinators(Generic[C]):
         if not self._follows_leaders:
             self._follows_leaders = True
             self._store.on_led(self._leadership_changed)
-            self._plan_erasure(0)
+            is_new = self.topic not in self._topics.names()
+            self._plan_erasure(0, TABLE_ERASURE_INTERVAL_S if is_new else _FIRST_ERASURE_S)
 
     def _leadership_changed(self, led: set[TopicPartition], lost: set[TopicPartition]) -> None:
         for index in sorted(one.index for one in lost if one.topic == self.topic):
@@ -270,12 +274,11 @@ class Coordinators(Generic[C]):
         for task in self._mending.values():
             task.cancel()
 
-    def _plan_erasure(self, round_number: int) -> None:
-        loop = asyncio.get_running_loop()
-        self._erasure_timer = loop.call_later(TABLE_ERASURE_INTERVAL_S, self._delete_old_rows, round_number)
+    def _plan_erasure(self, round_number: int, delay_s: float = TABLE_ERASURE_INTERVAL_S) -> None:
+        self._erasure_timer = asyncio.get_running_loop().call_later(delay_s, self._delete_old_rows, round_number)
 
     def _delete_old_rows(self, round_number: int) -> None:
-        """The first round includes large tables, so that frequent restarts do not prevent their snapshots."""
+        """The first round is early and includes large tables, or frequent restarts would prevent all snapshots."""
         if self._log_of is None or self._is_closed:
             return
         self._plan_erasure(round_number + 1)

@@ -13,6 +13,7 @@ retention.py, verify.py           finding expired segments; checking all stored 
 compaction/                       rewriting the segments of compacted topics
 erasure.py                        removing deleted records from the journal, and from the segment in which a log
                                   starts
+mirrors.py                        copies of the internal tables under fixed names, for tools such as tar
 reserve.py, reserve_file.py       the space that messages must leave for the work that frees space (decision 41)
 meta.py                           topics and users in SQLite
 backup/                           copying the files to an object store, and restoring them (decision 16)

@@ -7,7 +7,7 @@ A segment without any live record is deleted at once. Two other kinds of files m
 
 Both are done in the background, at most once per checkpoint interval, and at a clean stop.
 Nothing needs to be remembered across a crash: a start sees which logs begin inside a segment, and erases the journal in
-any case.
+any case. The mirrors of internal tables follow their segments every second (mirrors.py).
 """
 
 from __future__ import annotations
@@ -22,11 +22,13 @@ from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import LogMQError, Unavailable
 from logmq.limits import MIB
-from logmq.model import OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TopicPartition
+from logmq.model import INTERNAL_TOPICS, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Format, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.storage.local.commit import Commits
+from logmq.storage.local.files import Files
 from logmq.storage.local.journal import erase
 from logmq.storage.local.log import PartitionLog
+from logmq.storage.local.mirrors import Mirror
 from logmq.storage.local.refusal import NO_SPACE
 
 T = TypeVar("T")
@@ -38,8 +40,7 @@ LARGE_COPY_DELAY_S = 600.0
 """A larger copy waits this long: applications that delete what they have processed may delete the rest meanwhile."""
 _PROGRESS_TOPICS = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC)
 _PROGRESS_DELAY_S = 3600.0
-"""These tables hold no messages, and are trimmed all the time. A cut renames their file, which a tool that copies a
-running broker's directory could then miss."""
+"""These tables hold no messages, and are trimmed so often that a cut after each trim would not be worth its cost."""
 _RETRY_S = 600.0
 """Time after which a segment that could not be cut is tried again."""
 _STOP_S = 3.0
@@ -83,13 +84,17 @@ class LocalErasure:
 
     def __init__(
         self,
+        files: Files,
         logs: Mapping[TopicPartition, PartitionLog],
         commits: Commits,
         clock: Clock,
         interval_ms: int,
         maintenance: ErasureHost,
     ) -> None:
+        self._files = files
         self._logs = logs
+        self._mirrors: dict[PartitionLog, Mirror] = {}
+        self._mirrors_allowed_s = -inf
         self._commits = commits
         self._journal = commits.journal
         self._clock = clock
@@ -106,7 +111,9 @@ class LocalErasure:
         """What is in progress. The journal does not wait for a long copy."""
         for log in logs.values():
             self.watch(log)
-        self._postponed_s.clear()  # or frequent restarts would prevent those cuts
+        # No cut waits after a start, or frequent restarts would prevent it.
+        self._postponed_s.clear()
+        self._trimmed = dict.fromkeys(self._trimmed, -inf)
 
     def watch(self, log: PartitionLog) -> None:
         """Note that a log's start has moved."""
@@ -122,6 +129,8 @@ class LocalErasure:
         now_s = self._clock.monotonic()
         if now_s >= self._journal_allowed_s and self._journal.needs_erasure:
             self._start("journal", self._erase_journal)
+        if now_s >= self._mirrors_allowed_s and self._outdated_mirrors():
+            self._start("mirrors", self._update_mirrors)
         if now_s >= self._cuts_allowed_s and self._trimmed:
             self._start("segments", self._cut_segments)
 
@@ -147,7 +156,9 @@ class LocalErasure:
         self._is_closing = True
 
     async def finish(self) -> None:
-        """Erase the journal, after the last commit. Raises: Unavailable."""
+        """Delete the mirrors and erase the journal, after the last commit. Raises: Unavailable."""
+        for mirror in self._all_mirrors():
+            await self._maintenance.run_job(mirror.delete)
         try:
             await self._maintenance.run_job(self._commits.erase_journal)
         except OSError as error:
@@ -185,6 +196,32 @@ class LocalErasure:
                 await self._maintenance.in_thread(erase, file)
             finally:
                 await self._maintenance.run_job(self._journal.put_back)
+
+    # -- mirrors -----------------------------------------------------------------------------------------------------
+
+    def _all_mirrors(self) -> list[Mirror]:
+        for topic in sorted(INTERNAL_TOPICS):
+            index = 0
+            while (log := self._logs.get(TopicPartition(topic, index))) is not None:
+                if log not in self._mirrors and log.spec.format is Format.PLAIN:
+                    self._mirrors[log] = Mirror(self._files, log)
+                index += 1
+        return list(self._mirrors.values())
+
+    def _outdated_mirrors(self) -> list[Mirror]:
+        is_space_low = self._maintenance.is_space_low()
+        return [mirror for mirror in self._all_mirrors() if not mirror.is_current(is_space_low)]
+
+    async def _update_mirrors(self) -> None:
+        for mirror in self._outdated_mirrors():
+            try:
+                async with self._maintenance.lock:
+                    await self._maintenance.in_thread(mirror.update, self._maintenance.is_space_low())
+            except OSError as error:
+                self._mirrors_allowed_s = self._clock.monotonic() + self._interval_s
+                _log.warning(
+                    "cannot write the mirror of an internal table; will retry", extra={"reason": error.strerror}
+                )
 
     # -- first segments ----------------------------------------------------------------------------------------------
 

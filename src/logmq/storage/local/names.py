@@ -5,6 +5,7 @@
     orders@3+00000000001073741824.log       partition 3, the segment that begins at this offset
     orders@3+00000000001073741824.index     its index
     orders@3+00000000001073750000.torn      doubtful bytes from this offset on, set aside at a start
+    __logmq_schedules.mirror                a copy of an internal table's segments, written as mirror.new
     journal.1  checkpoint  date  reserve    not topics: their names do not end in .log or .index
     compacted  compaction  compaction.records  compaction.boundaries  backup  restoring  seal  unconfirmed  the same
 
@@ -32,6 +33,7 @@ COMPACTION_RECORDS = "compaction.records"
 COMPACTION_BOUNDARIES = "compaction.boundaries"
 DATE = "date"
 META = "meta.sqlite"
+MIRROR_NEW = "mirror.new"
 RESERVE = "reserve"
 RESTORING = "restoring"
 SEAL = "seal"
@@ -78,6 +80,11 @@ def log_name(partition: TopicPartition, base_offset: int) -> str:
 def index_name(partition: TopicPartition, base_offset: int) -> str:
     """The file of that segment's index."""
     return _stem(partition, base_offset) + ".index"
+
+
+def mirror_name(partition: TopicPartition) -> str:
+    """The file with a copy of an internal table's segments."""
+    return _stem(partition, 0) + ".mirror"
 
 
 def _stem(partition: TopicPartition, base_offset: int) -> str:

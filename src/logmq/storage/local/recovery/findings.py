@@ -29,6 +29,7 @@ def recovery_summary(report: RecoveryReport) -> str:
         (report.undone_commits, f"{_count(report.undone_commits, 'unfinished commit')} undone"),
         (report.cut_bytes, f"{_count(sum(report.cut_bytes.values()), 'byte')} of unfinished commits cut"),
         (report.found_bytes, f"{_count(sum(report.found_bytes.values()), 'byte')} found that only the logs had"),
+        (report.restored_segments, f"{_count(len(report.restored_segments), 'file')} of internal tables restored"),
         (report.repaired_indexes, f"indexes repaired: {len(report.repaired_indexes)}"),
         (report.repaired_journals, f"{_count(len(report.repaired_journals), 'journal header')} repaired"),
         (report.checkpoint_damaged, "the checkpoint was damaged and has been rebuilt"),

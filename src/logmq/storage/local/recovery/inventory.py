@@ -51,6 +51,8 @@ class RecoveryReport(Struct):
     """Ranges whose file is gone, or shorter than it was."""
     repaired_indexes: list[str] = field(default_factory=list)
     repaired_journals: list[str] = field(default_factory=list)
+    restored_segments: list[str] = field(default_factory=list)
+    """The files of internal tables that were missing, and were written again from their mirrors."""
     unknown_files: list[str] = field(default_factory=list)
     torn_files: dict[str, int] = field(default_factory=dict)
     """The sizes of files in which earlier starts have set bytes aside."""
@@ -126,6 +128,13 @@ class Inventory:
     def bases(self, partition: TopicPartition) -> list[int]:
         """The base offsets of the partition's segments, in order."""
         return sorted(self._bases.get(partition, ()))
+
+    def add_restored(self, partition: TopicPartition, base_offset: int, size: int) -> None:
+        """Take in a segment that has been written from a mirror."""
+        name = log_name(partition, base_offset)
+        self.sizes[name] = size
+        self._bases.setdefault(partition, []).append(base_offset)
+        self.report.restored_segments.append(name)
 
     def bases_without_log(self, partition: TopicPartition) -> list[int]:
         """The base offsets of segments of which only an index with entries is left, in order."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from logmq.model import TopicPartition
+from logmq.model import INTERNAL_TOPICS, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.storage.engine import LogSpec
 from logmq.storage.local.checkpoint import Checkpoint
@@ -13,6 +13,7 @@ from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.recovery.chain import Chain
 from logmq.storage.local.recovery.extension import Extension
 from logmq.storage.local.recovery.inventory import Inventory
+from logmq.storage.local.recovery.mirrored import restore_segments
 from logmq.storage.local.recovery.opening import Opener
 from logmq.storage.local.recovery.remainder import Remainder
 from logmq.storage.local.recovery.replay import Replay
@@ -36,6 +37,11 @@ def open_logs(
     logs: dict[TopicPartition, PartitionLog] = {}
     for spec in specs:
         log_id = inventory.known_id(spec, known_ids)
+        if spec.partition.topic in INTERNAL_TOPICS:
+            state = start.logs.get(log_id)
+            start_offset = max(trims.get(log_id, 0), state.log_start_offset if state else 0)
+            if (mirror_offset := restore_segments(inventory, spec.partition, start_offset)) >= start_offset:
+                trims[log_id] = mirror_offset  # older segments were copied before their erasure
         by_id[log_id] = logs[spec.partition] = opener.open(spec, log_id)
     last_commit = Replay(inventory, extension, remainder, by_id, chain).run()
     all_whole = Remainder(inventory, extension, may_be_unfinished=False)

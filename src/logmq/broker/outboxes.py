@@ -82,6 +82,7 @@ class _Outbox:
             error=self._error if is_failing else None,
             refused=0 if self._report is None else self._report.refused,
             refused_rows=list(self._refused.values()),
+            unrelayed_topic=None if current is None else current.unrelayed_topic,
         )
 
 
@@ -118,7 +119,9 @@ class Outboxes:
         outbox = self._reported[group, name] = self._outbox(group, name)
         cancelled = outbox.note(report, self._clock.monotonic())
         unattended = await self._lacking_relays({rows.group for rows in report.foreign}, name)
-        return RelayOrders(cancelled, [rows for rows in report.foreign if rows.group in unattended])
+        adopted = [rows for rows in report.foreign if rows.group in unattended]
+        known = [rows for rows in adopted if name in self._names.get(rows.group, ())]
+        return RelayOrders(cancelled, adopted, known)
 
     async def _lacking_relays(self, groups: set[str], name: str) -> set[str]:
         """Those of the groups that have no relay for this outbox. If a coordinator is away, a later report tells."""

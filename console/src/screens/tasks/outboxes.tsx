@@ -40,6 +40,9 @@ export function OutboxSection({ outbox, onChange }: Props) {
           {outbox.error === null ? `Start a worker of ${outbox.group}, or look at its log.` : `A worker is running, but fails with ${outbox.error}`}
         </Notice>
       )}
+      {outbox.unrelayed_topic && (
+        <Notice tone="bad">The table also has old rows for {outbox.unrelayed_topic} that no relay moves. Start a worker of that project.</Notice>
+      )}
       {outbox.refused > 0 && <RefusedRows outbox={outbox} onChange={onChange} />}
       {isForgetting.value && (
         <FormDialog title={`Forget the outbox ${outbox.name}?`} action="Forget outbox" submit={() => forgetOutbox(outbox)} done="Forgot the outbox" onDone={onChange} onClose={() => (isForgetting.value = false)}>

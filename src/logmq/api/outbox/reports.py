@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 from logmq.api.admin.outboxes import record_cancellations
-from logmq.api.outbox.table import PostponedRow, Survey, Table
+from logmq.api.outbox.table import ForeignRow, PostponedRow, Survey, Table
 from logmq.client.errors import CannotConnect, ClientClosed, ServerError, TimedOut
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, NotAuthorized
@@ -32,14 +32,23 @@ _REPORT_TIME_MAX_S = 3.0
 """Rows wait meanwhile."""
 _UNAUTHORIZED_INTERVAL_S = 60.0
 """Each try leaves a line in the broker's audit log."""
+_FOREIGN_WAIT_MAX_MS = 60_000
+"""Another application's row is reported at this age. Its own relay, or a stand-in, would have moved it by then."""
 
 
 class Reporter:
     """Reports for one relay, on its thread. So a relay that hangs is silent, like one that has died."""
 
     def __init__(
-        self, group: str, table: Table, execute: Callable[..., Any], runner: Callable[[], SessionThread]
+        self,
+        group: str,
+        table: Table,
+        execute: Callable[..., Any],
+        runner: Callable[[], SessionThread],
+        *,
+        adopts_unknown: bool,
     ) -> None:
+        self._adopts_unknown = adopts_unknown
         self._group = group
         self._table = table
         self._execute = execute
@@ -54,6 +63,7 @@ class Reporter:
         self._cancelled: list[str] = []
         self._adopted: list[ForeignRows] | None = []
         self._declined: list[ForeignRows] = []
+        self._unrelayed_topic: str | None = None
         self._was_answered = True
 
     def note_refusal(self, row_id: int, task: str | None, reason: str) -> None:
@@ -83,6 +93,7 @@ class Reporter:
     def _report(self, is_idle: bool) -> bool:
         survey: Survey = self._execute(self._table.survey)
         self._refusals = {row.id: self._refusals[row.id] for row in survey.refused if row.id in self._refusals}
+        self._note_foreign(survey.oldest_foreign)
         report = self._report_of(survey)
         try:
             orders = self._send(report)
@@ -99,9 +110,16 @@ class Reporter:
         self._cancelled = []
         self._has_news = survey.backlog_count > 0 and (not is_idle or bool(self._table.undecided))
         self._cancel(orders.cancel, survey.refused)
-        declined = [rows for rows in report.foreign if rows not in orders.adopt]
+        adopted = orders.adopt if self._adopts_unknown else orders.known
+        declined = [rows for rows in report.foreign if rows not in adopted]
         is_complete = len(report.foreign) < OUTBOX_ROWS_LISTED_MAX
-        return self._adopt(orders.adopt if is_complete else None, declined) or bool(self._cancelled)
+        return self._adopt(adopted if is_complete else None, declined) or bool(self._cancelled)
+
+    def _note_foreign(self, oldest: ForeignRow | None) -> None:
+        topic = oldest.topic if oldest and _age_ms(oldest.uuid) > _FOREIGN_WAIT_MAX_MS else None
+        if topic not in {None, self._unrelayed_topic}:
+            _log.warning("the outbox has old rows for %s that no relay moves; start a worker of that project", topic)
+        self._unrelayed_topic = topic
 
     def _report_of(self, survey: Survey) -> RelayReport:
         # Those that are decided stay in the list while they have no rows, so that their next row need not wait.
@@ -115,6 +133,7 @@ class Reporter:
             ],
             foreign=foreign[:OUTBOX_ROWS_LISTED_MAX],
             cancelled=self._cancelled,
+            unrelayed_topic=self._unrelayed_topic,
         )
 
     def _send(self, report: RelayReport) -> RelayOrders:

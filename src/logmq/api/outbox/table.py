@@ -35,6 +35,13 @@ class PostponedRow(NamedTuple):
         return self.claimed_until_ms >= self.retry_ms
 
 
+class ForeignRow(NamedTuple):
+    """A row of another application."""
+
+    uuid: str | None
+    topic: str
+
+
 class Survey(NamedTuple):
     """What a table holds."""
 
@@ -43,6 +50,8 @@ class Survey(NamedTuple):
     refused_count: int
     refused: list[PostponedRow]
     """The oldest of them."""
+    oldest_foreign: ForeignRow | None = None
+    """The oldest row that this relay leaves to another project, which may have no relay."""
 
 
 class Table(Protocol):
@@ -85,7 +94,10 @@ class Table(Protocol):
         """The rows of other applications at which the last poll has stopped: they are neither adopted nor declined."""
 
     def adopt(self, foreign: Sequence[ForeignRows] | None, declined: Sequence[ForeignRows]) -> None:
-        """From now on, treat these rows of other applications as its own, or with None all, and pass the `declined`."""
+        """From now on, treat these rows of other applications as its own, and pass the `declined`.
+
+        None means that the broker cannot decide. The table then moves all foreign rows or none, and waits for none.
+        """
 
     def disconnect(self) -> None:
         """Close the relay's connection. A later call connects again."""

@@ -16,7 +16,7 @@ from django.db.models.functions import Coalesce
 
 from logmq.api.outbox.databases import mysql_delete_hint
 from logmq.api.outbox.messages import Refused, Unrelayed, unrelayed_job
-from logmq.api.outbox.table import PostponedRow, Row, Survey, Table
+from logmq.api.outbox.table import ForeignRow, PostponedRow, Row, Survey, Table
 from logmq.api.task_queue.applications import group_of, queue_prefix
 from logmq.api.task_queue.outboxes import NewRow
 from logmq.api.worker.databases import django
@@ -113,8 +113,9 @@ class _RelayTable:
         self._rows = rows
         self._connection = RelayConnection(database)
         self._own_prefix = own_prefix
-        self._adopted_topics: list[str] | None = []
-        self._declined_topics: list[str] = []
+        self._adopted_topics: list[str] = []
+        self._is_visible = Q()
+        """Leaves out the foreign rows that a poll passes."""
         self.undecided: list[ForeignRows] = []
 
     @property
@@ -124,15 +125,14 @@ class _RelayTable:
 
     def oldest(self, now_ms: int, count_max: int) -> dict[int, int]:
         reset_queries()  # with DEBUG, Django keeps them
-        visible = self._rows.filter(retry_ms__lte=now_ms).exclude(topic__in=self._declined_topics).order_by("id")
+        visible = self._rows.filter(self._is_visible, retry_ms__lte=now_ms).order_by("id")
         with self._connection.reading():
             rows = list(visible.values_list("id", "claimed_until_ms", "topic", named=True)[:count_max])
         self.undecided = [ForeignRows(group_of(row.topic), row.topic) for row in rows if not self._moves(row)]
         return {row.id: row.claimed_until_ms for row in takewhile(self._moves, rows)}
 
     def _moves(self, row: Any) -> bool:
-        adopted = self._adopted_topics
-        return adopted is None or row.topic in adopted or row.topic.startswith(self._own_prefix)
+        return bool(row.topic in self._adopted_topics or row.topic.startswith(self._own_prefix))
 
     def claim(self, ids: Sequence[int], seen_until_ms: int, now_ms: int, until_ms: int) -> int:
         rows = self._rows.filter(id__in=ids, claimed_until_ms__lte=seen_until_ms).exclude(claimed_until_ms=until_ms)
@@ -171,9 +171,9 @@ class _RelayTable:
             return int(cursor.rowcount)
 
     def survey(self) -> Survey:
-        rows = self._rows
-        if self._adopted_topics is not None:
-            rows = rows.filter(Q(topic__startswith=self._own_prefix) | Q(topic__in=self._adopted_topics))
+        is_moved = Q(topic__startswith=self._own_prefix) | Q(topic__in=self._adopted_topics)
+        rows = self._rows.filter(is_moved)
+        foreign = self._rows.filter(~is_moved, retry_ms=0).order_by("id").values_list("result_id", "topic", named=True)
         waiting = rows.filter(retry_ms=0).order_by("id").values_list("result_id", flat=True)
         refused = rows.filter(retry_ms__gt=0).order_by("id").values_list(*_POSTPONED, named=True)
         with self._connection.reading():
@@ -181,11 +181,17 @@ class _RelayTable:
             backlog_count = 0 if oldest is None else waiting[:OUTBOX_ROWS_COUNTED_MAX].count()
             listed = list(map(_postponed, refused[:OUTBOX_ROWS_LISTED_MAX]))
             refused_count = refused[:OUTBOX_ROWS_COUNTED_MAX].count() if listed else 0
-        return Survey(backlog_count, as_uuid(oldest), refused_count, listed)
+            passed = foreign.first() if self._is_visible else None
+        oldest_foreign = None if passed is None else ForeignRow(as_uuid(passed.result_id), passed.topic)
+        return Survey(backlog_count, as_uuid(oldest), refused_count, listed, oldest_foreign)
 
     def adopt(self, foreign: Sequence[ForeignRows] | None, declined: Sequence[ForeignRows]) -> None:
-        self._adopted_topics = None if foreign is None else [rows.topic for rows in foreign]
-        self._declined_topics = [] if foreign is None else [rows.topic for rows in declined]
+        """Without a decision, all foreign rows stay, since they may be meant for another broker."""
+        self._adopted_topics = [rows.topic for rows in foreign or ()]
+        if foreign is None:
+            self._is_visible = Q(topic__startswith=self._own_prefix)
+        else:
+            self._is_visible = ~Q(topic__in=[rows.topic for rows in declined]) if declined else Q()
 
     def is_disconnect(self, error: Exception) -> bool:
         connection = connections[self._database]

@@ -45,7 +45,8 @@ class ForeignRows(Struct, frozen=True):
 class RelayReport(Struct, frozen=True, omit_defaults=True):
     """What a relay sees in its table, or the `error` that keeps it from working.
 
-    `cancelled` has the ids of the rows that it has deleted since its last report.
+    `cancelled` has the ids of the rows that it has deleted since its last report. For `unrelayed_topic`, see
+    `OutboxLine`.
     """
 
     backlog: _Count = 0
@@ -55,13 +56,18 @@ class RelayReport(Struct, frozen=True, omit_defaults=True):
     foreign: Annotated[list[ForeignRows], _FEW] = []
     cancelled: Annotated[list[_Id], _FEW] = []
     error: _Reason | None = None
+    unrelayed_topic: _Name | None = None
 
 
-class RelayOrders(Struct, frozen=True):
-    """The refused rows that a relay should delete, and the foreign ones that it should move along with its own."""
+class RelayOrders(Struct, frozen=True, omit_defaults=True):
+    """The refused rows that a relay should delete, and the foreign ones that it should move along with its own.
+
+    `known` has those of `adopt` whose application has reported this outbox before, and so uses this broker.
+    """
 
     cancel: list[RefusedRow]
     adopt: list[ForeignRows]
+    known: list[ForeignRows] = []
 
 
 class OutboxLine(Struct, frozen=True):
@@ -71,6 +77,7 @@ class OutboxLine(Struct, frozen=True):
     are null while no relay reports, since only relays can see the table. `unattended_ms` is the time since the last
     report, or since the broker has started. After 30 seconds `lacks_relay` is true, and `error` says why if a relay is
     running but fails. `refused_rows` has those of the oldest 100 whose topics the client may read.
+    `unrelayed_topic` is that of another Django project's oldest row, if no relay has moved it for a minute.
     """
 
     group: str
@@ -82,6 +89,7 @@ class OutboxLine(Struct, frozen=True):
     error: str | None
     refused: int
     refused_rows: list[RefusedRow]
+    unrelayed_topic: str | None = None
 
 
 class OutboxList(Struct, frozen=True):

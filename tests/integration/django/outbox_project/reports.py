@@ -1,6 +1,9 @@
 """What the broker's tools see of the outboxes of `mq` and of a backend, for Django's test runner."""
 
+import json
 from unittest.mock import patch
+from urllib.request import Request, urlopen
+from uuid import UUID
 
 from django.core.management import call_command
 from django.tasks import default_task_backend
@@ -11,6 +14,8 @@ from orders import ship, shipped
 import logmq.testing
 from logmq.django.client import ProjectClient
 from logmq.django.outbox.models import OutboxJob
+from logmq.limits import OUTBOXES_PER_GROUP_MAX
+from logmq.wire.job_records import new_uuid
 
 TOO_LARGE = "x" * 2_000_000
 
@@ -49,8 +54,8 @@ class InTransaction(ClientCases, TestCase):
 
 
 class Committed(ClientCases, TransactionTestCase):
-    def project(self, namespace):
-        options = {"URL": f"logmq://{self.broker.address}/{namespace}", "OUTBOX": "default"}
+    def project(self, namespace, broker=None):
+        options = {"URL": f"logmq://{(broker or self.broker).address}/{namespace}", "OUTBOX": "default"}
         return self.settings(TASKS={"default": {"BACKEND": "logmq.django.TaskBackend", "OPTIONS": options}})
 
     def test_backends_with_the_same_alias_keep_to_their_own_rows(self):
@@ -74,6 +79,34 @@ class Committed(ClientCases, TransactionTestCase):
         with self.project("blog"):
             self.assertEqual(ship.get_result(result.id).status, "READY")
             self.assertEqual((work(), ship.get_result(result.id).status), (["blog"], "SUCCESSFUL"))
+
+    def test_the_rows_of_a_project_with_another_broker_stay_and_are_reported(self):
+        other = self.enterContext(logmq.testing.Broker())
+        self.broker.create_topic("blog.queue.default")
+        with self.project("blog", other):
+            work()
+            ship.enqueue("blog")
+        OutboxJob.objects.update(result_id=UUID(new_uuid(1_000)).hex)
+
+        with self.project("shop"), self.assertLogs("logmq.outbox") as logs:
+            ship.enqueue("shop")
+            self.assertEqual((work(), OutboxJob.objects.count()), (["shop"], 1))
+        self.assertIn("old rows for blog.queue.default", logs.output[0])
+        with urlopen(f"http://{self.broker.address}/outboxes") as response:
+            self.assertEqual(json.load(response)["outboxes"][0]["unrelayed_topic"], "blog.queue.default")
+
+        with self.project("blog", other):
+            self.assertEqual(work(), ["shop", "blog"])
+
+    def test_foreign_rows_stay_if_the_broker_refuses_the_reports(self):
+        for number in range(OUTBOXES_PER_GROUP_MAX):
+            url = f"http://{self.broker.address}/groups/shop/outboxes/{number}"
+            urlopen(Request(url, b"{}", {"Content-Type": "application/json"}, method="PUT")).close()
+        with self.project("blog"):
+            ship.enqueue("blog")
+        with self.project("shop"), self.assertLogs("logmq.outbox"):
+            ship.enqueue("shop")
+            self.assertEqual((work(), OutboxJob.objects.count()), (["shop"], 1))
 
     def test_an_operator_cancels_a_refused_task_of_a_backend(self):
         with self.project("shop"):

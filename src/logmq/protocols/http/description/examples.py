@@ -114,7 +114,7 @@ _TASK = {
 }  # fmt: skip
 _OUTBOX = {
     "group": "billing", "name": "default", "backlog": 2, "oldest_age_ms": 40, "unattended_ms": 1200,
-    "lacks_relay": False, "error": None, "refused": 0, "refused_rows": [],
+    "lacks_relay": False, "error": None, "refused": 0, "refused_rows": [], "unrelayed_topic": None,
 }  # fmt: skip
 _RECEIPT = "0-0-5f3a9c01d2"
 _TAKEN = {"id": "0-0", "receipt": _RECEIPT, "attempt": 1, "attempts_max": 10, "lock_ms": 30000, "record": _RECORD}

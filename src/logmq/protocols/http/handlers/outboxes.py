@@ -39,10 +39,11 @@ async def list_outboxes(request: Request) -> Response:
 
 
 def _visible(line: OutboxLine, access: Access) -> OutboxLine:
-    """An error may name the application's database, so it is only for those who could be a relay."""
+    """What may name the application's database or its other users is only for those who could be a relay."""
     rows = [row for row in line.refused_rows if access.may(Operation.READ, ResourceType.TOPIC, row.topic)]
-    error = line.error if access.may(Operation.READ, ResourceType.GROUP, line.group) else None
-    return replace(line, refused_rows=rows, error=error)
+    if not access.may(Operation.READ, ResourceType.GROUP, line.group):
+        line = replace(line, error=None, unrelayed_topic=None)
+    return replace(line, refused_rows=rows)
 
 
 async def report_outbox(request: Request) -> Response:

@@ -117,7 +117,7 @@ def main() -> int:
         return 0
 
     commit = releases()[0]
-    excused = {test for difference in DIFFERENCES.get(commit, []) for test in difference["tests"]}
+    excused = {test for difference in DIFFERENCES.get(commit, []) for test in difference.get("tests", ())}
     excused.update(INVENTORIES)
 
     with TemporaryDirectory(prefix="logmq-release-") as name:

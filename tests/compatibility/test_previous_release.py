@@ -23,6 +23,9 @@ def has_evidence(difference: dict) -> bool:
         file, _, name = difference.get("proof", "").partition("::")
         return (ROOT / file).is_file() and f"def {name}(" in (ROOT / file).read_text()
 
+    if difference["reason"].startswith("Added: "):
+        return "tests" not in difference and all(kind.endswith(" added") for kind in difference["kinds"])
+
     pages = [page for page in ROOT.glob("docs/*/*.md") if page.parent.name != "adr"]  # those describe internals
     pages += [ROOT / "README.md", Path(__file__).with_name("public_names.txt")]
     name = re.compile(rf"\b{re.escape(difference.get('internal', ''))}\b")
@@ -42,6 +45,7 @@ def test_every_difference_is_of_the_last_release_and_has_evidence():
         {"reason": "Corrected: it was wrong."},
         {"reason": "Corrected: it was wrong.", "proof": HERE},
         {"reason": "Corrected: it was wrong.", "proof": f"{HERE}::test_unknown"},
+        {"reason": "Added: ticks have uuids.", "kinds": ["work.returned.uuid changed"]},
         {"reason": "Private: nobody uses it."},
         {"reason": "Private: nobody uses it.", "internal": "send_many"},
     ],

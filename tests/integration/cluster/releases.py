@@ -26,11 +26,11 @@ WITHOUT_FEATURES = "b8659af1bf33a02c9b577d5f598fee64d742bbaf"
 @pytest.fixture(params=EARLIER, ids=lambda commit: commit[:8])
 def earlier(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     """The variables that make a broker one of the earlier version."""
-    return {"PYTHONPATH": str(_sources_of(request.param, tmp_path_factory.getbasetemp()))}
+    return {"PYTHONPATH": str(sources_of(request.param, tmp_path_factory.getbasetemp()))}
 
 
 @cache  # compiling them takes seconds, so all tests of a process share one copy
-def _sources_of(commit: str, parent: Path) -> Path:
+def sources_of(commit: str, parent: Path) -> Path:
     directory = parent / f"release-{commit}"
     command = ["git", "-C", str(Path(__file__).parents[3]), "archive", f"{commit}:src"]
     archive = subprocess.run(command, capture_output=True, check=True).stdout

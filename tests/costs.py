@@ -27,6 +27,9 @@ FILE_BUDGET_S = 0.4
 _WEIGHT_OF_WAITING = 1 / 3
 """A test that waits leaves the processor to others, but still holds up its own process."""
 
+_MARKED = ""
+"""Stands for all cases of a file that are marked `quick`. They come on top of its budget."""
+
 _measured: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
 
 
@@ -41,6 +44,8 @@ class Choice:
 
 def choose(costs_s: dict[str, list[float]]) -> Choice:
     """Spend a file's budget on its tests, given the cost of each case. A test's later cases give way to other tests."""
+    costs_s = dict(costs_s)
+    marked_s = sum(costs_s.pop(_MARKED, ()))
     cases = sorted(
         (running_total_s, cost_s, test)
         for test, of_cases in costs_s.items()
@@ -53,7 +58,7 @@ def choose(costs_s: dict[str, list[float]]) -> Choice:
             break
         spent_s += cost_s
         counts[test] += 1
-    return Choice(spent_s, {test: count for test, count in counts.items() if count < len(costs_s[test])})
+    return Choice(spent_s + marked_s, {test: count for test, count in counts.items() if count < len(costs_s[test])})
 
 
 def load() -> dict[str, Choice]:
@@ -104,7 +109,7 @@ def measure_cost(record_property):
 def pytest_runtest_logreport(report):
     if cost_s := dict(report.user_properties).get("cost_s"):
         file, test = file_and_test(report.nodeid)
-        _measured[file][test].append(cost_s)
+        _measured[file][_MARKED if "quick" in report.keywords else test].append(cost_s)
 
 
 def pytest_terminal_summary(terminalreporter, exitstatus, config):

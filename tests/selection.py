@@ -3,7 +3,7 @@
     long      marked `long`                                                   make test-long
     release   marked `release`                                                make test-release
     extra     marked `slow` or `alone`, or needs something from `needs.py`    make test-extra
-    costly    beyond the budget of its file; see `costs.py`                   make test-extra
+    costly    not marked `quick`, and beyond its file's budget in `costs.py`  make test-extra
     quick     all others                                                      make test
 
 The first row that fits counts, so the parts are the same on every machine. Property tests also run with `long`.
@@ -29,6 +29,8 @@ _PROCESS_COUNT_MAX = 8
 _COLLECTING_A_FILE_S = 0.05
 _CHOICES = costs.load()
 _BEGAN_S = time.monotonic()
+_REQUIRED = os.environ.get("TESTS_REQUIRE", "").split()
+"""Names from `needs.py` whose absence fails a test instead of skipping it."""
 
 
 def pytest_addoption(parser):
@@ -69,6 +71,8 @@ def _part_of(item, case_counts: Counter) -> str:
         return "release"
     if needs_of(item) or marks & {"slow", "alone"}:
         return "extra"
+    if "quick" in marks:
+        return "quick"
 
     file, test = costs.file_and_test(item.nodeid)
     case_counts[file, test] += 1
@@ -101,7 +105,8 @@ def pytest_runtest_setup(item):
         pytest.skip("not in this sample")
     for name in needs_of(item):
         if reason := why_missing(name):
-            pytest.skip(f"needs {name}: {reason}")
+            end_test = pytest.fail if name in _REQUIRED else pytest.skip
+            end_test(f"needs {name}: {reason}")
 
 
 def pytest_terminal_summary(terminalreporter):

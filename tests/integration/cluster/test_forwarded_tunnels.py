@@ -6,7 +6,7 @@ import os
 import socket
 import ssl
 import time
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
 from tests.integration.broker import BrokerProcess
@@ -16,6 +16,7 @@ from tests.integration.http.test_tunnels import tunnel as plain_tunnel
 from tests.support.certificates import Authority
 from tests.support.nginx import Nginx
 from tests.support.ports import free_ports, refusing_address
+from tests.support.waiting import until
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
@@ -109,6 +110,15 @@ def test_a_forwarded_tunnel_counts_at_both_brokers(pair, full):
         with pytest.raises(InvalidStatus, match="503") as refusal:
             stack.enter_context(pair.tunnel(source))
     assert b"connections_per_address_max" in refusal.value.response.body
+
+
+def test_a_closed_tunnel_counts_at_neither_broker(pair):
+    def is_served():
+        with suppress(InvalidStatus), pair.tunnel("127.0.0.9") as tunnel:
+            return ask(tunnel, b"PING\n")
+
+    for _ in range(PER_ADDRESS_MAX + 1):
+        until(is_served)
 
 
 def test_a_client_that_does_not_read_is_not_buffered_for(pair):

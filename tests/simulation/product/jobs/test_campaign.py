@@ -41,7 +41,7 @@ def check(seed: int) -> Outcome:
 @pytest.mark.parametrize(
     "seed",
     [
-        *range(_QUICK_COUNT),
+        *(pytest.param(seed, marks=pytest.mark.quick) for seed in range(_QUICK_COUNT)),
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(_QUICK_COUNT, _CI_COUNT)),
         *fresh(_FRESH_COUNT),
         *at_length(range(_CI_COUNT, _LONG_COUNT)),
@@ -69,11 +69,12 @@ def test_a_program_with_auto_prefetch_follows_the_model(number: int) -> None:
     check(AUTO_SEEDS[number])
 
 
-def test_the_known_faults_still_exist() -> None:
-    for fault in KNOWN_FAULTS:
-        outcome = fault.scenario.run()
-        found = [known_fault_of(violation, outcome.history) for violation in outcome.violations]
-        assert fault in found, f"if {fault.name} is fixed, delete it"
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", KNOWN_FAULTS)
+def test_a_known_fault_still_exists(fault) -> None:
+    outcome = fault.scenario.run()
+    found = [known_fault_of(violation, outcome.history) for violation in outcome.violations]
+    assert fault in found, f"if {fault.name} is fixed, delete it"
 
 
 _PRINT_STORY = """

@@ -30,6 +30,7 @@ SCENARIOS = {
     "catch-up": Scenario("catch_up", 3, "consumers that read from the disk beside a producer, against Apache Kafka"),
     "footprint": Scenario("footprint", 3, "start, restart and idle memory"),
     "partitions": Scenario("partitions", 1, "a commit to 1,000 partitions"),
+    "waiting": Scenario("waiting", 1, "the cost of 100 idle workers, and of one message among 5,000 partitions"),
     "live": Scenario("live", 1, "subscribers over Server-Sent Events"),
     "access": Scenario("access", 7, "logins and access rules"),
     "one-call": Scenario("one_call", 5, "callers that wait for each answer, against Redis"),

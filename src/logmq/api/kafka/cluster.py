@@ -321,7 +321,7 @@ class LayoutWatch:
         self._layout: Layout | None = None
         self._version: TopicVersion | None = None
 
-    async def layout(self, timeout_s: float) -> Layout:
+    async def layout(self, timeout_s: float, *, create: bool = False) -> Layout:
         """As `ClusterClient.layout`. It returns the same object if it knows that nothing has changed."""
         version = None
         if self._layout is not None and len(self._layout.leaders) >= FETCH_SESSION_PARTITIONS_MIN:
@@ -329,7 +329,7 @@ class LayoutWatch:
             if version is not None and version == self._version and not version.is_missing:
                 return self._layout
 
-        self._layout = await self._cluster.layout(self._topic, timeout_s)
+        self._layout = await self._cluster.layout(self._topic, timeout_s, create=create)
         self._version = version
         return self._layout
 

@@ -8,7 +8,7 @@ from operator import attrgetter
 from typing import NamedTuple, TypeVar
 
 from logmq.api.arguments.values import Outgoing
-from logmq.api.kafka.cluster import ClusterClient, Layout
+from logmq.api.kafka.cluster import ClusterClient, Layout, LayoutWatch
 from logmq.api.kafka.key_hashes import partitions_of
 from logmq.api.kafka.retry import is_transient
 from logmq.client.address import Address
@@ -57,6 +57,7 @@ class Route:
     def __init__(self, cluster: ClusterClient, topic: str, *, is_guess: bool = False) -> None:
         """With `is_guess`, the broker chooses the partitions in the end, so keys are only hashed."""
         self._cluster = cluster
+        self._layouts = LayoutWatch(cluster, topic)
         self._is_guess = is_guess
         self._lookup = _EXPIRED
         self._key_hash: KeyHash = "murmur2"
@@ -132,7 +133,7 @@ class Route:
 
     async def refresh_leaders(self, timeout_s: float, *, create: bool = True) -> None:
         """Look up the topic, which the broker may `create` if it is missing. One attempt."""
-        layout = await self._cluster.layout(self.topic, timeout_s, create=create)
+        layout = await self._layouts.layout(timeout_s, create=create)
         if layout.id != self.layout.id:  # the topic was created again
             self._forget_keys()
             self.may_be_plain = True

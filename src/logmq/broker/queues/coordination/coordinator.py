@@ -43,6 +43,7 @@ from logmq.errors import (
     LogMQError,
     NotCoordinator,
     OffsetOutOfRange,
+    PartitionUnreadable,
     TooManyQueues,
     Unavailable,
     UnknownGroup,
@@ -679,6 +680,8 @@ class QueueCoordinator:
         handout = Handout(request, self._logs.transit)
         needs_commit = not self._logs.alone
         try:
+            if len(queues) > 1 and not self._logs.alone and (request.count_max or request.prefetch):
+                await self._refresh_empty(queues, handout)
             needs_commit |= await _collect(queues, handout, ServedQueue.take)
             # An older broker that takes the queue over would not know that jobs are prefetched.
             if request.prefetch is not None and MemberFeature.KNOWS_PREFETCH in self._logs.cluster.membership.features:
@@ -704,6 +707,16 @@ class QueueCoordinator:
         for served in queues:
             served.queue.wake()
         return handout.taken
+
+    async def _refresh_empty(self, queues: list[ServedQueue], handout: Handout) -> None:
+        """Look for new messages of the queues without ready jobs, with one call for each leader, not for each queue."""
+        empty = [served for served in queues if not served.queue.ready_count(None)]
+        handout.refreshed = set(empty)
+        with handout.noting_failure():
+            try:
+                await self._logs.refresh_bounds([one for served in empty for one in served.queue.topic().partitions()])
+            except PartitionUnreadable:  # it has spoiled the request for the others
+                handout.refreshed = ()
 
     async def acknowledge(self, group: str, worker: str, acks: Sequence[Ack]) -> list[LogMQError | None]:
         """Apply acknowledgements, and return the error of each. Durability: when it returns. Raises: Unavailable."""

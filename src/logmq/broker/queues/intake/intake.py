@@ -139,10 +139,13 @@ class Intake:
             self._catch_up_end_s = None
         self._taken_s = now_s
 
-    async def fill(self, partitions: Collection[int] | None, count: int) -> None:
-        """Read until `count` jobs are ready in these partitions, or to their end. Raises: UnknownTopic, Unavailable."""
+    async def fill(self, partitions: Collection[int] | None, count: int, *, is_refreshed: bool = False) -> None:
+        """Read until `count` jobs are ready in these partitions, or to their end. Raises: UnknownTopic, Unavailable.
+
+        `is_refreshed` says that the caller has just asked their leaders where they end.
+        """
         queue = self._queue
-        if not self._logs.alone and not queue.ready_count(partitions):
+        if not (self._logs.alone or is_refreshed or queue.ready_count(partitions)):
             with suppress(PartitionUnreadable):  # reading it raises this again, after the others have been read
                 await self.refresh()
         indexes = range(queue.topic().partition_count) if partitions is None else partitions

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from operator import attrgetter
 
@@ -41,7 +41,18 @@ _LOCKS_PER_TURN = 4
 class Handout:
     """The jobs that one request has collected so far, from any number of queues."""
 
-    __slots__ = ("count_left", "failure", "has_parked", "locks", "request", "share", "size_left", "slow_count", "taken")
+    __slots__ = (
+        "count_left",
+        "failure",
+        "has_parked",
+        "locks",
+        "refreshed",
+        "request",
+        "share",
+        "size_left",
+        "slow_count",
+        "taken",
+    )
 
     def __init__(self, request: TakeRequest, transit: Transit) -> None:
         self.request = request
@@ -52,6 +63,8 @@ class Handout:
         self.locks: list[tuple[Queue, Lock]] = []
         self.failure: LogMQError | None = None
         """Why a partition could not be read. The worker gets this error only if there is no job for it elsewhere."""
+        self.refreshed: Collection[ServedQueue] = ()
+        """The queues whose leaders have been asked for new messages already."""
         self.has_parked = False
         """Whether jobs have just been parked, so that the most urgent one has to be looked for again."""
         self.slow_count = 0
@@ -208,7 +221,7 @@ class ServedQueue:
                     await self.intake.read_duplicates()
             if queue.ready_count(partitions) < handout.count_left:
                 with handout.noting_failure():
-                    await self.intake.fill(partitions, handout.count_left)
+                    await self.intake.fill(partitions, handout.count_left, is_refreshed=self in handout.refreshed)
                 if not queue.ready_count(partitions):
                     await queue.gate.settle(queue, until=lambda: queue.ready_count(partitions))
                 if not queue.ready_count(partitions):
@@ -351,7 +364,8 @@ class ServedQueue:
             await self._keys.read(None)
         with suppress(*READ_FAILURES):  # the take for a free slot reports it
             if sum([jobs.ready.count + jobs.blocked.count for jobs in queue.state.partitions.values()]) < count:
-                await self.intake.fill(None, 0 if queue.settings.is_ordered else count)  # with 0, it reads once
+                wanted = 0 if queue.settings.is_ordered else count  # with 0, it reads once
+                await self.intake.fill(None, wanted, is_refreshed=self in handout.refreshed)
             if topic.format is Format.BATCH:
                 await self.intake.find_priorities(topic, None, count)
 

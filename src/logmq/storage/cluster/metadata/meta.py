@@ -107,6 +107,7 @@ class ClusterMeta:
         """The version that was last read or written."""
         self._foreign_version = 0
         """The last version that this broker has read without having written it."""
+        self._has_drops = False
         self._known: dict[str, Fields] = {}
         self._on_change: Callable[[], None] = _nothing
         self._on_drop: Callable[[], None] = _nothing
@@ -150,6 +151,7 @@ class ClusterMeta:
             topics = await self._keys.under(TOPICS)
             await self._read_counters()  # so that the catalog learns of a newer version before it is used
             self._known = {key.removeprefix(TOPICS): json.loads(one.value) for key, one in sorted(topics.items())}
+            self._has_drops = any(fields.get("dropping") for fields in self._known.values())
             self._version = version
             self._polled = counters
             self._on_change()
@@ -193,7 +195,7 @@ class ClusterMeta:
 
     def has_drops(self) -> bool:
         """Whether topics were being dropped at the last poll."""
-        return any(fields.get("dropping") for fields in self._known.values())
+        return self._has_drops
 
     def drops(self) -> list[tuple[TopicMetadata, set[int]]]:
         """Topics that were being dropped at the last poll, with the lanes that may still hold their logs."""

@@ -1,0 +1,224 @@
+"""What may grow when a deployment gets ten times wider, counted on both engines.
+
+Each row of `TABLE` multiplies one thing. At both sizes, the same deployment is idle for a minute, and does the same
+small work: ten tasks up to their results, and ten messages up to a subscriber. Run with `-s` to see the counts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import cProfile
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
+from pathlib import Path
+from random import Random
+from typing import Any, NamedTuple
+
+import pytest
+from tests.simulation.cluster.world import Link
+from tests.simulation.network import End
+from tests.simulation.product.simulation import Simulation, simulate
+
+import logmq
+
+REQUESTS = "requests"
+"""Those of clients, between brokers, and to a cluster's services. Their responses count too."""
+BYTES = "bytes read"
+BROKER = "calls in brokers"
+CLIENT = "calls in clients"
+
+
+class Row(NamedTuple):
+    """The smaller size, and by how much a count may grow for each further item. All others have to stay the same."""
+
+    size: int
+    idle: Mapping[str, int] = {}
+    work: Mapping[str, int] = {}
+
+
+TABLE = {
+    # Retention and the search for hanging transactions visit each partition a few times a minute.
+    "topics": Row(10, idle={BROKER: 150}),
+    "partitions": Row(48, idle={BROKER: 120}),
+    "groups": Row(10),
+    # The broker looks after each queue once a second, whatever the number of workers. A worker that gets a free slot
+    # joins the line of each of its queues.
+    "queues": Row(3, idle={BROKER: 14_000}, work={BROKER: 1500}),
+    # Their heartbeats. These workers have ten queues each, which must not show.
+    "workers": Row(1, idle={REQUESTS: 210, BROKER: 5500, CLIENT: 5500}),
+    # A reader that waits looks at its timeouts every two seconds.
+    "followers": Row(5, idle={CLIENT: 300}),
+    "schedules": Row(10),
+    "users": Row(3),
+    "delayed_jobs": Row(200),
+    # Each of the 20 messages is read once, and that of a task again for the job's record.
+    "message_size": Row(1000, work={BYTES: 30}),
+}
+SAME = 1.25
+"""A count stays the same if it grows by less than this, since timers and batches fall differently in each run."""
+WORK_COUNT = 10
+DAY_S = 86_400
+
+_SOURCE = Path(logmq.__file__).parent
+_SIDES = dict.fromkeys(["api", "client"], CLIENT)
+_SIDES |= dict.fromkeys(["broker", "peers", "protocols", "security", "server", "storage"], BROKER)
+_REQUESTS = {End.write.__code__, Link._delay.__code__}
+
+
+class Sizes(NamedTuple):
+    """How much a deployment has of everything."""
+
+    topics: int = 0
+    """Unused ones, as are the groups, schedules, users and delayed jobs."""
+    partitions: int = 1
+    """Of the subscriber's topic."""
+    groups: int = 0
+    queues: int = 1
+    """Each worker serves all of them."""
+    workers: int = 1
+    followers: int = 0
+    """Of keys in the subscriber's topic that get no messages."""
+    schedules: int = 0
+    users: int = 0
+    delayed_jobs: int = 0
+    message_size: int = 10
+
+
+class Deployment:
+    """An application with workers and a subscriber."""
+
+    def __init__(self, simulation: Simulation, sizes: Sizes) -> None:
+        self._simulation = simulation
+        self._sizes = sizes
+        self._mq, self._task = self._application()
+        self._received = asyncio.Queue[object]()
+        self._running: list[asyncio.Task[None]] = []
+
+    def _application(self) -> tuple[logmq.AsyncClient, Any]:
+        mq = self._simulation.client()
+
+        @mq.task(name="length", other_queues=[f"other{number}" for number in range(1, self._sizes.queues)])
+        async def length(text: str) -> int:
+            return len(text)
+
+        return mq, length
+
+    async def start(self) -> None:
+        """What the work uses is created first, so that it has the same leaders at both sizes."""
+        await self._task.enqueue("")
+        await self._simulation.work(self._mq, queues=["default"], timeout=1)
+        await self._mq.create_topic("events", 1)
+        await self._commit_offset("subscriber")
+        if self._sizes.partitions > 1:
+            await self._mq.alter_topic("events", partitions=self._sizes.partitions)
+        await self._add_unused()
+
+        followers = self._simulation.client().topic("events")
+        loops = [self._read(followers.subscribe(key=f"key{number}")) for number in range(self._sizes.followers)]
+        loops.append(self._read(self._simulation.client().topic("events").subscribe("subscriber")))
+        loops += [self._simulation.work(self._application()[0]) for _ in range(self._sizes.workers)]
+        self._running = [asyncio.create_task(one) for one in loops]
+
+    async def _add_unused(self) -> None:
+        sizes = self._sizes
+        for number in range(sizes.topics):
+            await self._mq.create_topic(f"topic{number}")
+        for number in range(sizes.groups):
+            await self._commit_offset(f"group{number}")
+        for number in range(sizes.schedules):
+            await self._mq.schedule(f"schedule{number}", self._task.bind(""), cron="0 0 29 2 *")
+        for number in range(sizes.users):
+            await self._simulation.hosts[0].broker._users().users.add(f"user{number}", "a long password")
+        if sizes.delayed_jobs:
+            await self._mq.enqueue_many([self._task.using(delay=DAY_S + n).bind("") for n in range(sizes.delayed_jobs)])
+
+    async def _commit_offset(self, group: str) -> None:
+        offsets = {"offsets": [{"topic": "events", "partition": 0, "offset": 0}]}
+        assert (await self._simulation.http("PUT", f"/groups/{group}/offsets", offsets)).status == 200
+
+    async def _read(self, subscription: Any) -> None:
+        async for record in subscription:
+            self._received.put_nowait(record)
+
+    async def work(self) -> None:
+        text = Random(0).randbytes(self._sizes.message_size // 2).hex()
+        for _ in range(WORK_COUNT):
+            job = await self._task.enqueue(text)
+            assert await job.result() == len(text)
+            await self._mq.topic("events").send(text.encode(), partition=0)
+            await self._received.get()
+
+    def stop(self) -> None:
+        for task in self._running:
+            assert task.cancel(), task.exception()
+
+
+class Cost(NamedTuple):
+    counts: Counter[str]
+    calls: Counter[str]
+    """By function, to show where a count has grown."""
+
+
+async def cost_of(simulation: Simulation, phase: Callable[[], Awaitable[None]]) -> Cost:
+    brokers = [host.broker for host in simulation.hosts]
+
+    def read_size() -> int:
+        return sum(broker.store.metrics.read_bytes for broker in brokers)
+
+    def error_count() -> int:
+        return sum(broker.metrics.kafka.error_count + broker.metrics.http.error_count for broker in brokers)
+
+    size_before, errors_before = read_size(), error_count()
+    with cProfile.Profile(subcalls=False, builtins=False) as profile:
+        await phase()
+    assert error_count() == errors_before
+
+    cost = Cost(Counter({BYTES: read_size() - size_before}), Counter())
+    for entry in profile.getstats():
+        path = Path(entry.code.co_filename)
+        if entry.code in _REQUESTS:
+            cost.counts[REQUESTS] += entry.callcount
+        elif path.is_relative_to(_SOURCE) and (side := _SIDES.get(path.relative_to(_SOURCE).parts[0])):
+            cost.counts[side] += entry.callcount
+            cost.calls[f"{path.stem}.{entry.code.co_qualname}"] += entry.callcount
+    return cost
+
+
+def costs_at(sizes: Sizes, broker_count: int, directory: Path) -> dict[str, Cost]:
+    costs = {}
+
+    async def main(simulation: Simulation) -> None:
+        deployment = Deployment(simulation, sizes)
+        await asyncio.sleep(3)  # the brokers share out their lanes
+        await deployment.start()
+        for _ in range(2):  # this opens connections and queues, and fills caches
+            await deployment.work()
+            await asyncio.sleep(6)
+        costs["work"] = await cost_of(simulation, deployment.work)
+        await asyncio.sleep(3)
+        costs["idle"] = await cost_of(simulation, lambda: asyncio.sleep(60))
+        deployment.stop()
+
+    directory.mkdir()
+    simulate(main, Random(1), directory, broker_count=broker_count)
+    return costs
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("broker_count", [1, 2], ids=["single", "cluster"])
+@pytest.mark.parametrize("name", TABLE)
+def test_only_what_the_table_allows_grows(name: str, broker_count: int, tmp_path: Path) -> None:
+    row = TABLE[name]
+    sizes = Sizes(queues=10 if name == "workers" else 1)
+    small = costs_at(sizes._replace(**{name: row.size}), broker_count, tmp_path / "small")
+    large = costs_at(sizes._replace(**{name: 10 * row.size}), broker_count, tmp_path / "large")
+
+    grown = []
+    for phase in ("idle", "work"):
+        pairs = {one: (small[phase].counts[one], large[phase].counts[one]) for one in (REQUESTS, BYTES, BROKER, CLIENT)}
+        print(f"\n{name}, {phase}: {pairs}")
+        allowed = Counter({one: 9 * row.size * each for one, each in getattr(row, phase).items()})
+        if over := [one for one, (before, after) in pairs.items() if after > SAME * before + allowed[one]]:
+            grown.append((phase, over))
+            print("  most of all:", dict((large[phase].calls - small[phase].calls).most_common(16)))
+    assert not grown

@@ -30,6 +30,8 @@ class CompactionMark(NamedTuple):
 
     next_offset: int = 0
     expiring_from: int = 0
+    round_ms: int = -1
+    """-1 in the files of releases before 0.11, which may have missed a round."""
 
 
 class BatchPlace(NamedTuple):

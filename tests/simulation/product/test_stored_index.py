@@ -10,11 +10,13 @@ import pytest
 from tests.simulation.product.index_files import IndexFiles, flipped
 from tests.simulation.product.log.engines import ClusterBackup, DiskBackup
 from tests.simulation.product.simulation import on_a_cluster, on_both_engines, on_one_broker
+from tests.simulation.product.tables.topics import BROKER, create, names, put
 
 import logmq
 from logmq.broker.consuming.index import indexing, memtable, partition, runs
 from logmq.broker.consuming.index.entries import digest_of
 from logmq.model import TopicPartition
+from logmq.wire.partitioner import partition_of
 
 T0 = TopicPartition("t", 0)
 DISCARDED = "discarded a file of the index of keys"
@@ -227,3 +229,21 @@ async def test_keys_are_found_behind_a_leader_of_an_earlier_release(simulation):
     for host in simulation.hosts:
         async with logmq.AsyncClient(f"{host.name}:8080") as mq:
             assert await offsets(mq.topic("t", str), "a") == [0, 2, 4]
+
+
+@pytest.mark.slow
+@on_both_engines(**BROKER)
+async def test_keys_that_are_deleted_after_a_growth_leave_the_files(simulation):
+    """Their old partition gets no new record, so its compaction comes no further."""
+    mq = simulation.client()
+    topic = await create(mq)
+    await put(topic, names(60), 1)
+    await topic.get("key-0")
+    await asyncio.sleep(400)
+    await mq.alter_topic("prices", 2)
+    moved = [key for key in names(60) if partition_of(key.encode(), 2)]
+    assert has_trace_of(simulation, moved[0].encode())
+
+    await put(topic, moved, None)
+    for key in moved:
+        await until_gone(simulation, key.encode(), within_s=400)

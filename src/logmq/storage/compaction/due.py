@@ -45,6 +45,12 @@ class Compacted(Struct, frozen=True):
     """Offsets, and the times at which everything before them was compacted."""
     expiring_from: int = 0
     """Before this offset, no tombstone or marker is waiting for its time to pass."""
+    round_ms: int = 0
+    """Grows with each round. One that only removes the records of moved keys changes none of the offsets."""
+
+    def touched(self, now_ms: int) -> Compacted:
+        """The same state with a later `round_ms`, so that the index of keys looks for removed records."""
+        return replace(self, round_ms=max(self.round_ms + 1, now_ms))
 
     def fits(self, parts: Sequence[SealedPart]) -> bool:
         """Whether this is about these segments: they may be from another copy of the log."""
@@ -81,7 +87,7 @@ class Compacted(Struct, frozen=True):
             marks = (*(marks[:-1] if is_close else marks), (settled_end, now_ms))
         while len(marks) > 1 and marks[1][1] <= now_ms - retention_ms:
             marks = marks[1:]
-        return Compacted(next_offset, self.sizes, marks, min(expiring_from, next_offset))
+        return Compacted(next_offset, self.sizes, marks, min(expiring_from, next_offset), self.round_ms).touched(now_ms)
 
     def moved(self, change_ms: int) -> Compacted:
         """The state after the system clock was changed by `change_ms`."""

@@ -88,7 +88,7 @@ class KeyFiles:
         if not log.was_compacted:
             return None
         state = self._maintenance.compaction.state_of(log)
-        return CompactionMark(state.next_offset, state.expiring_from)
+        return CompactionMark(state.next_offset, state.expiring_from, state.round_ms)
 
     async def extent_offsets(self, partition: TopicPartition, start: int, end: int) -> list[int]:
         """See `KeyStorage.extent_offsets`."""

@@ -77,7 +77,7 @@ class KeyObjects:
     def compaction_mark(self, partition: TopicPartition) -> CompactionMark | None:
         """See `KeyStorage.compaction_mark`."""
         state = self._log(partition).compacted
-        return None if state is None else CompactionMark(state.next_offset, state.expiring_from)
+        return None if state is None else CompactionMark(state.next_offset, state.expiring_from, state.round_ms)
 
     async def extent_offsets(self, partition: TopicPartition, start: int, end: int) -> list[int]:
         """See `KeyStorage.extent_offsets`."""

@@ -177,6 +177,9 @@ class ClusterCompaction:
         if not parts:
             return False
         log.compacted = log.compacted or Compacted()  # also if the round is interrupted, the log may have gaps
+        if moved.superseded:  # if the round is interrupted once they are gone, no other may follow
+            log.compacted = log.compacted.touched(now_ms)
+            compacted = compacted.touched(now_ms)
         size, first_offset = log.size, max(compacted.next_offset, parts[0].base_offset)
         deletable_before = min(compacted.deletable_before(now_ms - settings.delete_retention_ms), first_offset)
         is_aborted = aborted_in(log.producers.transactions)

@@ -189,6 +189,8 @@ class LocalCompaction:
         if not log.was_compacted:  # also if the round is interrupted, the log may have gaps
             await self._note(log, _NOTHING)
             log.was_compacted = True
+        elif moved.superseded:  # if the round is interrupted once they are gone, no other may follow
+            await self._note(log, self.state_of(log).touched(self._clock.now_ms()))
         before_size, is_aborted = log.size(), aborted_in(log.transactions)
         async with self._maintenance.lock:
             if await self._maintenance.run_job(partial(cleaner.prepare, work)):
@@ -202,7 +204,7 @@ class LocalCompaction:
         finally:
             await self._maintenance.in_thread(replacement.discard, self._files)
         compacted = await self._maintenance.in_thread(cleaner.after, work, outdated, self._clock.now_ms())
-        await self._note(log, compacted)
+        await self._note(log, compacted.touched(self.state_of(log).round_ms + 1))
         moved.note_removed_before(compacted.next_offset)
         freed = {"freed_bytes": before_size - log.size(), "seconds": round(self._clock.monotonic() - began_s, 1)}
         _log.info("compacted", extra={"partition": str(log.spec.partition), **freed})

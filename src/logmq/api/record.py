@@ -52,8 +52,12 @@ class Record(Struct, Generic[T_co], eq=False, gc=False):
     timestamp_ms: int | None = None
     next_offset: int = 0
     """Where to continue reading after this message."""
-    _cursor_id: int = 0
-    """Which subscription delivered it, so that a transaction can commit its offset; 0 without a group."""
+    _cursor_id: int | str = 0
+    """Which subscription delivered it, so that a transaction can commit its offset; 0 without a group.
+
+    In the history of a key, which has no group, it is the `seen_suffix` of the read instead. A field of its own would
+    make every message larger, and change what programs get when they serialize one.
+    """
 
     @property
     def key(self) -> str | None:

@@ -14,7 +14,7 @@ in which the hash has led to them.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from logmq.errors import KeyInSeveralPartitions
@@ -84,6 +84,12 @@ class Generations:
     def is_current(self, place: Place) -> bool:
         """Whether a record is of the latest generation."""
         return self.of(*place) == len(self.boundaries)
+
+    def rivals(self, place: Place, lasts: Iterable[tuple[int, int]]) -> tuple[Place, ...]:
+        """Those of a key's last records that only timestamps order against the one at `place`."""
+        generation = self.of(*place)
+        others = [Place(index, offset) for index, offset in lasts if index != place.partition]
+        return tuple([other for other in others if generation > 0 and self.of(*other) == generation])
 
     def position(self, key: bytes, place: Place) -> _Position:
         """Sorts the records of a key that are in different partitions, apart from late ones."""

@@ -26,10 +26,11 @@ from logmq.wire.http.records import (
     ReadQuery,
     RecordAnswer,
     cursor_at,
+    split_seen,
     tag_of,
 )
 from logmq.wire.http.topics import DESCRIBE_TOPIC
-from logmq.wire.key_layouts import lost_message
+from logmq.wire.key_layouts import broken_history
 
 _PAGE_COUNT_MAX = 5_000
 
@@ -69,16 +70,18 @@ async def history_page(caller: Caller, topic: str, key: bytes, query: KeyRecords
 
 
 async def history_after(caller: Caller, topic: str, last: LastIs, count: int) -> KeyRecordsAnswer:
-    """Some records of a key that follow one. Raises: Conflict: that one was lost; and as `newest_record`."""
+    """Some records of a key that follow one. Raises: Conflict: it was lost or overtaken; and as `newest_record`."""
     cursor = cursor_at(last.partition, last.offset)
     try:
         return await history_page(caller, topic, last.key, KeyRecordsQuery(count=count, after=tag_of(last)))
     except RequestRefused as error:
         if error.code == "CONFLICT":
-            raise lost_message(topic, last.partition, last.offset) from None
+            raise broken_history(error.reason, last.partition) from None
         if (error.code, error.field) != ("INVALID_INPUT", "after"):
             raise
 
+    if last.seen:  # before 0.11
+        return await history_after(caller, topic, replace(last, seen=None), count)
     page = await history_page(caller, topic, last.key, KeyRecordsQuery(cursor=cursor, count=count))  # before 0.10
     return replace(page, records=[one for one in page.records if cursor_at(one.partition, one.offset) != cursor])
 
@@ -89,6 +92,9 @@ async def followed_page(link: HttpLink, topic: str, key: bytes, query: KeyRecord
     try:
         return await link.call(request, hold_s=query.timeout_ms / 1000)
     except RequestRefused as error:
+        after, seen = split_seen(query.after or "")
+        if seen and (error.code, error.field) == ("INVALID_INPUT", "after"):  # before 0.11
+            return await followed_page(link, topic, key, replace(query, after=after))
         lacks_parameter = error.code == "INVALID_INPUT" and error.field in {"after", "position", "timeout_ms"}
         if lacks_parameter or error.code == "NOT_FOUND":
             raise too_old("follow a key") from None

@@ -32,6 +32,8 @@ class MemberFeature(StrEnum):
     """The bookmarks of jobs, and that a job was interrupted. Other brokers drop both."""
     ARCHIVES_TRANSACTIONAL_IDS = auto()
     """The archive of idle transactional ids. Other brokers forget those."""
+    DETECTS_LATE_WRITES = auto()
+    """Tags and cursors that say what was seen of a key in other partitions. Other brokers refuse them."""
 
 
 ALL_FEATURES = frozenset(MemberFeature)

@@ -17,6 +17,9 @@ APPEND_IF = 10_005
 
 _Number = Annotated[int, Meta(ge=0)]
 
+SeenOffsets = tuple[tuple[int, int], ...]
+"""Partitions, each with the offset of the last record of a key that a reader has found there."""
+
 
 class LastIs(Struct, frozen=True, array_like=True, tag=0):
     """The newest record of the key is this one."""
@@ -26,6 +29,8 @@ class LastIs(Struct, frozen=True, array_like=True, tag=0):
     offset: _Number
     timestamp_ms: int | None = None
     """Tells the record from another one at its offset, after a restore or in a recreated topic."""
+    seen: SeenOffsets | None = None
+    """Reveals a late write that sorts before the record (decision 44). None if only the newest record matters."""
 
 
 class HasValue(Struct, frozen=True, array_like=True, tag=1):

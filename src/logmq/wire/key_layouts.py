@@ -93,9 +93,23 @@ def hidden_generation(topic: str) -> Throttled:
 
 def lost_message(topic: str, partition: int, offset: int) -> Conflict:
     """The error for a history that cannot be continued."""
-    error = Conflict("", partition, None)
-    error.args = (
+    return broken_history(
         f"the message at offset {offset} of {topic}/{partition} is gone, as after a restore or in a recreated topic;"
         " read the key's whole history again",
+        partition,
     )
+
+
+def unseen_write(topic: str, partition: int, offset: int) -> str:
+    """The reason for a conflict with a late write."""
+    return (
+        f"the key's message at offset {offset} of {topic}/{partition} may have arrived after the given one, although"
+        " it sorts before it; read the key's whole history again"
+    )
+
+
+def broken_history(message: str, partition: int) -> Conflict:
+    """A conflict of a read, whose message says nothing about storing."""
+    error = Conflict("", partition, None)
+    error.args = (message,)
     return error

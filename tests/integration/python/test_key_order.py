@@ -5,11 +5,13 @@ from __future__ import annotations
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 
+import httpx
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions
 
 import logmq
+from logmq.wire.partitioner import crc32_partition_of
 
 KEYS = [f"order-{number}" for number in range(100)]
 
@@ -114,3 +116,25 @@ def test_a_kafka_group_has_offsets_in_added_partitions(broker, name):
         consumer.commit(offsets=[TopicPartition(name, 0, 0)], asynchronous=False)
         broker.alter_topic(name, 2)
         assert consumer.committed([TopicPartition(name, 1)], 60)[0].offset == 0
+
+
+@pytest.mark.parametrize("path", ["", "/records"])
+def test_an_etag_does_not_overlook_a_write_that_has_lingered_through_a_growth(broker, name, path):
+    key = next(key for key in KEYS if crc32_partition_of(key.encode(), 2))
+    broker.create_topic(name, 1, {"key.hash": "crc32"})
+    producer = Producer({"bootstrap.servers": broker.address, "linger.ms": 100_000})
+    producer.produce(name, "0", key=key)
+    assert producer.flush(60) == 0
+    producer.produce(name, "1", key=key)
+    broker.alter_topic(name, 2)
+    broker.topic(name, int).send(2, key=key, timestamp=datetime.now(UTC) + timedelta(milliseconds=1))
+
+    with httpx.Client(base_url=f"http://{broker.address}/topics/{name}", verify=False, timeout=60) as http:
+
+        def send_if(read):
+            return http.post("/records", json={"key": key, "value": "3"}, headers={"If-Match": read.headers["ETag"]})
+
+        outdated = http.get(f"/keys/{key}{path}")
+        assert producer.flush(60) == 0
+        assert send_if(outdated).status_code == 412
+        assert send_if(send_if(http.get(f"/keys/{key}{path}"))).status_code == 200

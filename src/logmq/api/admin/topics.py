@@ -16,7 +16,7 @@ from logmq.api.admin.retrying import RetryingCaller
 from logmq.api.arguments import positions
 from logmq.api.arguments.values import group_name, topic_name
 from logmq.api.kafka.cluster import ClusterClient
-from logmq.api.reading.answers import record_of
+from logmq.api.reading.answers import history_of, record_of
 from logmq.api.reading.key_watches import KeyWatches
 from logmq.api.record import GroupInfo, GroupPartitionInfo, PartitionInfo, Record, TopicInfo
 from logmq.api.sending.routing import Route
@@ -109,6 +109,8 @@ class Admin:
             page = await history_after(caller, topic, start, count)
         else:
             page = await history_page(caller, topic, key, KeyRecordsQuery(partition, start, count))
+        if partition is None:
+            return history_of(topic, page), page.next_cursor
         return [record_of(topic, found) for found in page.records], page.next_cursor
 
     # -- topics --------------------------------------------------------------------------------------------------------

@@ -9,7 +9,8 @@ from typing import Any, Final, TypeAlias
 from logmq.api.arguments.values import Outgoing
 from logmq.api.record import Receipt, Record
 from logmq.values.arguments import check_count
-from logmq.wire.conditions import Condition, EndsAt, HasValue, LastIs
+from logmq.wire.conditions import Condition, EndsAt, HasValue, LastIs, SeenOffsets
+from logmq.wire.http.records import split_seen
 
 
 class Unconditional(Enum):
@@ -30,6 +31,8 @@ class DatedReceipt(Receipt):
     """The receipt of a conditional send. Like a message, it is not mistaken for a later one at the same offset."""
 
     timestamp_ms: int | None = None
+    seen: SeenOffsets | None = ()
+    """That of its condition."""
 
     def __repr__(self) -> str:
         return repr(Receipt(*self))
@@ -63,4 +66,11 @@ def last_is(key: bytes, last: Record[Any] | Receipt, argument: str) -> LastIs:
     """What tells a message from all others. Raises: TypeError, ValueError."""
     timestamp_ms = last.timestamp_ms if isinstance(last, Record | DatedReceipt) else None
     partition = check_count(last.partition, f"the partition of {argument}")
-    return LastIs(key, partition, check_count(last.offset, f"the offset of {argument}"), timestamp_ms)
+    return LastIs(key, partition, check_count(last.offset, f"the offset of {argument}"), timestamp_ms, _seen_with(last))
+
+
+def _seen_with(last: Record[Any] | Receipt) -> SeenOffsets | None:
+    """None for a message that is not from a history: reading it again in the same way would show nothing new."""
+    if isinstance(last, Receipt):
+        return last.seen if isinstance(last, DatedReceipt) else ()
+    return split_seen(last._cursor_id)[1] if isinstance(last._cursor_id, str) else None

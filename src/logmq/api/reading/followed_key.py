@@ -13,17 +13,18 @@ from typing import Any
 
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.retry import jittered
-from logmq.api.reading.answers import record_of
+from logmq.api.reading.answers import history_of
 from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.reading.key_watches import KeyAlarm, KeyWatches
 from logmq.api.record import Record
 from logmq.client.http_link import RequestRefused
 from logmq.client.records import followed_page
 from logmq.diagnostics.log_relay import logger
-from logmq.errors import Conflict, LogMQError, UnknownTopic
+from logmq.errors import LogMQError, UnknownTopic
 from logmq.runtime.background import Tasks
 from logmq.wire.conditions import LastIs
 from logmq.wire.http.records import KeyRecordsQuery, tag_of
+from logmq.wire.key_layouts import broken_history
 
 _log = logger("logmq.client")
 
@@ -107,13 +108,11 @@ class FollowedKeyFeed(RecordFeed):
             if error.code != "CONFLICT":
                 raise
             first_tag = self._query.after or self._query.position or ""
-            lost = Conflict("", int(first_tag.partition("-")[0]), None)
-            lost.args = (error.reason,)
-            raise lost from None
+            raise broken_history(error.reason, int(first_tag.partition("-")[0])) from None
 
         self._has_topic = True
         self._query = KeyRecordsQuery(position=page.position)
-        self._page = [record_of(topic, one) for one in page.records]
+        self._page = history_of(topic, page)
         self._is_at_end = page.is_caught_up
 
     async def _pass_on_page(self) -> None:

@@ -75,6 +75,8 @@ class ConditionalSender:
 
         receipt = DatedReceipt(stored.partition, stored.offsets[-1])
         receipt.timestamp_ms = stored.timestamp_ms
+        if isinstance(condition, LastIs):
+            receipt.seen = condition.seen
         return receipt
 
     async def close(self, *, flush: bool) -> None:

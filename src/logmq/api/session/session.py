@@ -260,7 +260,7 @@ class ClientSession:
     def source_of(self, record: Record[Any]) -> tuple[GroupFeed, PartitionCursor]:
         """The feed and cursor that delivered a message. Thread-safe. Raises: TypeError, ValueError, PartitionLost."""
         cursor_id = checked(record, Record, "a consumed message")._cursor_id
-        if not cursor_id:
+        if not cursor_id or isinstance(cursor_id, str):
             raise ValueError("only messages from subscribe(group=...) have an offset to commit")
         for feed in list(self._feeds):
             if isinstance(feed, GroupFeed) and (cursor := feed.cursor(cursor_id, record.partition)) is not None:

@@ -13,12 +13,13 @@ from logmq.broker.consuming.newest import KeyLookup, record_at
 from logmq.broker.consuming.records import size_of
 from logmq.broker.generations import Generations, Place, Stage
 from logmq.broker.topic_logs import TopicLogs
+from logmq.errors import Damaged, UnreadableBatch
 from logmq.limits import HTTP_READ_COUNT_MAX, READ_SIZE
 from logmq.model import Bounds, TopicPartition
 from logmq.records.records import BatchRecord
 from logmq.runtime.turns import in_turns
-from logmq.wire.conditions import LastIs
-from logmq.wire.key_layouts import Span, lost_message
+from logmq.wire.conditions import LastIs, SeenOffsets
+from logmq.wire.key_layouts import Span, broken_history, lost_message, unseen_write
 
 _Records = AsyncGenerator[tuple[int, BatchRecord], None]
 """Each with its partition."""
@@ -66,9 +67,10 @@ class KeyPath:
         return await _page_of(self._in_order(start, count_left + 1), count_left, size_left)
 
     async def page_after(self, last: LastIs, count: int, size: int) -> OrderedPage:
-        """As `page`, after a record that a client has seen. Raises also Conflict, if that was lost."""
+        """As `page`, after a record that a client has seen. Raises also Conflict, if that was lost or overtaken."""
         # Begin at that record itself: the next offset may belong to a much later part of the history.
         page = await self.page(None, Place(last.partition, last.offset), count + 1, size)
+        await self.check_seen(last)
         if page.runs:
             (index, (first, *others)), *later = page.runs
             is_at_its_place = (index, first.offset) == (last.partition, last.offset)
@@ -115,6 +117,31 @@ class KeyPath:
         found = {one.index: await self._lookup.last_in(one) async for one in in_turns(partitions)}
         return {index: record for index, record in found.items() if record is not None}
 
+    async def contested_lasts(self) -> SeenOffsets:
+        """The last offsets of the key, if it was written to several partitions after its first boundary."""
+        if not self._generations.boundaries or not self._late_writes.are_detected:
+            return ()
+        try:
+            places = [(index, record.offset) for index, record in (await self.lasts()).items()]
+        except (Damaged, UnreadableBatch):  # the pages before the damage can still be read
+            return ()
+        is_contested = sum([self._generations.of(*place) > 0 for place in places]) > 1
+        return tuple(places) if is_contested else ()
+
+    async def check_seen(self, last: LastIs) -> None:
+        """Raise Conflict if a record that the client may not have seen sorts before this one."""
+        if not self._generations.boundaries or not self._late_writes.are_detected:
+            return
+        seen = dict(last.seen or ())
+        for stage in self._generations.stages(self._key, Place(last.partition, last.offset))[:1]:
+            others = [span for span in stage if span.partition != last.partition]
+            unseen = [span._replace(start=max(span.start, seen.get(span.partition, -1) + 1)) for span in others]
+            if not any([await self._first_in(span) for span in unseen]):
+                return
+            for index, record in (await self._merged_before(stage, last)).items():
+                if record.offset > seen.get(index, -1):
+                    raise broken_history(unseen_write(self._topic.name, index, record.offset), last.partition)
+
     async def lasts_before(self, last: LastIs) -> dict[int, BatchRecord]:
         """For each of the other partitions, the last record that comes before this one in the history."""
         lasts: dict[int, BatchRecord] = {}
@@ -154,7 +181,10 @@ class KeyPath:
         return max(latest)[-1]
 
     async def _has_lost(self, expected: LastIs) -> bool:
-        """Whether a record that a client has seen is gone, and neither retention nor compaction explains that."""
+        """Whether a record that a client has seen is gone, and neither retention nor compaction explains that.
+
+        It may be the record of another key, which only marks a place.
+        """
         if expected.partition >= self._topic.partition_count:
             return True
         partition = TopicPartition(self._topic.name, expected.partition)
@@ -163,11 +193,12 @@ class KeyPath:
         if expected.offset >= bounds.high_watermark:  # with a sync interval, a receipt is ahead of what readers see
             return expected.offset >= await self._logs.key_layouts.end_of(partition)
         if expected.offset >= bounds.last_stable_offset:  # nothing after it is returned either, if it has the key
-            return not await self._lookup.may_be_hidden(partition, bounds, expected.offset + 1)
+            is_hidden = await self._lookup.may_be_hidden(partition, bounds, expected.offset + 1)
+            return not is_hidden and self._may_precede_loss(expected)
 
         record = await record_at(self._logs, partition, expected.offset)
         if record is not None:
-            return record.key != self._key or expected.timestamp_ms not in {None, record.timestamp_ms}
+            return expected.timestamp_ms not in {None, record.timestamp_ms}
 
         await self._logs.refresh_bounds([partition])
         if expected.offset < self._logs.records.bounds(partition).log_start_offset:
@@ -175,7 +206,13 @@ class KeyPath:
         if not self._topic.settings.is_compacted and not self._logs.records.statistics(partition).was_compacted:
             return True
         # Compaction would have removed the key's earlier records too.
-        return await self._first_in(Span(partition.index, 0, expected.offset)) is not None
+        has_earlier = await self._first_in(Span(partition.index, 0, expected.offset)) is not None
+        return has_earlier and self._may_precede_loss(expected)
+
+    def _may_precede_loss(self, expected: LastIs) -> bool:
+        """Whether a record is dated before the last restore, or before its topic was created."""
+        intact_since_ms = max(self._logs.epochs.loss.time_ms, self._topic.created_ms)
+        return expected.timestamp_ms is not None and expected.timestamp_ms < intact_since_ms
 
     async def _in_order(self, start: Place | None, count: int) -> _Records:
         """It ends where an open transaction hides a record of the key, since what follows would leave a gap."""

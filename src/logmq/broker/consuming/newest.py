@@ -59,24 +59,31 @@ async def find_newest(
     If the key is where one of the known hashes places it, other partitions that cannot be read do not matter.
     Raises: Damaged, UnreadableBatch, UnknownTopic, UnknownPartition, NotLeader, Unavailable.
     """
+    return (await look_up(logs, indexes, topic, key, index)).newest
+
+
+async def look_up(
+    logs: TopicLogs, indexes: KeyIndexes, topic: TopicMetadata, key: bytes, index: int | None
+) -> KeyLookup:
+    """As `find_newest`, but return the finished search."""
     lookup = KeyLookup(logs, key, indexes.of(topic) or indexes.existing(topic))
     if index is not None:
         await lookup.search([TopicPartition(topic.name, index)])
-        return lookup.newest
+        return lookup
     if topic.partition_count == 1 or len(key) > topic.settings.message_size_max_bytes:
         await lookup.search(topic.partitions())  # without the slow hash; the limit may once have been higher
-        return lookup.newest
+        return lookup
 
     likely = dict.fromkeys(partition_of(key, topic.partition_count) for partition_of in PARTITIONERS.values())
     await lookup.search([TopicPartition(topic.name, each) for each in likely])
     if len(likely) == topic.partition_count:
-        return lookup.newest
+        return lookup
     try:
         await lookup.search([each for each in topic.partitions() if each.index not in likely])
     except LogMQError:
         if lookup.newest is None:
             raise
-    return lookup.newest
+    return lookup
 
 
 class KeyLookup:
@@ -87,6 +94,8 @@ class KeyLookup:
         self._key = key
         self._index = index
         self.newest: Newest | None = None
+        self.last_offsets: dict[int, int] = {}
+        """In each searched partition that has the key."""
 
     async def search(self, partitions: Sequence[TopicPartition]) -> None:
         """Update `newest` with what these partitions have."""
@@ -95,7 +104,10 @@ class KeyLookup:
         await self._logs.refresh_bounds(partitions)
         async for partition in in_turns(partitions):
             record = await self.last_in(partition)
-            if record is not None and (self.newest is None or record.timestamp_ms > self.newest[1].timestamp_ms):
+            if record is None:
+                continue
+            self.last_offsets[partition.index] = record.offset
+            if self.newest is None or record.timestamp_ms > self.newest[1].timestamp_ms:
                 self.newest = partition, record
 
     def indexed_offset(self, partition: TopicPartition, end: int) -> int | None:

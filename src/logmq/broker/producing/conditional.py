@@ -54,6 +54,7 @@ from logmq.storage.engine import Append, Appended, Guard, Node, ProducerBatch
 from logmq.storage.guards import Overtaken, refusing
 from logmq.storage.member_features import MemberFeature
 from logmq.wire.conditions import ConditionalAppend, EndsAt, HasValue, KeyCondition, LastIs, Stored
+from logmq.wire.key_layouts import unseen_write
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -364,7 +365,10 @@ class ConditionalAppends:
             index = await self._newest(generations, condition.key, lasts)
         except KeyInSeveralPartitions as error:
             return replace(guard, refusal=error)
-        return replace(guard, refusal=_refusal(condition, partition, lasts, index, generations))
+        refusal = _refusal(condition, partition, lasts, index, generations)
+        if refusal is None and self._late_writes.are_detected:
+            refusal = _conflict_with_unseen(condition, lasts, generations)
+        return replace(guard, refusal=refusal)
 
     async def _newest(self, generations: Generations, key: bytes, lasts: Lasts) -> int:
         return await KeyPath(self._logs, self._indexes, self._late_writes, generations, key).newest(lasts)
@@ -446,3 +450,15 @@ def _refusal(
     if isinstance(condition, HasValue) and other != partition and generations.is_current(Place(index, newest.offset)):
         return Throttled(f"the key has just been stored in {other}")
     return None if holds(condition, newest) else conflict_with(other, newest)
+
+
+def _conflict_with_unseen(condition: KeyCondition, lasts: Lasts, generations: Generations) -> Conflict | None:
+    """The expected record is the newest by its timestamp, but another partition may have got a write since."""
+    if not isinstance(condition, LastIs) or condition.seen is None:
+        return None
+    expected = Place(condition.partition, condition.offset)
+    seen = dict(condition.seen)
+    for rival in generations.rivals(expected, [(index, record.offset) for index, record in lasts.items()]):
+        if rival.offset > seen.get(rival.partition, -1):
+            return Conflict(unseen_write(generations.topic.name, *rival), *expected)
+    return None

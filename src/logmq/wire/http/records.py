@@ -19,7 +19,7 @@ from logmq.limits import (
     PLACED_KEYS_MAX,
 )
 from logmq.model import KeyHash
-from logmq.wire.conditions import LastIs
+from logmq.wire.conditions import LastIs, SeenOffsets
 from logmq.wire.http.call import Call, Query
 
 Values: TypeAlias = Literal["text", "json"]
@@ -157,15 +157,19 @@ class KeyQuery(DecodingQuery, frozen=True):
     ] = 0
 
 
+SEEN_PATTERN = r"(?:_[0-9]{1,9}-[0-9]{1,18})*"
+"""What `seen_suffix` returns."""
+_CURSOR_PATTERN = r"^[0-9]{1,9}-[0-9]{1,18}" + SEEN_PATTERN + "$"
+_AFTER_PATTERN = r"^[0-9]{1,9}-[0-9]{1,18}(-[0-9]{1,18})?" + SEEN_PATTERN + "$"
+
+
 class KeyRecordsQuery(DecodingQuery, frozen=True):
     """Which records of a key to read."""
 
     partition: (
         Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX, description="only this partition; by default all")] | None
     ) = None
-    cursor: (
-        Annotated[str, Meta(pattern=r"^[0-9]{1,9}-[0-9]{1,18}$", description="where to begin: PARTITION-OFFSET")] | None
-    ) = None
+    cursor: Annotated[str, Meta(pattern=_CURSOR_PATTERN, description="where to begin: PARTITION-OFFSET")] | None = None
     count: Annotated[int, Meta(ge=1, le=HTTP_READ_COUNT_MAX, description="maximum number of records")] = 1_000
     bytes_max: Annotated[
         int, Meta(ge=1, le=HTTP_READ_SIZE_MAX, description="approximate size limit; at least one record is returned")
@@ -176,8 +180,8 @@ class KeyRecordsQuery(DecodingQuery, frozen=True):
         Annotated[
             str,
             Meta(
-                pattern=r"^[0-9]{1,9}-[0-9]{1,18}(-[0-9]{1,18})?$",
-                description="begin after the record with this ETag, without quotes; 412 if it was lost",
+                pattern=_AFTER_PATTERN,
+                description="begin after the record with this ETag, without quotes; 412 if it was lost or overtaken",
             ),
         ]
         | None
@@ -207,8 +211,31 @@ def cursor_at(partition: int, offset: int) -> str:
 
 def tag_of(last: LastIs) -> str:
     """A record as `after` names it."""
-    cursor = cursor_at(last.partition, last.offset)
-    return cursor if last.timestamp_ms is None or last.timestamp_ms < 0 else f"{cursor}-{last.timestamp_ms}"
+    time = "" if last.timestamp_ms is None or last.timestamp_ms < 0 else f"-{last.timestamp_ms}"
+    others = tuple([(index, offset) for index, offset in last.seen or () if index != last.partition])
+    return cursor_at(last.partition, last.offset) + time + seen_suffix(others)
+
+
+def seen_suffix(seen: SeenOffsets) -> str:
+    """The end of a tag or a cursor, such as `_1-4`. It is empty unless a key is written to several partitions."""
+    return "".join([f"_{cursor_at(*place)}" for place in seen])
+
+
+def split_seen(text: str) -> tuple[str, SeenOffsets]:
+    """A tag or a cursor without its `seen_suffix`, and what that stands for."""
+    head, *places = text.split("_")
+    return head, _places_of(places)
+
+
+def seen_by(page: KeyRecordsAnswer) -> SeenOffsets:
+    """What the reader of a page knows of the key's partitions."""
+    if page.position is None or page.position == "earliest":
+        return split_seen(page.next_cursor or "")[1]
+    return _places_of(page.position.split(","))
+
+
+def _places_of(tags: list[str]) -> SeenOffsets:
+    return tuple([(int(index), int(offset)) for index, offset, *_ in (tag.split("-") for tag in tags)])
 
 
 class KeysToPlace(Struct, frozen=True, forbid_unknown_fields=True):

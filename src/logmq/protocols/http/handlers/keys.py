@@ -10,8 +10,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.consuming.key_path import OrderedPage, UnseenPage
-from logmq.broker.consuming.newest import check_keyed, find_newest
+from logmq.broker.consuming.key_path import KeyPath, OrderedPage, UnseenPage
+from logmq.broker.consuming.newest import check_keyed, look_up
 from logmq.broker.generations import Generations, Place
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.protocols.http.access.sessions import access_of
@@ -23,6 +23,7 @@ from logmq.protocols.http.records.stored_records import answers_of, view_of
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.http.requests.long_poll import cancel_on_disconnect, wait_for_client
 from logmq.wire.acl import Operation, ResourceType
+from logmq.wire.conditions import LastIs, SeenOffsets
 from logmq.wire.http.records import (
     KeyQuery,
     KeyRecordsAnswer,
@@ -32,6 +33,8 @@ from logmq.wire.http.records import (
     PlacementAnswer,
     RecordAnswer,
     cursor_at,
+    seen_suffix,
+    split_seen,
 )
 from logmq.wire.key_layouts import lost_message
 
@@ -93,12 +96,13 @@ async def newest_record(request: Request) -> Response:
     if topic.format is Format.PLAIN:
         raise missing
     async with cancel_on_disconnect(context, request.receive):
-        found = await find_newest(broker, broker.key_indexes, topic, key, query.partition)
-        if found is None:
+        lookup = await look_up(broker, broker.key_indexes, topic, key, query.partition)
+        if lookup.newest is None:
             raise missing
-        partition, record = found
+        partition, record = lookup.newest
         (answer,) = await answers_of(context, topic, partition.index, [record], view)
-    return answer_json(answer, headers=etag_header(broker, answer.partition, answer.offset, answer.timestamp_ms))
+    last = LastIs(key, answer.partition, answer.offset, answer.timestamp_ms, tuple(lookup.last_offsets.items()))
+    return answer_json(answer, headers=etag_header(broker, name, last))
 
 
 async def key_history(request: Request) -> Response:
@@ -123,23 +127,35 @@ async def key_history(request: Request) -> Response:
 
     records: list[RecordAnswer] = []
     async with cancel_on_disconnect(context, request.receive):
+        seen = await _seen_at_start(broker, topic, key, query)
         page = await _history_page(broker, topic.name, key, query)
         for index, found in page.runs:
             records += await answers_of(context, topic, index, found, view)
 
     if page.next is not None:
-        return answer_json(KeyRecordsAnswer(records, cursor_at(*page.next)))
-    headers = {}
-    if records:
-        headers = etag_header(broker, records[-1].partition, records[-1].offset, records[-1].timestamp_ms)
-    return answer_json(KeyRecordsAnswer(records, None), headers=headers)
+        return answer_json(KeyRecordsAnswer(records, cursor_at(*page.next) + seen_suffix(seen)))
+    if not records:
+        return answer_json(KeyRecordsAnswer(records, None))
+
+    last = LastIs(key, records[-1].partition, records[-1].offset, records[-1].timestamp_ms, seen)
+    position = ",".join([cursor_at(*place) for place in seen]) or None
+    return answer_json(KeyRecordsAnswer(records, None, position), headers=etag_header(broker, topic.name, last))
+
+
+async def _seen_at_start(broker: BrokerCore, topic: TopicMetadata, key: bytes, query: KeyRecordsQuery) -> SeenOffsets:
+    """Where the key ended before the first page. A write after that may sort before the cursor, and be missed."""
+    if query.cursor is not None:
+        return split_seen(query.cursor)[1]
+    if query.partition is not None or not topic.key_layout.boundaries:
+        return ()
+    return await read_path(broker, topic.name, key, KeyPath.contested_lasts) or ()
 
 
 async def _history_page(broker: BrokerCore, topic: str, key: bytes, query: KeyRecordsQuery) -> OrderedPage:
     """Raises: Conflict, and as `KeyPath.page`."""
     count, size = query.count, query.bytes_max
     if query.after is None:
-        start = None if query.cursor is None else Place(*map(int, query.cursor.split("-")))
+        start = None if query.cursor is None else Place(*map(int, split_seen(query.cursor)[0].split("-")))
         page = await read_path(broker, topic, key, lambda path: path.page(query.partition, start, count, size))
         return page or OrderedPage([], None)
 

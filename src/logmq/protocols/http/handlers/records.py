@@ -51,7 +51,7 @@ from logmq.records.json_input import seconds_warning
 from logmq.records.records import BatchRecord
 from logmq.runtime.transit import Share
 from logmq.security.access import Operation, ResourceType
-from logmq.wire.conditions import EndsAt
+from logmq.wire.conditions import EndsAt, LastIs
 from logmq.wire.http.producing import (
     NO_TEXT,
     NewRecord,
@@ -128,7 +128,9 @@ async def _store(
     placed = [Placed(stored.partition, offset) for offset in stored.offsets]
     headers = {}
     if not isinstance(condition, EndsAt):
-        headers = etag_header(context.broker, stored.partition, stored.offsets[-1], stored.timestamp_ms)
+        seen = condition.seen if isinstance(condition, LastIs) else None
+        last = LastIs(condition.key, stored.partition, stored.offsets[-1], stored.timestamp_ms, seen)
+        headers = etag_header(context.broker, topic, last)
     return answer_json(ProducedAnswer(placed, hint), headers=headers)
 
 

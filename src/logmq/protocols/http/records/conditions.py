@@ -1,9 +1,10 @@
 """The conditions of appends over HTTP (RFC 9110, section 13), and the entity tags of records.
 
     ETag: "0-17-1767225600000"      partition, offset and timestamp
+    ETag: "0-17-1767225600000_1-4"  and the key's last offset in another partition, after a late write (decision 44)
 
 The timestamp tells a record from a later one at its offset, after a restore or in a recreated topic. A condition may
-leave it out.
+leave it out, and then concerns only the newest record.
 """
 
 from __future__ import annotations
@@ -12,15 +13,18 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
 from starlette.requests import Request
 
 from logmq.broker.broker import BrokerCore
+from logmq.broker.generations import Generations, Place
 from logmq.broker.producing.contents import Content
 from logmq.errors import shown
 from logmq.protocols.http.problems import InvalidInput
 from logmq.storage.member_features import MemberFeature
 from logmq.wire.conditions import Condition, EndsAt, HasValue, LastIs
 from logmq.wire.http.producing import NO_RECORD, ProduceQuery
+from logmq.wire.http.records import SEEN_PATTERN, split_seen, tag_of
 
 CONDITION_HEADERS = (
     ("If-Match", "store only if this ETag is that of the key's newest record; with *, if the key has a value"),
@@ -28,7 +32,7 @@ CONDITION_HEADERS = (
 )
 ETAG_HEADER = (("ETag", "identifies the key's newest record, for If-Match"),)
 
-_TAG = re.compile(r"([0-9]{1,9})-([0-9]{1,18})(?:-([0-9]{1,18}))?")
+_TAG = re.compile(r"([0-9]{1,9})-([0-9]{1,18})(?:-([0-9]{1,18}))?" + SEEN_PATTERN)
 _ANY = "*"
 
 
@@ -56,7 +60,10 @@ class Precondition(NamedTuple):
         tag = _TAG.fullmatch(self.value.removeprefix('"').removesuffix('"'))
         if tag is None:
             raise InvalidInput(f'{shown(self.value)} is not the ETag of one record, such as "0-17"', self.name)
-        return LastIs(key, int(tag[1]), int(tag[2]), None if tag[3] is None else int(tag[3]))
+        if tag[3] is None:
+            return LastIs(key, int(tag[1]), int(tag[2]))
+        _, seen = split_seen(tag[0])
+        return LastIs(key, int(tag[1]), int(tag[2]), int(tag[3]), seen)
 
 
 def precondition_of(request: Request, query: ProduceQuery) -> Precondition | None:
@@ -82,9 +89,12 @@ def _may_match(tags: str) -> bool:
     )
 
 
-def etag_header(broker: BrokerCore, partition: int, offset: int, timestamp_ms: int | None) -> dict[str, str]:
+def etag_header(broker: BrokerCore, topic: str, last: LastIs) -> dict[str, str]:
     """The header with a record's tag. There is none while a broker of the cluster would ignore it in If-Match."""
     if MemberFeature.CHECKS_CONDITIONS not in broker.cluster.membership.features:
         return {}
-    time = "" if timestamp_ms is None or timestamp_ms < 0 else f"-{timestamp_ms}"
-    return {"ETag": f'"{partition}-{offset}{time}"'}
+    rivals: tuple[Place, ...] = ()
+    known = broker.topics.by_name.get(topic)
+    if last.seen and known is not None and known.key_layout.boundaries and broker.late_writes.are_detected:
+        rivals = Generations(known, broker.epochs).rivals(Place(last.partition, last.offset), sorted(last.seen))
+    return {"ETag": f'"{tag_of(replace(last, seen=rivals))}"'}

@@ -17,6 +17,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.key_feeds import KeyFeed
 from logmq.broker.consuming.key_path import KeyPath, UnseenPage
@@ -29,7 +31,7 @@ from logmq.protocols.http.problems import InvalidInput
 from logmq.records.records import BatchRecord
 from logmq.runtime.transit import Share
 from logmq.wire.conditions import LastIs
-from logmq.wire.http.records import tag_of
+from logmq.wire.http.records import split_seen, tag_of
 from logmq.wire.key_layouts import lost_message
 
 T = TypeVar("T")
@@ -50,7 +52,9 @@ def key_of(text: str, *, is_base64: bool) -> bytes:
 
 def tagged_record(key: bytes, tag: str) -> LastIs:
     """The inverse of `tag_of`."""
-    return LastIs(key, *map(int, tag.split("-")))
+    head, seen = split_seen(tag)
+    partition, offset, *time = map(int, head.split("-"))
+    return LastIs(key, partition, offset, time[0] if time else None, seen)
 
 
 async def read_path(broker: BrokerCore, name: str, key: bytes, read: Callable[[KeyPath], Awaitable[T]]) -> T | None:
@@ -103,9 +107,11 @@ class KeyFollower:
                 self._seen[last.partition] = last
 
     async def seek_after(self, last: LastIs) -> None:
-        """Skip the history up to and including a record."""
+        """Skip the history up to and including a record. Raises also Conflict, if that would skip a late write."""
         await self._skip(lambda path: path.lasts_before(last))
-        self._seen[last.partition] = last
+        if last.timestamp_ms is not None:  # a bare place is all that some followers keep, such as a browser
+            await read_path(self._broker, self.topic, self._key, lambda path: path.check_seen(last))
+        self._seen[last.partition] = replace(last, seen=None)
 
     async def _skip(self, find: Callable[[KeyPath], Awaitable[dict[int, BatchRecord]]]) -> None:
         lasts = await read_path(self._broker, self.topic, self._key, find) or {}

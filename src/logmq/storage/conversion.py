@@ -28,13 +28,17 @@ from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, Throttled, Unkno
 from logmq.limits import KIB, MIB
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records import frames
-from logmq.records.batches import LOG_APPEND_TIME
+from logmq.records.batches import LOG_APPEND_TIME, NO_PRODUCER
 from logmq.records.records import batch_of, encode_values
 from logmq.storage.calls import PendingCall, all_stored, wait_for_capacity
 from logmq.storage.engine import Append, Appending, Chunk, LogSpec, LogStore, specs_of
 from logmq.storage.read_checks import check_next_frames
 
 NO_TIME = -1
+
+CONVERTED = (NO_PRODUCER, -1, int.from_bytes(b"FRAM"))
+"""The producer id, epoch and sequence of converted batches since release 0.11. Kafka clients see these as they saw the
+frames (decision 14). Without a producer id, a sequence has no other meaning."""
 
 _PLAIN = Format.PLAIN
 _COPY_SIGN = "~"
@@ -122,6 +126,7 @@ def _as_batches(partition: TopicPartition, chunk: Chunk, offset: int, default_ms
             base_timestamp_ms=latest_ms,
             max_timestamp_ms=latest_ms,
             attributes=LOG_APPEND_TIME,
+            producer=CONVERTED,
         )
         first = stop
         base = own_end + shift

@@ -5,6 +5,9 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+PYTHON_CLIENT_ID = "logmq-python"
+"""The client id with which every release of the Python API fetches. It names no library."""
+
 _LIBRDKAFKA = re.compile(r"(?:rdkafka|confluent-kafka-[a-z]+)[- ]v?(\d+)\.")
 """Confluent's wrappers either share librdkafka's version, or append it to their own."""
 _TEXT_SIZE_MAX = 200

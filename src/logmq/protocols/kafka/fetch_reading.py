@@ -65,6 +65,8 @@ class ReadOptions(Struct, frozen=True):
     """If not, WouldWait is raised instead."""
     wait_for_memory: Callable[[], Awaitable[None]] | None = None
     """Called before the first records are read, so a request that finds none never waits."""
+    wants_first_bytes: bool = False
+    """Whether to show converted messages at the offsets that they have in the other protocols."""
 
 
 class Reading(Struct):
@@ -253,8 +255,9 @@ async def _chunk(
                 if chunk.first_offset < log_start <= offset:
                     _check_may_wait(options)
                     chunk = await asyncio.to_thread(_without_deleted, chunk, log_start)
-                if topic.has_byte_offsets:
-                    chunk = after_conversion(chunk, offset, log_start)
+            if topic.has_byte_offsets:
+                log_start = broker.led.bounds(partition).log_start_offset
+                chunk = after_conversion(chunk, offset, log_start, wants_first_bytes=options.wants_first_bytes)
             if has_records(chunk.data) or not offset < chunk.next_offset < end:
                 return chunk
             check_sent(partition, chunk, b"", chunk.next_offset)

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from itertools import accumulate
 from typing import NamedTuple
 
 from logmq.broker.broker import BrokerCore
@@ -22,10 +23,10 @@ from logmq.errors import Damaged
 from logmq.limits import DECOMPRESSED_SIZE_MAX, INDEX_INTERVAL, READ_SIZE
 from logmq.model import Format, TopicPartition
 from logmq.records import frames
-from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, header_at, headers
+from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, BatchHeader, header_at, headers, with_body
 from logmq.records.compacting import gap
 from logmq.records.records import BatchRecord, batch_of, decode_record, encode_values, record_positions, values, varint
-from logmq.storage.conversion import NO_TIME, stretches
+from logmq.storage.conversion import CONVERTED, NO_TIME, stretches
 from logmq.storage.engine import Appended, Chunk
 
 
@@ -153,16 +154,59 @@ async def continuation(broker: BrokerCore, partition: TopicPartition, offset: in
 
 
 async def continuation_after_conversion(broker: BrokerCore, partition: TopicPartition, offset: int) -> int:
-    """The same for a converted topic, where a message has the offset of its first byte for Kafka clients too.
+    """The same for a converted topic. The result suits readers that see a message at its first byte or at its last.
 
     A client that wanted to continue with a certain message, as Kafka Streams does, has committed its last byte.
     """
-    record = _converted_record(await read(broker, partition, offset, 1), offset)
-    return record.offset if record is not None and _last_byte(record) == offset else offset
+    chunk = await read(broker, partition, offset, 1)
+    record = _converted_record(chunk, offset)
+    if record is None:
+        return offset
+    if offset == record.offset + 1 and _keeps_last_bytes(header_at(chunk.data, 0)):
+        return _last_byte(record) + 1
+    return record.offset if _last_byte(record) == offset else offset
 
 
-def after_conversion(chunk: Chunk, offset: int, log_start_offset: int) -> Chunk:
-    """What to fetch from a converted topic at an offset within the first batch of a chunk.
+async def find_converted_frame(broker: BrokerCore, partition: TopicPartition, offset: int) -> int:
+    """The first byte of the converted message that a Kafka client gets at `offset`; `offset` if it gets a later one."""
+    chunk = await read(broker, partition, offset, 1)
+    record = _converted_record(chunk, offset)
+    if record is not None and (_last_byte(record) == offset or _keeps_last_bytes(header_at(chunk.data, 0))):
+        return record.offset
+    return offset
+
+
+def after_conversion(chunk: Chunk, offset: int, log_start_offset: int, *, wants_first_bytes: bool) -> Chunk:
+    """What to fetch from a converted topic: its old messages at their last bytes, as before the conversion."""
+    found = list(headers(chunk.data))
+    if wants_first_bytes or not any(_keeps_last_bytes(header) for _, header in found):
+        return _at_first_bytes(chunk, offset, log_start_offset) if chunk.first_offset < offset else chunk
+    shown = [_as_frames(chunk.data[position : position + header.size], header) for position, header in found]
+    return Chunk(chunk.first_offset, chunk.next_offset, b"".join(shown), chunk.marks, chunk.format)
+
+
+def _keeps_last_bytes(header: BatchHeader) -> bool:
+    """Whether a batch has converted frames that Kafka clients have never seen at their first bytes."""
+    is_sparse = 0 < frames.HEADER_SIZE * header.record_count <= header.last_offset_delta + 1
+    producer = header.producer_id, header.producer_epoch, header.base_sequence
+    return is_sparse and header.attributes == LOG_APPEND_TIME and producer == CONVERTED
+
+
+def _as_frames(batch: bytes, header: BatchHeader) -> bytes:
+    """The batch with each record at the last byte of its frame, if it is such a one."""
+    if not _keeps_last_bytes(header):
+        return batch
+    first, _ = decode_record(batch, HEADER_SIZE, header)  # those before it may have been deleted
+    payloads = [value or b"" for value in values(batch, DECOMPRESSED_SIZE_MAX)]
+    sizes = [frames.HEADER_SIZE + len(payload) for payload in payloads]
+    _, *deltas = accumulate(sizes, initial=first.offset - header.base_offset - 1)
+    if first.key is not None or deltas[-1] != header.last_offset_delta:  # a producer's batch that only looks like one
+        return batch
+    return with_body(header._replace(base_sequence=-1), encode_values(payloads, deltas))
+
+
+def _at_first_bytes(chunk: Chunk, offset: int, log_start_offset: int) -> Chunk:
+    """What to fetch at an offset within the first batch of a chunk, if messages are shown as they are stored.
 
     A client may have saved the offset of a message before the conversion. It drops records below the offset that it
     asks for, so that message is shown at its last byte again.

@@ -79,12 +79,9 @@ def with_keys(topic: Topic, partition: int, offset: int) -> list[Seen]:
 
 
 def for_kafka(topic: Topic, partition: int, offset: int, *, uncommitted: bool = False) -> list[Seen]:
-    """A frame is shown at its last byte. After a conversion, that holds only for a client that asks for that byte."""
+    """A frame is shown at its last byte, also after a conversion."""
     log = topic.logs[partition]
-    shown = [
-        one.seen._replace(offset=one.last_offset) if topic.is_plain or one.last_offset == offset else one.seen
-        for one in (log.records if uncommitted else log.committed())
-    ]
+    shown = [one.seen._replace(offset=one.last_offset) for one in (log.records if uncommitted else log.committed())]
     return [one for one in shown if one.offset >= offset]
 
 

@@ -26,6 +26,7 @@ from logmq.protocols.kafka.topic_ids import topic_id
 from logmq.records import frames
 from logmq.records.batches import headers
 from logmq.records.records import BatchRecord, decode
+from logmq.storage import conversion
 from logmq.storage.engine import Append
 
 VERSIONS = range(APIS[1].min_version, APIS[1].max_version + 1)
@@ -361,6 +362,27 @@ async def test_any_offset_in_a_frame_leads_to_its_record(staged: Stage) -> None:
     assert not response.responses[0].partitions[0].records
 
 
+@pytest.fixture
+def as_before_0_11(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Convert to batches without the mark, whose records Kafka clients know by their first bytes."""
+    monkeypatch.setattr(conversion, "CONVERTED", (-1, -1, -1))
+
+
+@pytest.mark.parametrize("start", [0, 1, 9])
+async def test_a_conversion_changes_no_range_of_offsets(staged: Stage, start: int) -> None:
+    """So adjoining ranges have each record once, wherever they are split."""
+    await staged.broker.topics.create("p", format=Format.PLAIN)
+    await put_plain(staged, b"hello", b"", b"w" * 20)
+    client = staged.session()
+    records = [one for one in await records_from(client, 0) if not start or one.value != b"hello"]
+    await staged.broker.topics.conversions.convert("p")
+    await staged.broker.trim(TopicPartition("p", 0), start)
+    for offset in range(start, 37):
+        found = [one for one in await records_from(client, offset) if one.offset >= offset]
+        assert found == [one for one in records if one.offset >= offset]
+
+
+@pytest.mark.usefixtures("as_before_0_11")
 async def test_offsets_from_before_a_conversion_lead_to_their_records(staged: Stage) -> None:
     """Unless those have been deleted."""
     await staged.broker.topics.create("p", format=Format.PLAIN)
@@ -375,6 +397,7 @@ async def test_offsets_from_before_a_conversion_lead_to_their_records(staged: St
     assert first not in await records_from(client, first.offset)
 
 
+@pytest.mark.usefixtures("as_before_0_11")
 async def test_a_converted_record_is_not_repeated_for_a_client_that_reads_on(staged: Stage) -> None:
     """After the last one, the client gets an empty batch that takes it to the end in one step."""
     await staged.broker.topics.create("p", format=Format.PLAIN)

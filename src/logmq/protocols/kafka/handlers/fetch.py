@@ -25,6 +25,7 @@ from logmq.errors import LogMQError
 from logmq.limits import MIB, RECENT_COMMIT_SIZE_MAX
 from logmq.model import TopicPartition
 from logmq.protocols.kafka.api import FETCH
+from logmq.protocols.kafka.client_software import PYTHON_CLIENT_ID
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import count_error
 from logmq.protocols.kafka.dispatch import LARGE_REQUEST_SIZE, Answer, LongPoll
@@ -180,7 +181,7 @@ class _Fetch(LongPoll):
 
         frame = self._frame
         shared = context.shared.fetch_responses
-        key = (frame.version, bytes(frame.data[frame.position :]), plan.topics_version, bounds)
+        key = (frame.version, bytes(frame.data[frame.position :]), plan.topics_version, bounds, self._is_python_api)
         if not is_at_end and (response := shared.get(key)) is not None:
             self.finish(response_to(frame, response))
             return
@@ -191,6 +192,10 @@ class _Fetch(LongPoll):
             if plan.may_share and read.has_records and not read.is_final and read.size <= RECENT_COMMIT_SIZE_MAX:
                 self._share(key, b"".join(pieces))
             self.finish(pieces)
+
+    @property
+    def _is_python_api(self) -> bool:
+        return self._frame.client_id == PYTHON_CLIENT_ID
 
     def _share(self, key: object, response: bytes) -> None:
         shared = self._context.shared.fetch_responses
@@ -246,7 +251,12 @@ class _Fetch(LongPoll):
         size_max = min(request.size_max, RESPONSE_SIZE_MAX)
         if (bucket := context.session.rates.fetch) is not None:  # at most the quota of one second
             size_max = min(size_max, int(bucket.rate))
-        options = ReadOptions(self._frame.version, request.isolation_level == _READ_COMMITTED, may_wait)
+        options = ReadOptions(
+            self._frame.version,
+            request.isolation_level == _READ_COMMITTED,
+            may_wait,
+            wants_first_bytes=self._is_python_api,
+        )
         read = await read_all(requested, size_max, options, context)
 
         left_s = self._deadline_s - self._loop.time()

@@ -18,7 +18,7 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import ApiError, code_of
 from logmq.protocols.kafka.items import SUCCESS, by_key, failure, too_many
 from logmq.protocols.kafka.messages import Fields
-from logmq.protocols.kafka.plain import continuation_after_conversion, find_frame
+from logmq.protocols.kafka.plain import find_converted_frame, find_frame
 from logmq.protocols.kafka.topic_ids import NO_ID, find_name, topic_id
 from logmq.runtime.turns import Turns, in_turns
 from logmq.security.access import Operation, ResourceType
@@ -287,7 +287,7 @@ async def _trim(partition: TopicPartition, offset: int, context: KafkaContext) -
         raise OffsetOutOfRange(offset, bounds.log_start_offset, end)
     is_plain = topic.format is Format.PLAIN
     if (is_plain or topic.has_byte_offsets) and bounds.log_start_offset < offset < end:
-        find_start = find_frame if is_plain else continuation_after_conversion
+        find_start = find_frame if is_plain else find_converted_frame
         with suppress(Damaged, OffsetOutOfRange):  # then there is no record to keep
             start = await find_start(context.broker, partition, offset)  # it has its last byte's offset
             if start + 1 < offset:  # the second byte means "after this record", as in `plain.continuation`

@@ -216,21 +216,25 @@ class BrokerCore(TopicLogs):
         unexamined = codecs.unexamined(self.topics.by_name.values())
         return self._follow(examine(unexamined)) if unexamined else None
 
+    def has_loaded(self, part: str) -> bool:
+        """Whether a part that is created on first use, such as `queues`, has been used."""
+        return part in vars(self)
+
     async def stop(self) -> None:
         """Store what the queues have pending, and stop the background work. Call it before the store is closed."""
         self.serving_clock.stop()
         self.groups.coordinators.stop_rechecking()
         if self._registry_timer is not None:
             self._registry_timer.cancel()
-        if "streams" in vars(self):
+        if self.has_loaded("streams"):
             await self.streams.coordinators.close()
-        if "registry" in vars(self):
+        if self.has_loaded("registry"):
             await self.registry.close()
-        if "schedules" in vars(self):
+        if self.has_loaded("schedules"):
             await self.schedules.coordinators.close()
-        if "queues" in vars(self):
+        if self.has_loaded("queues"):
             await self.queues.stop()
-        if "key_indexes" in vars(self):
+        if self.has_loaded("key_indexes"):
             await self.key_indexes.close()
         if self._hanging is not None:
             self._hanging.close()
@@ -378,7 +382,7 @@ class BrokerCore(TopicLogs):
 
     async def _drop_with_offsets(self, name: str) -> None:
         await self.topics.drop(name)
-        if "key_indexes" in vars(self):
+        if self.has_loaded("key_indexes"):
             await self.key_indexes.delete_dropped()
         await self.group_admin.forget_topic(name)
 
@@ -460,7 +464,7 @@ class BrokerCore(TopicLogs):
             return
         from logmq.broker.transactions.hanging import HangingTransactions  # noqa: PLC0415 - only with transactions
 
-        self._hanging = HangingTransactions(self._own_store, self.groups, self.transactions, self._clock)
+        self._hanging = HangingTransactions(self._own_store, self._meta, self.groups, self.transactions, self._clock)
         if self.alone:
             await self._hanging.end_all()
         else:

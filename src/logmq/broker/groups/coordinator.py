@@ -47,8 +47,9 @@ GROUP_TYPES: tuple[type[GroupType[Any]], ...] = (ClassicGroups, ConsumerGroups, 
 
 _EXPIRY_TURN_GROUP_COUNT = 500
 """Groups whose offsets are checked in one go, in some 2 ms, before clients get their turn."""
-_UPTIME_INTERVAL_MS = 3_600_000
-"""How often the uptime is stored while there are unused groups. A restart delays their expiry by at most this long."""
+_UPTIME_INTERVAL_MIN_MS = 30_000
+_UPTIME_INTERVAL_MAX_MS = 3_600_000
+"""How often the uptime is stored while there are unused groups. It is more often at first, so that short runs count."""
 
 
 class GroupCoordinator:
@@ -332,8 +333,10 @@ class GroupCoordinator:
     async def _store_uptime(self) -> None:
         """Let later coordinators know for how long groups have been unused."""
         unused = self.offsets.unused
-        uptime_ms = self._earlier_uptime_ms + self.now_ms() - self.started_ms
-        if uptime_ms < unused.uptime_ms + _UPTIME_INTERVAL_MS:
+        run_ms = self.now_ms() - self.started_ms
+        uptime_ms = self._earlier_uptime_ms + run_ms
+        interval_ms = min(max(run_ms // 8, _UPTIME_INTERVAL_MIN_MS), _UPTIME_INTERVAL_MAX_MS)
+        if uptime_ms < unused.uptime_ms + interval_ms:
             return
         names = [
             name

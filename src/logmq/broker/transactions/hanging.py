@@ -31,9 +31,13 @@ from logmq.records.markers import NO_SEQUENCE
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import Clock
 from logmq.storage.calls import all_stored
-from logmq.storage.engine import LogStore, ProducerBatch, Role
+from logmq.storage.engine import LogStore, Meta, ProducerBatch, Role
 
 _log = logger(__name__)
+
+_WAITS = "transaction_wait"
+"""The entries in Meta with the seconds left of each grace period, so that a restart does not begin it again."""
+_WAIT_STEP_S = 30.0
 
 
 class _Outcome(NamedTuple):
@@ -47,8 +51,9 @@ class _Outcome(NamedTuple):
 class HangingTransactions:
     """Finds and ends them in the partitions and groups that this broker leads."""
 
-    def __init__(self, store: LogStore, groups: Groups, transactions: Transactions, clock: Clock) -> None:
+    def __init__(self, store: LogStore, meta: Meta, groups: Groups, transactions: Transactions, clock: Clock) -> None:
         self._store = store
+        self._meta = meta
         self._groups = groups
         self._transactions = transactions
         self._clock = clock
@@ -89,6 +94,9 @@ class HangingTransactions:
                 _log.warning(
                     "cannot end a hanging transaction, which blocks readers", extra=_where(part, reason=str(error))
                 )
+        with suppress(LogMQError):
+            for key in sorted((await self._meta.entries(_WAITS)).keys() - set(map(_key_of, parts))):
+                await self._meta.change_entries(_WAITS, {key: None})
         for row in [rows[id] for id in sorted(outdated) if id in rows]:
             with suppress(LogMQError):  # fence its producer, which could otherwise commit the rest of the transaction
                 await self._transactions.begin(row.id, row.timeout_ms)
@@ -109,13 +117,21 @@ class HangingTransactions:
             _log.warning("a transaction's marker was lost, and has been written again", extra=_where(part))
         elif is_damaged:  # a commit marker may be among the damaged records
             message = "the outcome of a transaction is unknown: restore the damaged log, or it will be aborted"
-            _log.error(message, extra=_where(part, aborted_in=f"{DOUBTFUL_TRANSACTION_WAIT_S:g} s"))
-            self._tasks.start(self._give_up_later(part))
+            left_s = float((await self._meta.entries(_WAITS)).get(_key_of(part), DOUBTFUL_TRANSACTION_WAIT_S))
+            _log.error(message, extra=_where(part, aborted_in=f"{left_s:g} s"))
+            self._tasks.start(self._give_up_later(part, left_s))
         else:
             await self._abort(part)
 
-    async def _give_up_later(self, part: Participant) -> None:
-        await asyncio.sleep(DOUBTFUL_TRANSACTION_WAIT_S)
+    async def _give_up_later(self, part: Participant, left_s: float) -> None:
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + left_s
+        while (left_s := deadline_s - loop.time()) > _WAIT_STEP_S:
+            with suppress(LogMQError):  # a restart then waits longer
+                await self._meta.change_entries(_WAITS, {_key_of(part): f"{left_s:.0f}"})
+            await asyncio.sleep(_WAIT_STEP_S)
+        await asyncio.sleep(left_s)
+
         with suppress(LogMQError):  # it is left to the next start
             if part in self._transactions.undecided():
                 await self._abort(part)
@@ -226,6 +242,10 @@ def _outcome_of(part: Participant, ongoing: TransactionState, ended: Transaction
     else:
         is_exact = (ended.first_offsets or {}).get(str(part.place)) == part.start
     return _Outcome(ended.commits, is_exact=True) if is_exact else None
+
+
+def _key_of(part: Participant) -> str:
+    return f"{part.place} {part.producer_id} {part.start}"
 
 
 def _where(part: Participant, **more: str) -> dict[str, object]:

@@ -7,6 +7,7 @@ from tests.unit.broker.groups.coordinators import NOBODY, ORDERS, classic, coord
 
 from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.entries import StoredOffset
+from logmq.config import HOUR, Config
 from logmq.config.quantities import DAY
 from logmq.protocols.kafka.offsets_topic import encode_lines
 
@@ -68,3 +69,14 @@ async def test_long_names_do_not_make_every_write_a_snapshot(tmp_path):
         await run_for(1, groups, bench)
         size = sum(len(groups.offsets.encode(row)) for row in groups.offsets.snapshot())
         assert size < 2 * groups.offsets.snapshot_size()
+
+
+async def test_offsets_expire_on_a_broker_that_never_runs_for_an_hour(tmp_path):
+    bench = Bench(Config(offsets_retention_ms=HOUR))
+    async with coordinating(tmp_path, bench) as groups:
+        await groups.commit("g", NOBODY, -1, {ORDERS: StoredOffset(1, 0)})
+    for run in range(1, 8):
+        async with coordinating(tmp_path, bench) as groups:
+            bench.clock.ms += HOUR // 6
+            await groups.expire()
+            assert groups.exists("g") == (run < 7)

@@ -10,7 +10,7 @@ from kio.schema.errors import ErrorCode
 from tests.simulation.interleaving.brokers import Cluster
 from tests.simulation.interleaving.scenarios import ORDERS, in_cluster, undecided_count
 from tests.simulation.restores import files_of, old_transaction, put_back, started, visible
-from tests.support.moved_time import skip_until
+from tests.support.moved_time import skip_time, skip_until
 from tests.unit.broker.queues.rig import Rig, on_both_engines
 from tests.unit.broker.transactions.several_leaders import records
 from tests.unit.protocols.kafka.admin_session import admin_session
@@ -83,6 +83,19 @@ async def test_a_transaction_with_an_unknown_outcome_is_aborted_after_a_grace_pe
     async with admin_session(tmp_path) as client:
         await skip_until(lambda: not client.store.undecided(FIRST_PARTITION), 60)
         assert len((await fetched(client, committed=True))[1]) == 1
+
+
+async def test_a_restart_does_not_begin_the_grace_period_again(tmp_path: Path) -> None:
+    await lose_marker(tmp_path, commit=True)
+    (tmp_path / f"{TRANSACTIONS_TOPIC}.log").unlink()
+    for _ in range(10):
+        async with admin_session(tmp_path) as client:
+            for _ in range(5):
+                await client.broker._meta.change_entries("test", {"any": None})  # waits for the broker's own writes
+                skip_time(60)
+            if not client.store.undecided(FIRST_PARTITION):
+                return
+    pytest.fail("the transaction is still open after ten runs of five minutes")
 
 
 def test_a_cluster_aborts_only_what_the_producer_has_left_behind() -> None:

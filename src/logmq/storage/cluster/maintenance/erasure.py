@@ -39,6 +39,8 @@ INTERVALS = 60
 """Checkpoint intervals between two passes. Each pass takes at least one request for each log with new records."""
 _FIRST_DELAY_MAX_S = 600.0
 """The first pass comes sooner, so that frequent restarts do not prevent it."""
+_TAKEOVER_DELAY_S = 20.0
+"""The least time between taking a lane over and a pass that its former leader has left undone."""
 
 
 class ClusterErasure:
@@ -58,15 +60,28 @@ class ClusterErasure:
         self._clock = clock
         self._interval_s = checkpoint_interval_ms / 1000
         self._due_s = clock.monotonic() + min(_FIRST_DELAY_MAX_S, INTERVALS * self._interval_s)
+        self._lanes: set[int] = set()
+        """Those that this broker led at the last look."""
         self._is_closed = False
         self.task: asyncio.Task[None] | None = None
         """The running task, if any."""
 
     def begin(self) -> None:
         """Begin a pass over all logs in the background, if it is due."""
+        self._adopt_deadlines()
         if self.task is None and not self._is_closed and self._clock.monotonic() >= self._due_s:
             self._due_s = self._clock.monotonic() + INTERVALS * self._interval_s
             self.task = asyncio.get_running_loop().create_task(self._run())
+
+    def _adopt_deadlines(self) -> None:
+        """Count the time for new lanes from their oldest records that have to move, or each restart would add to it."""
+        lanes = self._partitions.lanes
+        logs = [log for id in lanes.keys() - self._lanes for log in lanes[id].logs.values()]
+        self._lanes = set(lanes)
+        if times_ms := [extent.timestamp_ms for log in logs for extent in _unerased(log)]:
+            age_s = (self._clock.now_ms() - min(times_ms)) / 1000
+            left_s = INTERVALS * self._interval_s / 2 - age_s  # half, since the next restart may cut the pass short
+            self._due_s = min(self._due_s, self._clock.monotonic() + max(left_s, _TAKEOVER_DELAY_S))
 
     async def close(self) -> None:
         """Stop soon. What was not finished has no effect."""
@@ -143,6 +158,15 @@ class ClusterErasure:
             self._checkpoints.note_change()
             if run[0].first_offset < start_offset:
                 log.erased_before = start_offset
+
+
+def _unerased(log: LaneLog) -> list[Extent]:
+    """The extents that a pass would move, as far as that is known without reading pages."""
+    leaving = log.partly_unused()
+    extents = [*log.unerased, *[one for one in log.extents if one.object in leaving or is_shared(one)]]
+    if (first := log.first_extent) is not None and first.size and (first.position or log.is_cut(first)):
+        extents.append(first)
+    return extents
 
 
 def _next_run(extents: Sequence[Extent], offset: int, leaving: Container[str], limits: Limits) -> list[Extent]:

@@ -228,6 +228,10 @@ class Topics:
             self._check_limits(count)
         return count, parse_overrides(overrides)
 
+    def limited_counts(self) -> tuple[int, int]:
+        """The numbers of topics and partitions that count towards `topics_max` and `partitions_max`."""
+        return self._topic_count, self._partition_count
+
     def _check_limits(self, partition_count: int, *, topic_count: int = 1) -> None:
         """Check that so many more are allowed. Raises: TooManyTopics, TooManyPartitions."""
         config = self.config

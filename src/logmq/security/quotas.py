@@ -77,6 +77,9 @@ class Quotas:
         self._nobodys = self.rates_of(ANONYMOUS)
         """Kept because every session starts with them, and over HTTP every request."""
 
+    def __len__(self) -> int:
+        return len(self._rows)
+
     async def reload(self) -> None:
         """Read the table, which another broker of the cluster may have changed. Raises: Unavailable."""
         async with self._changing:  # else a change stored meanwhile could be overwritten by older rows

@@ -30,6 +30,9 @@ class RuleStore:
         self._rules = authorizer.rules
         self._lock = asyncio.Lock()
 
+    def __len__(self) -> int:
+        return len(self._rules)
+
     def matching(self, selector: RuleFilter = EVERY_RULE) -> list[Rule]:
         """The rules that a filter selects, sorted by their texts."""
         only = selector.only

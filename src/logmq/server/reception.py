@@ -11,6 +11,7 @@ from functools import partial
 from logmq.broker.broker import BrokerCore
 from logmq.config import Config
 from logmq.protocols.detect import WireProtocol
+from logmq.runtime.background import Tasks
 from logmq.runtime.clock import Clock
 from logmq.security.security import Security
 from logmq.server.connections import Connections
@@ -19,12 +20,25 @@ from logmq.server.listener import Listener
 from logmq.server.tls import TlsContext
 from logmq.storage.engine import Engine
 
+_LIMITS_INTERVAL_S = 15.0
+
 _WIRES = {"any": None, "text": WireProtocol.TEXT, "kafka": WireProtocol.KAFKA, "http": WireProtocol.HTTP}
 
 
 def wires_of(config: Config) -> list[WireProtocol | None]:
     """The protocol that each listening socket is for; None for every protocol."""
     return [None, *(_WIRES[address.protocol] for address in config.listen)]
+
+
+async def _watch_limits(broker: BrokerCore, security: Security) -> None:
+    """Report the limits that clients are about to reach, until cancelled."""
+    await asyncio.sleep(_LIMITS_INTERVAL_S)
+    from logmq.protocols.limit_usage import LimitReports  # noqa: PLC0415 - a start does not need it
+
+    reports = LimitReports(broker, security)
+    while True:
+        reports.update()
+        await asyncio.sleep(_LIMITS_INTERVAL_S)
 
 
 class Reception:
@@ -58,6 +72,9 @@ class Reception:
         if config.cluster is not None:
             following = security.follow(engine.membership.on_change, engine.store.metrics.problems)
             stack.callback(asyncio.create_task(following).cancel)
+        watching = Tasks()
+        watching.start(_watch_limits(broker, security))
+        stack.callback(watching.cancel_nowait)
         peering = broker.cluster.peering
         connections = Connections(
             broker,

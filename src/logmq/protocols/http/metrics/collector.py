@@ -15,6 +15,7 @@ from logmq.diagnostics.metrics import ClusterMetrics, Histogram
 from logmq.diagnostics.problems import ProblemKind
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.metrics.families import FAMILIES
+from logmq.protocols.limit_usage import usages
 from logmq.storage.statistics import ClusterStatistics
 from logmq.version import __version__
 
@@ -46,6 +47,7 @@ class BrokerCollector:
         yield _gauge("logmq_start_time_seconds", broker.started_ms / 1000)
         yield _gauge("logmq_ready", int(broker.health.check().ready))
         yield _gauges("logmq_problems", [((kind.value,), problems.count(kind)) for kind in ProblemKind])
+        yield _gauges("logmq_limit_usage_ratio", [((one.name,), one.ratio) for one in usages(broker, self._security)])
         yield _gauge("logmq_incomplete_tables", problems.count(ProblemKind.INCOMPLETE_TABLE))
         yield _gauge("logmq_topics", len(topics))
         yield _gauge("logmq_partitions", sum([topic.partition_count for topic in topics]))

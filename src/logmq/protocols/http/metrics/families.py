@@ -34,6 +34,9 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_start_time_seconds": Family("gauge", "When the broker started serving, in seconds since 1970"),
     "logmq_ready": Family("gauge", "1 while the broker accepts requests, 0 during shutdown or after a failed fsync"),
     "logmq_problems": Family("gauge", "Lasting problems of this broker, which GET /broker describes", ("kind",)),
+    "logmq_limit_usage_ratio": Family(
+        "gauge", "Used share of a limit that fills up with time, from 0 to 1", ("limit",)
+    ),
     "logmq_incomplete_tables": Family("gauge", "Partitions of internal tables with rows that cannot be read"),
     "logmq_topics": Family("gauge", "Topics, including the broker's own"),
     "logmq_partitions": Family("gauge", "Partitions of all topics"),

@@ -10,7 +10,8 @@ from kio.schema.errors import ErrorCode
 
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.transactions.transaction import NOBODY, ProducerIdentity
-from logmq.errors import InvalidTransactionState, LogMQError
+from logmq.diagnostics.log_relay import logger
+from logmq.errors import InvalidTransactionState, InvalidTransactionTimeout, LogMQError, Throttled
 from logmq.model import TopicPartition
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.errors import code_of, transaction_code
@@ -20,6 +21,8 @@ from logmq.security.access import Operation, ResourceType
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests
+
+_log = logger(__name__)
 
 _INIT_PRODUCER_FENCED_SINCE = 4
 
@@ -47,6 +50,8 @@ async def init_producer_id(request: requests.InitProducerId, context: KafkaConte
         else:
             producer = await _init_transactional(request.transactional_id, request, context)
     except LogMQError as error:
+        if isinstance(error, InvalidTransactionTimeout | Throttled):  # the response has no room for the reason
+            _log.info("refused a producer", extra={"transactional_id": request.transactional_id, "reason": str(error)})
         return _init_response(transaction_code(error, request.__version__, _INIT_PRODUCER_FENCED_SINCE), NOBODY)
     return _init_response(ErrorCode.none, producer)
 

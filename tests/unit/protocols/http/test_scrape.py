@@ -19,6 +19,7 @@ from tests.unit.protocols.http.queue_calls import joined_share
 from logmq.broker.broker import BrokerCore
 from logmq.broker.groups.offsets import StoredOffset
 from logmq.errors import UnknownTopic
+from logmq.limits import QUEUE_COUNT_MAX
 from logmq.model import Bounds, Format, TopicPartition
 from logmq.protocols.http.metrics.families import FAMILIES
 from logmq.protocols.http.metrics.series import group_series, partition_series
@@ -203,3 +204,8 @@ class _Dropping:
         if partition.topic == "orders":
             raise UnknownTopic("orders")
         return self.broker.records.bounds(partition)
+
+
+async def test_limits_report_their_used_share(http: HttpStage) -> None:
+    await worked(http)
+    assert (await scraped(http)).value("logmq_limit_usage_ratio", limit="queues") == 1 / QUEUE_COUNT_MAX

@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Annotated
@@ -272,6 +273,7 @@ def test_the_command_waits_for_a_task_until_a_second_signal(logmq_own_broker, tm
             worker.terminate()
             assert "waiting for running jobs" in worker.stdout.readline()
             if signal_count == 2:
+                time.sleep(0.3)  # or it would be taken for an echo of the first
                 worker.terminate()
             else:
                 worker.stdin.close()

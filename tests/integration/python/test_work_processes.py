@@ -277,6 +277,7 @@ def test_a_signal_lets_jobs_finish_and_a_second_one_kills_them(broker: Broker, n
         assert "waiting for running jobs (2)" in process.stderr.readline()
         print(file=process.stdin, flush=True)
         until(lambda: counts(queue) == (0, 0, 1, 0))
+        time.sleep(0.3)  # or it would be taken for an echo of the first
         process.terminate()
         assert process.wait(WAIT_S) == 0
         assert "Traceback" not in process.stderr.read()

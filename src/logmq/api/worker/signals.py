@@ -17,11 +17,14 @@ from contextlib import contextmanager, suppress
 from subprocess import CalledProcessError
 from typing import Any, Protocol
 
+from logmq.runtime.clock import monotonic
+
 STOPPED_CODES = (-signal.SIGINT, -signal.SIGTERM, 128 + signal.SIGINT, 128 + signal.SIGTERM)
 """The exit codes of a program that one of these signals has ended. Shells and Java use the positive ones."""
 
 _SIGNAL_DELAY_S = 0.25
 """How much later than a job's program the worker itself may get the signal."""
+_ECHO_S = 0.25
 _CAUSES_MAX = 50
 """How far the causes of an error are followed. They may form a cycle."""
 
@@ -33,10 +36,27 @@ class Listener(Protocol):
         """A signal that is passed on may also arrive directly, so it must not count as a second one."""
 
 
+class Signals:
+    """Counts the requests to stop. A SIGTERM right after the first signal is none: some platforms send it twice."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._first_s = 0.0
+
+    def add(self, number: int) -> bool:
+        """Note a signal, and return whether it counts."""
+        if not self.count:
+            self._first_s = monotonic()
+        elif number == signal.SIGTERM and monotonic() < self._first_s + _ECHO_S:
+            return False
+        self.count += 1
+        return True
+
+
 _listeners: dict[Listener, bool] = {}
 """For each, whether its call runs on the main thread."""
 _replaced: dict[int, Any] = {}
-_received: list[int] = []
+_received = Signals()
 
 
 @contextmanager
@@ -91,7 +111,7 @@ def _shows_signal(error: BaseException | None, depth_max: int) -> bool:
 
 
 def _install() -> None:
-    _received.clear()
+    _received.count = 0
     for number in (signal.SIGINT, signal.SIGTERM):
         if _is_default(signal.getsignal(number)):
             with suppress(ValueError):  # a subinterpreter has no signals
@@ -104,8 +124,9 @@ def _is_default(handler: object) -> bool:
 
 
 def _on_signal(number: int, _: object) -> None:
-    _received.append(number)
-    if len(_received) > 1:  # a third signal has its usual effect, in case a job blocks the event loop
+    if not _received.add(number):
+        return
+    if _received.count > 1:  # a third signal has its usual effect, in case a job blocks the event loop
         _restore()
     for listener in list(_listeners):
         listener()

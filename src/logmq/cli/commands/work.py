@@ -20,6 +20,7 @@ from logmq.api.worker.driver import Driver
 from logmq.api.worker.entry import sources_on_loop
 from logmq.api.worker.first_process import run_under_init
 from logmq.api.worker.options import WorkOptions, work_options
+from logmq.api.worker.signals import Signals
 from logmq.api.worker.sources.contract import Source
 from logmq.cli.broker_options import server_option, topic_argument
 from logmq.cli.command_slots import CommandSlots
@@ -158,8 +159,11 @@ class _CommandDriver(Driver[CommandSlots]):
 async def _run(options: WorkOptions, source: Source, attempts: JobAttempts) -> ExitCode:
     """Raises: LogMQError, BrokenPipeError."""
     driver = _CommandDriver(options, [source], partial(CommandSlots, attempts, options))
+    signals = Signals()
 
-    def on_signal() -> None:
+    def on_signal(number: int) -> None:
+        if not signals.add(number):
+            return
         if driver.error is None:
             driver.on_signal()
         else:  # which counts as the first signal
@@ -167,7 +171,7 @@ async def _run(options: WorkOptions, source: Source, attempts: JobAttempts) -> E
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:  # as under nohup
-            asyncio.get_running_loop().add_signal_handler(number, on_signal)
+            asyncio.get_running_loop().add_signal_handler(number, on_signal, number)
     attempts.report(f"taking jobs from {options.plan.topics[0]} for group {options.plan.group}")
 
     watching = asyncio.create_task(driver.slots.watch())

@@ -5,7 +5,8 @@ from __future__ import annotations
 import shutil
 import signal
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Self
 
@@ -32,7 +33,8 @@ http {{
         ssl_certificate {pair.certificate};
         ssl_certificate_key {pair.key};
         proxy_http_version 1.1;
-        proxy_set_header Host $http_host;
+        proxy_set_header Host {host};
+        proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
         proxy_set_header Upgrade $http_upgrade;
         proxy_set_header Connection $http_connection;
         proxy_read_timeout {idle_s}s;
@@ -53,6 +55,8 @@ class Nginx:
         self._idle_s = idle_s
         authority = Authority(self._directory)
         self._pair = authority.sign("router")
+        self.host = "$http_host"
+        """What brokers get as the header Host, from the next `switch` on."""
         self.ca = authority.file
         (self.port,) = free_ports(1)
         self.url = f"wss://127.0.0.1:{self.port}?ca={self.ca}"
@@ -76,6 +80,17 @@ class Nginx:
         self._configure(brokers)
         self._process.send_signal(signal.SIGHUP)
 
+    @contextmanager
+    def showing_default_certificate(self, brokers: list[str]) -> Iterator[None]:
+        """Within the block, new connections get a certificate that no client trusts."""
+        own = self._pair
+        (directory := self._directory / "default").mkdir()
+        self._pair = Authority(directory).sign("default")
+        self.switch(brokers)
+        yield
+        self._pair = own
+        self.switch(brokers)
+
     def requests(self) -> str:
         """The access log, which has a WebSocket once it has ended."""
         return (self._directory / "access.log").read_text()
@@ -86,7 +101,12 @@ class Nginx:
     def _configure(self, brokers: Iterable[str]) -> None:
         servers = " ".join(f"server {broker} max_fails=0;" for broker in brokers)
         config = _CONFIG.format(
-            servers=servers, port=self.port, pair=self._pair, idle_s=self._idle_s, drain_ms=self._drain_ms
+            host=self.host,
+            servers=servers,
+            port=self.port,
+            pair=self._pair,
+            idle_s=self._idle_s,
+            drain_ms=self._drain_ms,
         )
         (self._directory / "nginx.conf").write_text(config)
 

@@ -10,6 +10,7 @@ logmqs://localhost?verify=no                             without verifying the b
 logmqs://alice:secret@broker.example.com                 as a user; %-encode all but letters and digits
 wss://mq.example.com                                     through an HTTP router; ws:// without TLS
 wss://alice@example.com:8443/logmq?ca=ca.pem             with a user, a port, the router's path and TLS options
+wss://mq.example.com?proxy=env                           through the proxy in HTTPS_PROXY
 """
 
 from __future__ import annotations
@@ -60,6 +61,13 @@ class Router:
     """The path under which it has them, such as `/logmq`."""
     has_led_to_broker: bool = field(default=False, compare=False, repr=False)
     """Set by the first tunnel. The address is then known to be right, so a page of the router's own is an outage."""
+    uses_proxy: bool = False
+    """Whether it is reached through the HTTP proxy that the environment names."""
+
+    def __setstate__(self, state: tuple[None, dict[str, object]]) -> None:
+        """The pickles of earlier releases lack `uses_proxy`."""
+        for name, value in {"uses_proxy": False, **state[1]}.items():
+            setattr(self, name, value)
 
 
 @loads_older_pickles
@@ -120,6 +128,7 @@ def parse_address(text: str) -> Address:
     `logmqs://` in front of it means TLS; `?ca=FILE`, `cert=FILE`, `key=FILE` and `verify=no` may follow, joined by `&`.
     `logmq://` and `logmqs://` may be followed by `user:password@`, or `user@` alone. `http://` and `https://` mean the
     same, with a port. `ws://` and `wss://` name an HTTP router, by default on port 80 or 443, and may have a path.
+    With `proxy=env`, `wss://` uses the proxy in `HTTPS_PROXY`.
 
     Raises:
         ValueError: the text is none of these, or could be two of them.
@@ -153,8 +162,9 @@ def _parse_routed(text: str) -> Address:
         raise _invalid(text, ": options are for TLS, which needs wss://")
 
     host, port = _parse_place(place, text)
-    router = Router(host, port or _ROUTER_PORTS[scheme], prefix)
-    tls = _parse_tls(options, text) if scheme == _WSS else None
+    tls_options = "&".join([option for option in options.split("&") if option != "proxy=env"])
+    router = Router(host, port or _ROUTER_PORTS[scheme], prefix, uses_proxy=tls_options != options)
+    tls = _parse_tls(tls_options, text) if scheme == _WSS else None
     return Address(router.host, router.port, tls, login, router)
 
 
@@ -222,7 +232,9 @@ def _parse_tls(options: str, text: str) -> ClientTls:
         elif name == "verify" and value in ("yes", "no"):
             verify = value == "yes"
         else:
-            raise _invalid(text, f": {option!r} is none of ca=FILE, cert=FILE, key=FILE, verify=no")
+            raise _invalid(
+                text, f": {option!r} is none of ca=FILE, cert=FILE, key=FILE, verify=no, or for wss:// proxy=env"
+            )
     if "key" in files and "certificate" not in files:
         raise _invalid(text, ": a key needs the certificate that it belongs to, cert=FILE")
     return ClientTls(files.get("ca"), files.get("certificate"), files.get("key"), verify)

@@ -21,6 +21,7 @@ A `ServerError` is also an instance of the broker's class for its code, so `exce
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -84,6 +85,9 @@ class ClientError(errors.LogMQError):
 class CannotConnect(ClientError):
     """No connection could be established. `server` is the address, and `reason` says why."""
 
+    _has_worked = False
+    """Whether this client has connected before, so that even a bad certificate is an outage and no mistake."""
+
     def __init__(self, server: str, reason: str) -> None:
         super().__init__(f"cannot reach a broker at {server}: {reason}")
         self.server = server
@@ -101,6 +105,8 @@ def start_hint(error: CannotConnect) -> str:
     ssl = sys.modules.get("ssl")
     if ssl is not None and isinstance(error.__cause__, ssl.SSLCertVerificationError):
         return ""
+    if "wss://" in error.server and (os.environ.get("HTTPS_PROXY") or os.environ.get("https_proxy")):
+        return "; to use the proxy in HTTPS_PROXY, the address needs the option ?proxy=env"
     return "; is it running? start it with: logmq serve"
 
 

@@ -6,6 +6,7 @@ Only an address with a router imports the library for WebSockets.
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeVar
 
@@ -36,6 +37,16 @@ async def open_streams(address: Address, limit: int = 64 * KIB) -> tuple[asyncio
     reader = asyncio.StreamReader(limit)
     transport, protocol = await open_transport(address, lambda: asyncio.StreamReaderProtocol(reader))
     return reader, asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())
+
+
+def socket_by_proxy(address: Address, timeout_s: float) -> socket.socket | None:
+    """A blocking socket to `address.endpoint` through its proxy; None if it has none. Raises: as `open_transport`."""
+    if address.router is None or not address.router.uses_proxy:
+        return None
+
+    from logmq.client.proxy import connect_by_proxy  # noqa: PLC0415
+
+    return connect_by_proxy(address.router, timeout_s)
 
 
 def socket_to_broker(address: Address, connected: S) -> S | TunnelSocket:

@@ -19,8 +19,9 @@ from websockets.http11 import Response
 from websockets.protocol import State
 from websockets.uri import WebSocketURI
 
-from logmq.client.address import Address
+from logmq.client.address import Address, Router
 from logmq.client.errors import NoBrokerBehindRouter, ServerError
+from logmq.client.tls import explain
 from logmq.limits import TUNNEL_HEARTBEAT_S, TUNNEL_MESSAGE_SIZE_MAX
 from logmq.model import Octets
 from logmq.wire.http.decoding import decode_answer
@@ -78,10 +79,10 @@ class _Handshake:
 
     def _refusal(self, response: Response) -> Exception:
         status = response.status_code
-        is_passing = status >= HTTPStatus.INTERNAL_SERVER_ERROR
+        is_passing = status >= HTTPStatus.INTERNAL_SERVER_ERROR or self._router.has_led_to_broker
         code = "WRONG_PROTOCOL"
         if (problem := _problem_in(response)) is None:
-            is_passing |= status in _PASSING or self._router.has_led_to_broker
+            is_passing |= status in _PASSING
             reason = f"the router answers {status} {response.reason_phrase}"
         elif status in _UNKNOWN_PATH:
             reason = _REMEDY
@@ -105,13 +106,28 @@ def _problem_in(response: Response) -> Problem | None:
 
 async def open_tunnel(address: Address, inner: asyncio.Protocol, tls: ssl.SSLContext | None) -> asyncio.Transport:
     """Connect a protocol through the router of `address`. Raises: OSError, ServerError."""
+    router = address.router
+    assert router is not None
     opening = _Opening(_Handshake(address), inner)
     try:
-        await asyncio.get_running_loop().create_connection(lambda: opening, *address.endpoint, ssl=tls)
+        await _connect(router, opening, tls)
         return await opening.tunnel
-    except BaseException:
+    except BaseException as error:
         opening.abandon()
+        if isinstance(error, ssl.SSLError) and router.has_led_to_broker:  # as while it shows a default certificate
+            raise NoBrokerBehindRouter(explain(error)) from error
         raise
+
+
+async def _connect(router: Router, protocol: asyncio.Protocol, tls: ssl.SSLContext | None) -> None:
+    loop = asyncio.get_running_loop()
+    if router.uses_proxy:
+        from logmq.client.proxy import connect_by_proxy_async  # noqa: PLC0415 - urllib is slow to import
+
+        if (connected := await connect_by_proxy_async(router)) is not None:
+            await loop.create_connection(lambda: protocol, sock=connected, ssl=tls, server_hostname=router.host)
+            return
+    await loop.create_connection(lambda: protocol, router.host, router.port, ssl=tls)
 
 
 class _Opening(asyncio.Protocol):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from logmq.client.address import Address, Login
 from logmq.client.tls import ClientTls
-from logmq.client.transport import socket_to_broker
+from logmq.client.transport import socket_by_proxy, socket_to_broker
 
 if TYPE_CHECKING:
     from logmq.client.tunnel import TunnelSocket
@@ -26,7 +26,7 @@ def connect(address: Address, timeout_s: float) -> socket.socket | TlsSocket | T
     Raises: OSError, ValueError: the password cannot be one.
     """
     host, port = address.endpoint
-    plain = socket.create_connection((host, port), timeout=timeout_s)
+    plain = socket_by_proxy(address, timeout_s) or socket.create_connection((host, port), timeout=timeout_s)
     try:
         outer = plain if address.tls is None else _with_tls(plain, address.tls, host)
         connected = socket_to_broker(address, outer)

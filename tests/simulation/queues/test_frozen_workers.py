@@ -9,7 +9,7 @@ import pytest
 from tests.simulation.queues.connections import Network, connected
 from tests.simulation.queues.test_prefetch import LOCK_S, freeze, running
 from tests.simulation.queues.workers import Worker
-from tests.unit.broker.queues.rig import SingleRig, on_one_broker
+from tests.unit.broker.queues.rig import GROUP, SingleRig, on_one_broker
 
 from logmq.api.worker import line
 from logmq.api.worker.sources import stream
@@ -55,6 +55,7 @@ async def test_a_worker_that_lets_a_lock_expire_gets_no_jobs_until_it_is_heard_f
         network.on_request = lambda _: False
         network.cluster.watchdog.watch = lambda _: None
         worker.driver.on_timed(worker.started[0], is_timed=False)
+        worker.driver._sources[GROUP].worker.renew_on_stream = None  # as for `late_heartbeat`
         await asyncio.sleep(6.5)
         assert (worker.offsets, await running(rig)) == ([0], [])
 

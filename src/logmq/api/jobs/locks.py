@@ -6,7 +6,8 @@ all; then the broker renews the locks (`protocols/kafka/kept_locks.py`). Both st
 the event loop that should enforce it is blocked.
 
 A connection may have been dropped silently. So a renewal that has no answer after two seconds, or half its interval
-if that is shorter, is sent again on a new one, while at least half of the lock time is left.
+if that is shorter, is sent again on a new one, while at least half of the lock time is left. New connections may
+fail too while old ones work, as when a router leads to a standby. The renewal then goes to the worker's stream of jobs.
 
 For a job that waits for a slot, each renewal starts the broker's count of the time limit again. The job thus starts at
 most a third of the lock time after that count, and the broker's last renewal lasts half the lock time beyond it.
@@ -18,6 +19,7 @@ import asyncio
 from bisect import bisect_right
 from collections.abc import Sequence, Sized
 from contextlib import closing
+from functools import partial
 from itertools import accumulate
 from math import inf
 
@@ -35,7 +37,7 @@ from logmq.limits import JOBS_ACKNOWLEDGED_MAX, JOBS_TAKEN_MAX
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import SILENCE_S
-from logmq.wire.job_messages import JobsRequest
+from logmq.wire.job_messages import JobsRequest, JobsResponse
 from logmq.wire.jobs import Ack, Outcome
 
 _log = logger("logmq.jobs")
@@ -121,7 +123,7 @@ class LockKeeper:
         hedge_s = min(max(interval_s / 2, _HEDGE_MIN_S), SILENCE_S)
         sent_s = monotonic()
         try:
-            response = await links.ask_hedged(request, timeout_s, hedge_s)
+            response = await links.ask_hedged(request, timeout_s, hedge_s, partial(_renew_on_stream, worker, acks))
         except (NotAuthorized, NotAuthenticated) as denial:  # the locks will expire
             for attempt in [attempt for part in parts for attempt in part if attempt.ack is None]:
                 attempt.lose_lock(denial)
@@ -140,6 +142,13 @@ class LockKeeper:
                 part[0].lose_lock(error)
                 _log.warning("cannot renew a lock: %s", error)
         return again
+
+
+async def _renew_on_stream(worker: JobWorker, acks: list[Ack]) -> JobsResponse | None:
+    """The response; None if the worker has no stream that works. The worker may belong to another event loop."""
+    if (renew := worker.renew_on_stream) is None or worker.loop.is_closed():
+        return None
+    return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(renew(acks), worker.loop))
 
 
 def count_for_one_request(locks: Sequence[Sized]) -> int:

@@ -27,8 +27,8 @@ from logmq.errors import LogMQError, NotAuthorized
 from logmq.runtime.background import Tasks, shielded
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import POLL_S
-from logmq.wire.job_messages import JobsRequest
-from logmq.wire.jobs import Outcome, RunReport, TakeRequest
+from logmq.wire.job_messages import JobsRequest, JobsResponse
+from logmq.wire.jobs import Ack, Outcome, RunReport, TakeRequest
 
 _log = logger("logmq.jobs")
 
@@ -70,6 +70,8 @@ class JobWorker:
         """Called when the broker has answered, and when the worker stops."""
         self.on_cancelled: Callable[[Attempt], None] | None = None
         """Called when a job that the program has got is cancelled."""
+        self.renew_on_stream: Callable[[list[Ack]], Coroutine[Any, Any, JobsResponse | None]] | None = None
+        """Set while it has a stream of jobs. Sends renewals there, and returns None if that fails."""
         self.topics = WorkerTopics(cluster, links)
         self.bookmarks = BookmarkSender(cluster, links, plan.group)
         self._cluster = cluster

@@ -40,7 +40,7 @@ from logmq.api.kafka.watchdog import SUSPICION_S, BrokerWatchdog
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost, ServerError
 from logmq.client.probe import connection_lost
-from logmq.client.transport import socket_to_broker
+from logmq.client.transport import socket_by_proxy, socket_to_broker
 from logmq.limits import KIB
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import Wait
@@ -157,11 +157,14 @@ class DirectLink:
     def _connect(self, timeout_s: float, fall_back_after_s: float) -> socket.socket:
         address = self.address
         try:
-            connection = self._socket = socket.socket(socket.AF_INET if len(self._peer) == 2 else socket.AF_INET6)
+            proxied = socket_by_proxy(address, min(timeout_s, fall_back_after_s))
+            family = socket.AF_INET if len(self._peer) == 2 else socket.AF_INET6
+            connection = self._socket = proxied or socket.socket(family)
             release_after_fork(self, connection.fileno())
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             connection.settimeout(min(timeout_s, fall_back_after_s))
-            connection.connect(self._peer)  # looking the name up could take longer than any timeout
+            if proxied is None:
+                connection.connect(self._peer)  # looking the name up could take longer than any timeout
             if address.tls is not None:
                 host, _ = address.endpoint
                 connection = self._socket = address.tls.context().wrap_socket(connection, server_hostname=host)

@@ -11,12 +11,13 @@ open while it may keep a lock.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from itertools import groupby
 from math import inf
+from typing import Any
 
 import msgspec
 
@@ -91,10 +92,17 @@ class JobLinks:
         hold_s = 0 if poll is None else poll.wait_ms / 1000
         return await self._use_link(request.group, timeout_s, partial(self._exchange, request, timeout_s, hold_s, stop))
 
-    async def ask_hedged(self, request: JobsRequest, timeout_s: float, hedge_s: float) -> JobsResponse:
+    async def ask_hedged(
+        self,
+        request: JobsRequest,
+        timeout_s: float,
+        hedge_s: float,
+        fallback: Callable[[], Coroutine[Any, Any, JobsResponse | None]],
+    ) -> JobsResponse:
         """As `ask`, but after `hedge_s` without an answer, the request is also sent on a new connection.
 
         The first outcome counts. The other attempts go on, since the broker may keep locks for their connections.
+        `fallback` tries another way if an attempt fails, or the second is silent too. It returns None if it cannot.
         """
         exchange = partial(self._exchange, request, timeout_s, inf, None)  # so none is given up on a guess
         attempts = []
@@ -104,8 +112,15 @@ class JobLinks:
             attempts.append(attempt)
 
             ended, _ = await asyncio.wait(attempts, timeout=hedge_s, return_when=asyncio.FIRST_COMPLETED)
-            if ended:
-                return ended.pop().result()
+            first = ended.pop() if ended else None
+            is_failing = len(attempts) > 1 if first is None else first.exception() is not None
+            if is_failing:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(hedge_s):
+                        if (response := await fallback()) is not None:
+                            return response
+            if first is not None:
+                return first.result()
             self._retire_idle()
             hedge_s *= 2  # connections pile up at a broker that is suspended
 

@@ -296,7 +296,12 @@ async def open_link(address: Address, client_id: str, timeout_s: float, watchdog
     """Connect, and log in if `address` has a login. Raises: CannotConnect, and as `KafkaLink.log_in`."""
     connect = partial(open_transport, address, partial(KafkaLink, address, client_id, watchdog))
     async with watchdog.watching(address, inf, partial(CannotConnect, str(address))):
-        _, link = await reached(address, min(timeout_s, _CONNECT_TIMEOUT_S), connect)
+        try:
+            _, link = await reached(address, min(timeout_s, _CONNECT_TIMEOUT_S), connect)
+        except CannotConnect as error:
+            error._has_worked = address in watchdog.reached
+            raise
+    watchdog.reached.add(address)
     if address.login is not None:
         try:
             await link.log_in(address.login, timeout_s)

@@ -44,7 +44,7 @@ def is_transient(error: BaseException) -> bool:
     """Whether the same request may succeed later."""
     if isinstance(error, CannotConnect):
         is_cut_off = isinstance(error.__cause__, ssl.SSLEOFError)
-        return is_cut_off or not isinstance(error.__cause__, ssl.SSLError | TlsFileUnusable)
+        return is_cut_off or error._has_worked or not isinstance(error.__cause__, ssl.SSLError | TlsFileUnusable)
     return isinstance(error, ConnectionLost | RetriableError | Unavailable)
 
 

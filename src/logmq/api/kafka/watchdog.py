@@ -37,6 +37,8 @@ class BrokerWatchdog(Watchdog):
 
     def __init__(self, investigate: Callable[[Sequence[Wait]], Coroutine[Any, Any, dict[Wait, str]]]) -> None:
         super().__init__(probe, self._warn_siblings)
+        self.reached: set[object] = set()
+        """The addresses that the client has connected to."""
         self._investigate = investigate
         self._investigation = Tasks()
         self._investigated_s = -inf

@@ -174,10 +174,12 @@ class KafkaSource:
             is_busy = not self._wants_jobs()
             stream = self._stream = JobStream(self, link, on_start, max(timeout_s, retry.attempt_s))
             worker.leave_outcomes_to(stream.update_soon)
+            worker.renew_on_stream = stream.renew
             try:
                 return await stream.run(stop)
             finally:
                 self._stream = None
+                worker.renew_on_stream = None
                 worker.resume_sending()
 
         try:

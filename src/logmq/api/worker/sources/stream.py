@@ -28,7 +28,8 @@ from logmq.errors import LogMQError
 from logmq.limits import JOBS_TAKEN_MAX
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import POLL_S
-from logmq.wire.job_messages import END_OF_STREAM, STREAM_JOBS, JobsResponse
+from logmq.wire.job_messages import END_OF_STREAM, STREAM_JOBS, JobsRequest, JobsResponse
+from logmq.wire.jobs import Ack
 
 HEARTBEAT_S = POLL_S
 """How often a request is sent in any case. Either side gives the stream up if the other one falls silent."""
@@ -230,6 +231,21 @@ class JobStream:
             exchange = self._state.begin([], None, limit=self._limit)
             exchange.request = replace(exchange.request, time_limits=time_limits)
             self._send(exchange)
+
+    async def renew(self, acks: list[Ack]) -> JobsResponse | None:
+        """Renew locks on the stream's connection. Returns None if that fails as a whole."""
+        if not self.has_started or self._last is not None:
+            return None
+        request = JobsRequest(self._state.plan.group, acks, None, keeps_locks=True, limit=self._limit)
+        try:
+            response = self._decoded(await self._link.exchange(STREAM_JOBS, 0, encoded(request), self._timeout_s))
+        except ClientError:
+            return None
+        if response is not None and response.error is not None:  # the broker has ended the stream
+            self._end(response)
+            self._advance()
+            return None
+        return response
 
     def _send_follow_up(self) -> None:
         """Quick jobs need none, since their outcomes have been sent by now."""

@@ -2,12 +2,16 @@
 
 A wrong password and an unknown user cost the same work and get the same answer, after the same time. Passwords are
 hashed one at a time on a separate thread, so that thousands of logins do not disturb connected clients.
+
+A user's previous password is refused like any other, but does not count as a guess. After a rotation, the processes
+that still have it would otherwise lock out those at the same address that have the new one.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from typing import NoReturn
 
 from logmq.diagnostics.metrics import LoginMetrics
 from logmq.errors import TooManyLogins
@@ -66,35 +70,45 @@ class Authenticator:
         began = self._clock.monotonic()
         user = self._users.get(name)
         credential = self.credential(name)
-        matches = self._known.holds(credential, password)
-        if not matches:
-            matches = await self._matches(name, credential, password, address, began)
-        if not matches or user is None or self._users.get(name) is not user:  # deleted or changed meanwhile
-            await self._fail(Method.PASSWORD, name, address, began)
+        match: Credential | None = credential
+        if not self._known.holds(credential, password):
+            match = await self._find_match(name, credential, password, address, began)
+        if match is not credential or user is None or self._users.get(name) is not user:  # deleted or changed meanwhile
+            await self._fail(Method.PASSWORD, name, address, began, is_guess=match is None)
             return None
         return self._succeed(Method.PASSWORD, name, address)
 
-    async def _matches(self, name: str, credential: Credential, password: str, address: str, began: float) -> bool:
-        """Whether the password is right, checked after those that came earlier."""
+    async def _find_match(
+        self, name: str, credential: Credential, password: str, address: str, began: float
+    ) -> Credential | None:
+        """The user's current or previous credential if it has this password, checked after those that came earlier."""
         if self._waiting >= LOGINS_WAITING_MAX:
             await self._refuse(began, "too many logins are waiting")
         self._waiting += 1
         try:
             async with self._turn:
                 if self._known.holds(credential, password):  # another client of this user has just logged in
-                    return True
+                    return credential
                 if self._failures.allow(name, address):
-                    return await self._hash(credential, password)
+                    return await self._hash(credential, self._previous(name, credential.mechanism), password)
         finally:
             self._waiting -= 1
         return await self._refuse(began, "too many logins failed")
 
-    async def _hash(self, credential: Credential, password: str) -> bool:
+    async def _hash(self, credential: Credential, previous: Credential | None, password: str) -> Credential | None:
+        # With another salt, the previous credential may have the same password as the current one.
+        if previous is not None and previous.has_salt_of(credential) and self._known.holds(previous, password):
+            return previous
         taken = password[:PASSWORD_SIZE_MAX]  # a longer text is never a password, and must not take longer to reject
-        matches = await self._hashing.run(lambda: credential.matches(taken)) and taken == password
-        if matches:
-            self._known.add(credential, password)
-        return matches
+        match = await self._hashing.run(lambda: credential.find_match(taken, previous))
+        if match is None or taken != password:
+            return None
+        self._known.add(match, password)
+        return match
+
+    def _previous(self, name: str, mechanism: Mechanism) -> Credential | None:
+        user = self._users.get(name)
+        return None if user is None else user.previous.get(mechanism)
 
     async def token(self, text: str, address: str) -> Token | None:
         """The token with this text; None if it is not a valid one. Raises: TooManyLogins."""
@@ -131,7 +145,9 @@ class Authenticator:
         answer = server.answer(message)
         # A proof of a password that has been changed meanwhile is worthless.
         if answer is None or (server.proven and self.credential(server.user, talk.mechanism) != talk.credential):
-            await self._fail(Method.SCRAM, server.user, talk.address, began)
+            previous = self._previous(server.user, talk.mechanism)
+            is_stale = previous is not None and server.proves(message, previous)
+            await self._fail(Method.SCRAM, server.user, talk.address, began, is_guess=not is_stale)
             return None
         if server.proven:
             talk.principal = self._succeed(Method.SCRAM, server.user, talk.address)
@@ -150,12 +166,13 @@ class Authenticator:
         self._failures.succeeded(name, address)
         return Principal(name)
 
-    async def _fail(self, method: Method, name: str, address: str, began: float) -> None:
+    async def _fail(self, method: Method, name: str, address: str, began: float, *, is_guess: bool = True) -> None:
         self._metrics.failed(method)
-        self._failures.failed(name, address)
+        if is_guess:
+            self._failures.failed(name, address)
         await self._pause(self._rest(began))
 
-    async def _refuse(self, began: float, reason: str) -> bool:
+    async def _refuse(self, began: float, reason: str) -> NoReturn:
         """Raises: TooManyLogins."""
         self._metrics.refused += 1
         await self._pause(self._rest(began))

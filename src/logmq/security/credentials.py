@@ -50,9 +50,12 @@ class Credential(Struct, frozen=True):
     server_key: bytes
 
     @classmethod
-    def of_password(cls, mechanism: Mechanism, password: str) -> Credential:
-        """A new credential with its own salt. Takes some 10 ms of a processor, without the interpreter's lock."""
-        salt = secrets.token_bytes(SALT_SIZE)
+    def of_password(cls, mechanism: Mechanism, password: str, former: Credential | None = None) -> Credential:
+        """A new credential. Takes some 10 ms of a processor, without the interpreter's lock.
+
+        It keeps the salt of the `former` one, since only then does a SCRAM proof show that a client has that password.
+        """
+        salt = former.salt if former and len(former.salt) == SALT_SIZE else secrets.token_bytes(SALT_SIZE)
         salted = _salted(mechanism, password, salt, PASSWORD_ITERATIONS)
         return cls.of_salted(mechanism, salt, PASSWORD_ITERATIONS, salted)
 
@@ -72,11 +75,24 @@ class Credential(Struct, frozen=True):
         stored_key, server_key = made("stored key", mechanism.size), made("server key", mechanism.size)
         return cls(mechanism, made("salt", SALT_SIZE), PASSWORD_ITERATIONS, stored_key, server_key)
 
-    def matches(self, password: str) -> bool:
-        """Whether the password is right; compares in constant time. Takes as long as `of_password`."""
+    def find_match(self, password: str, previous: Credential | None = None) -> Credential | None:
+        """This credential or the `previous` one, if it has this password. Compares in constant time.
+
+        Takes as long as `of_password`, or twice that if a Kafka client has given the two different salts.
+        """
         salted = _salted(self.mechanism, password, self.salt, self.iterations)
         made = Credential.of_salted(self.mechanism, self.salt, self.iterations, salted)
-        return hmac.compare_digest(made.stored_key, self.stored_key)
+        if hmac.compare_digest(made.stored_key, self.stored_key):
+            return self
+        if previous is None:
+            return None
+        if not previous.has_salt_of(self):
+            return previous.find_match(password)
+        return previous if hmac.compare_digest(made.stored_key, previous.stored_key) else None
+
+    def has_salt_of(self, other: Credential) -> bool:
+        """Whether one password would give both the same keys."""
+        return (self.salt, self.iterations) == (other.salt, other.iterations)
 
     def to_fields(self) -> dict[str, Any]:
         """The credential as stored in JSON."""

@@ -10,7 +10,10 @@ The server's random is new each time, so that a recorded conversation proves not
 
 from __future__ import annotations
 
+import hashlib
+import hmac
 import re
+from base64 import b64decode
 from collections.abc import Callable
 
 from logmq.limits import SASL_MESSAGE_SIZE_MAX
@@ -32,6 +35,8 @@ class ScramServer:
         self.proven = False
         """Whether the client has proved it."""
         self._credential_of = credential_of
+        self._first_messages = b""
+        """The part of the signed text that precedes the client's final message."""
         self._server = ScramMechanism(mechanism.value).make_server(self._look_up)
 
     def _look_up(self, name: str) -> tuple[bytes, bytes, bytes, int]:
@@ -51,12 +56,25 @@ class ScramServer:
                 if not _FIRST_MESSAGE.match(text):
                     return None
                 self._server.set_client_first(text)
-                return str(self._server.get_server_first()).encode()
+                answer = str(self._server.get_server_first()).encode()
+                self._first_messages = b"%b,%b," % (message[len("n,,") :], answer)
+                return answer
             self._take_final(text)
             self.proven = True
             return str(self._server.get_server_final()).encode()
         except (ScramException, ValueError):  # scramp 1.4 does not wrap the errors of base64
             return None
+
+    def proves(self, final_message: bytes, credential: Credential) -> bool:
+        """Whether the client has made its final message with the password of another credential of the same salt."""
+        signed, _, encoded = final_message.rpartition(b",p=")
+        hash = credential.mechanism.hash
+        signature = hmac.digest(credential.stored_key, self._first_messages + signed, hash)
+        try:
+            client_key = bytes([one ^ other for one, other in zip(b64decode(encoded), signature, strict=True)])
+        except ValueError:
+            return False
+        return hmac.compare_digest(hashlib.new(hash, client_key).digest(), credential.stored_key)
 
     def _take_final(self, text: str) -> None:
         """Raises: ScramException."""

@@ -1,6 +1,7 @@
 """Users: their names and credentials, in memory and as entries in `Meta`.
 
-entry user/<name>     JSON: superuser, created_ms, scram: the credential for each mechanism
+entry user/<name>     JSON: superuser, created_ms, scram: the credential for each mechanism;
+                      after a change also change_count, and previous: the credentials that were replaced last
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import json
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from typing import Any
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -34,6 +36,21 @@ class User(Struct, frozen=True):
     superuser: bool
     created_ms: int
     credentials: Mapping[Mechanism, Credential] = field(default_factory=dict)
+    previous: Mapping[Mechanism, Credential] = field(default_factory=dict)
+    """The credentials of the last password. They let nobody in, but tell a stale password from a guess."""
+    change_count: int = 0
+
+    @property
+    def version(self) -> tuple[int, int]:
+        """Differs after any change, and for a later user with the same name."""
+        return self.created_ms, self.change_count
+
+    def with_credentials(self, credentials: Mapping[Mechanism, Credential]) -> User:
+        """The same user with these credentials instead of its own."""
+        replaced = {mechanism: old for mechanism, old in self.credentials.items() if credentials.get(mechanism) != old}
+        previous = {**self.previous, **replaced}
+        previous = {mechanism: old for mechanism, old in previous.items() if mechanism in credentials}
+        return replace(self, credentials=credentials, previous=previous, change_count=self.change_count + 1)
 
     @property
     def password(self) -> Credential | None:
@@ -42,18 +59,26 @@ class User(Struct, frozen=True):
 
     def to_entry(self) -> str:
         """The user as stored."""
-        scram = {mechanism: credential.to_fields() for mechanism, credential in self.credentials.items()}
-        return json.dumps({"superuser": self.superuser, "created_ms": self.created_ms, "scram": scram})
+        fields = {"superuser": self.superuser, "created_ms": self.created_ms, "scram": _to_fields(self.credentials)}
+        if self.change_count:
+            fields |= {"previous": _to_fields(self.previous), "change_count": self.change_count}
+        return json.dumps(fields)
 
     @classmethod
     def from_entry(cls, name: str, entry: str) -> User:
         """The opposite of `to_entry`."""
         kept = json.loads(entry)
-        credentials = {
-            Mechanism(mechanism): Credential.from_fields(Mechanism(mechanism), fields)
-            for mechanism, fields in kept["scram"].items()
-        }
-        return cls(name, kept["superuser"], kept["created_ms"], credentials)
+        credentials = _from_fields(kept["scram"])
+        previous = _from_fields(kept.get("previous", {}))
+        return cls(name, kept["superuser"], kept["created_ms"], credentials, previous, kept.get("change_count", 0))
+
+
+def _to_fields(credentials: Mapping[Mechanism, Credential]) -> dict[str, Any]:
+    return {mechanism: credential.to_fields() for mechanism, credential in credentials.items()}
+
+
+def _from_fields(stored: dict[str, Any]) -> dict[Mechanism, Credential]:
+    return {Mechanism(name): Credential.from_fields(Mechanism(name), fields) for name, fields in stored.items()}
 
 
 def check_user_name(name: str) -> str:
@@ -112,7 +137,7 @@ class Users:
     async def add(self, name: str, password: str, *, superuser: bool = False) -> None:
         """Create a user. Raises: InvalidUserName, InvalidPassword, UserExists, TooManyUsers, Unavailable, DiskFull."""
         check_user_name(name)
-        credentials = await self._credentials(password)
+        credentials = await self._credentials(password, {})
 
         def add(user: User | None) -> User:
             if user is not None:
@@ -129,8 +154,9 @@ class Users:
 
     async def set_password(self, name: str, password: str) -> None:
         """Give a user another password. Raises: InvalidPassword, UnknownUser, Unavailable, DiskFull."""
-        credentials = await self._credentials(password)
-        await self._change(name, lambda user: replace(_known(name, user), credentials=credentials))
+        known = self.get(name)
+        credentials = await self._credentials(password, {} if known is None else known.credentials)
+        await self._change(name, lambda user: _known(name, user).with_credentials(credentials))
 
     async def delete(self, name: str) -> None:
         """Delete a user and end its sessions. Raises: UnknownUser, Unavailable, DiskFull."""
@@ -158,15 +184,19 @@ class Users:
             if not credentials:
                 return None
             known = user or User(check_user_name(name), False, self._clock.now_ms())
-            return replace(known, credentials=credentials)
+            return known.with_credentials(credentials)
 
         await self._change(name, alter)
 
-    async def _credentials(self, password: str) -> dict[Mechanism, Credential]:
+    async def _credentials(self, password: str, former: Mapping[Mechanism, Credential]) -> dict[Mechanism, Credential]:
         """The credentials for a new password: 10 ms of a processor for SHA-256 and 20 ms for SHA-512, side by side."""
         check_password(password)
-        second = asyncio.create_task(asyncio.to_thread(Credential.of_password, Mechanism.SHA_512, password))
-        first = await self._hashing.run(lambda: Credential.of_password(Mechanism.SHA_256, password))
+
+        def make(mechanism: Mechanism) -> Credential:
+            return Credential.of_password(mechanism, password, former.get(mechanism))
+
+        second = asyncio.create_task(asyncio.to_thread(make, Mechanism.SHA_512))
+        first = await self._hashing.run(lambda: make(Mechanism.SHA_256))
         return {Mechanism.SHA_256: first, Mechanism.SHA_512: await second}
 
     async def _change(self, name: str, change: Callable[[User | None], User | None]) -> None:

@@ -31,13 +31,13 @@ class Stage:
         self.hashed: list[Credential] = []
         self.authenticator = self.security.authenticator
         self.authenticator._pause = self._pause
-        matches = Credential.matches
+        matches = Credential.find_match
 
-        def counted(credential: Credential, password: str) -> bool:
+        def counted(credential: Credential, *arguments) -> Credential | None:
             self.hashed.append(credential)
-            return matches(credential, password)
+            return matches(credential, *arguments)
 
-        monkeypatch.setattr(Credential, "matches", counted)
+        monkeypatch.setattr(Credential, "find_match", counted)
 
     async def _pause(self, seconds: float) -> None:
         self.pauses.append(seconds)
@@ -233,3 +233,36 @@ async def test_scram_fails_if_the_password_changes_meanwhile(stage: Stage) -> No
         await change
         assert await client.final() is None
         assert client.talk.principal is None
+
+
+async def log_in_by(stage: Stage, mechanism: Mechanism | None, password: str) -> Principal | None:
+    if mechanism is None:
+        return await stage.authenticator.password("alice", password, HERE)
+    client = ScramClient([mechanism.value], "alice", password)
+    talk = stage.authenticator.scram(mechanism, HERE)
+    client.set_server_first((await talk.answer(client.get_client_first().encode())).decode())
+    await talk.answer(client.get_client_final().encode())
+    return talk.principal
+
+
+@pytest.mark.parametrize("mechanism", [None, *Mechanism])
+async def test_only_the_previous_password_is_refused_without_counting(stage: Stage, mechanism) -> None:
+    for password in ("previous horse", "current horse", "current horse"):
+        await stage.security.users.set_password("alice", password)
+    await stage.security.users.load()
+    for _ in range(LOGIN_FAILURES_OF_ADDRESS - 1):
+        assert await stage.authenticator.token("a guess", HERE) is None
+
+    for _ in range(3):
+        assert await log_in_by(stage, mechanism, "previous horse") is None
+    assert await log_in_by(stage, mechanism, PASSWORD) is None
+    with pytest.raises(TooManyLogins):  # or the previous password could be guessed without a limit
+        await log_in_by(stage, mechanism, "previous horse")
+
+
+async def test_a_rotation_can_be_undone(stage: Stage) -> None:
+    await stage.security.users.set_password("alice", "another horse")
+    assert await log_in_by(stage, None, PASSWORD) is None
+    await stage.security.users.set_password("alice", PASSWORD)
+    assert await log_in_by(stage, None, PASSWORD) == Principal("alice")
+    assert await log_in_by(stage, None, "another horse") is None

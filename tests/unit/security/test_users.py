@@ -37,8 +37,8 @@ async def test_a_user_survives_a_restart_without_its_password_being_stored() -> 
     assert user is not None
     assert set(user.credentials) == set(Mechanism)
     assert user.password is not None
-    assert user.password.matches(PASSWORD)
-    assert not user.password.matches(PASSWORD + " ")
+    assert user.password.find_match(PASSWORD)
+    assert not user.password.find_match(PASSWORD + " ")
     assert again.is_superuser("alice")
     assert PASSWORD not in str(meta.kinds)
 

@@ -25,4 +25,4 @@ async def test_any_salt_will_do(tmp_path: Path, salt: bytes, code: ErrorCode) ->
         assert response.results[0].error_code is code
         bob = client.context.security.users.get("bob")
         assert (bob is not None) == (code is ErrorCode.none)
-        assert bob is None or (bob.password is not None and bob.password.matches(PASSWORD))
+        assert bob is None or (bob.password is not None and bob.password.find_match(PASSWORD))

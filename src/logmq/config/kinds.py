@@ -316,6 +316,27 @@ def _show_advertise(address: tuple[str, int] | None) -> str:
     return "none" if address is None else show_address(*address)
 
 
+def _parse_networks(text: str) -> tuple[str, ...]:
+    from ipaddress import ip_network  # noqa: PLC0415 - hardly any start needs it
+
+    return () if text.lower() == "none" else tuple([str(ip_network(one.strip())) for one in text.split(",")])
+
+
+def _parse_declarations(text: str) -> tuple[str, ...]:
+    """Only splits them, also at the ends of lines. declared_topics.py reads each."""
+    return () if text == "none" else tuple(filter(None, map(str.strip, re.split("[;\n]", text))))
+
+
+TOPICS = SettingKind(
+    "semicolon-separated topics such as 'orders partitions=3 retention.ms=7d', or none",
+    _parse_declarations,
+    lambda declarations: "; ".join(declarations) or "none",
+    several=True,
+    separator=";",
+)
+NETWORKS = SettingKind(
+    "comma-separated addresses or networks such as 10.0.0.0/8, or none", _parse_networks, _show_names, several=True
+)
 HOST = SettingKind("a host name or address such as 127.0.0.1, ::1 or 0.0.0.0, without a port", _parse_host, str)
 LISTEN = SettingKind(
     "addresses such as kafka://0.0.0.0:9092, comma-separated and distinct; the scheme is any, text, kafka or http",

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from logmq.config.container import memory_limit
-from logmq.config.kinds import ADDRESS, PASSWORD, is_postgresql
+from logmq.config.kinds import ADDRESS, PASSWORD, TOPICS, is_postgresql
 from logmq.config.settings import SETTINGS, Config, Setting
 from logmq.errors import InvalidConfig
 from logmq.limits import MEMORY_AMPLE_SIZE, MEMORY_SIZE_MIN
@@ -64,6 +64,11 @@ def config_of(settings: Mapping[str, object]) -> Config:
 
 
 def _with_defaults(values: dict[str, Any]) -> Config:
+    if values.get("topics"):
+        from logmq.config.declared_topics import parse_declarations  # noqa: PLC0415 - most starts have none
+
+        parse_declarations(values["topics"])  # a mistake must stop the start before anything is created
+
     if is_postgresql(values.get("cluster")) and values.get("objects") is None:
         values.setdefault("cluster_linger_ms", 0)  # a database does not charge for each request
 
@@ -136,6 +141,8 @@ def _read_file(file: Path) -> dict[str, Any]:
     values: dict[str, Any] = {}
     for key, value in table.items():
         source = f"configuration file {file}, key {key}"
+        if isinstance(value, dict) and key == "topics":
+            raise InvalidConfig(f'{source}: begin each topic with [[topics]] and a line such as name = "orders"')
         if isinstance(value, dict):
             raise InvalidConfig(f"{source}: settings belong at the top level, without [{key}]")
         if key not in SETTINGS:
@@ -148,6 +155,10 @@ def _text(setting: Setting[Any], value: object) -> str:
     """Convert the value of a flag or of a key in the file to text, as in an environment variable."""
     if isinstance(value, bool):
         return str(value).lower()
+    if isinstance(value, list | tuple) and setting.kind is TOPICS:
+        from logmq.config.declared_topics import declaration_of  # noqa: PLC0415
+
+        value = [declaration_of(one) if isinstance(one, Mapping) else one for one in value]
     if isinstance(value, list | tuple) and setting.kind.several:
         return setting.kind.separator.join(map(str, value)) or setting.default_text
     return str(value)

@@ -189,6 +189,9 @@ class Config(Struct, frozen=True):
     schema_dir: Path | None = _setting(
         None, kinds.OPTIONAL_DIRECTORY, "directory with the schema files that key_encoding and value_encoding refer to"
     )
+    topics: tuple[str, ...] = _setting(
+        (), kinds.TOPICS, "topics to create at the start if they are missing; existing ones are never changed"
+    )
     partition_count: int = _setting(
         1, kinds.number(1, PARTITION_COUNT_MAX), "default number of partitions of a new topic"
     )
@@ -242,6 +245,9 @@ class Config(Struct, frozen=True):
     )
     http_allowed_origins: tuple[str, ...] = _setting(
         (), kinds.ORIGINS, "origins whose web pages may use the HTTP API (CORS), in addition to the broker's own"
+    )
+    trusted_proxies: tuple[str, ...] = _setting(
+        (), kinds.NETWORKS, "proxies whose X-Forwarded-For names the client for limits and the audit log"
     )
     websocket_tunnel: bool = _setting(
         False, kinds.SWITCH, "let workers and other clients connect through an HTTP router, with a wss:// address"

@@ -40,6 +40,7 @@ class ProblemKind(StrEnum):
     LIMIT = "limit"
     QUEUE = "queue"
     SCHEDULE = "schedule"
+    DECLARED_TOPIC = "declared_topic"
     MAINTENANCE = "maintenance"
 
 

@@ -58,6 +58,13 @@ class TunnelClient(msgspec.Struct, frozen=True):
     port: int
     subject: Any
     """That of its verified certificate, as `getpeercert` has it; None without one."""
+    forwarded_for: str = ""
+    """Its own address, if `host` is a trusted proxy."""
+
+    @property
+    def address(self) -> str:
+        """The address that counts for limits and the audit log."""
+        return self.forwarded_for or self.host
 
 
 def frame_of(id: int, kind: str, fields: Any, body: Iterable[Octets] = ()) -> list[Octets]:

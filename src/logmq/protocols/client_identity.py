@@ -28,7 +28,9 @@ _IPV4_MAPPED = "::ffff:"
 def session_of(transport: asyncio.BaseTransport, security: Security, protocol: str) -> Session:
     """The session for a new connection."""
     peer = transport.get_extra_info("peername")
-    return security.session(protocol, str(peer[0]) if peer else "", principal_of(transport))
+    session = security.session(protocol, str(peer[0]) if peer else "", principal_of(transport))
+    session.client_address = transport.get_extra_info("client_address") or session.address
+    return session
 
 
 def own_address(sockname: Any) -> tuple[str, int]:

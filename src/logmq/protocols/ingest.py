@@ -133,7 +133,7 @@ async def auto_create_topic(origin: Origin, name: str, format: Format) -> TopicM
     """
     session = origin.session
     session.access.require_create(name)
-    actor = ActorBefore(session.principal, session.address, session.protocol)
+    actor = ActorBefore(session.principal, session.client_address, session.protocol)
     topic, is_new = await origin.broker.topics.ensure(name, format=format)
     if is_new:
         origin.security.audit.done(actor, "topic.create", name)

@@ -36,7 +36,7 @@ class Actor(Protocol):
         ...
 
     @property
-    def address(self) -> str:
+    def client_address(self) -> str:
         """Where it connected from."""
         ...
 
@@ -50,7 +50,7 @@ class ActorBefore(Struct, frozen=True):
     """An actor as it was before a change: deleting a user ends its sessions, and they no longer have a principal."""
 
     principal: Principal
-    address: str
+    client_address: str
     protocol: str
 
 
@@ -124,7 +124,7 @@ def _facts(actor: Actor, outcome: str, target: str | None) -> dict[str, Any]:
     facts = {
         "outcome": outcome,
         "principal": _shown(str(actor.principal)),
-        "address": actor.address,
+        "address": actor.client_address,
         "protocol": actor.protocol,
     }
     return facts if target is None else {**facts, "target": _shown(target)}

@@ -21,6 +21,7 @@ from logmq.security.authenticator import Authenticator
 from logmq.security.freshness import Freshness
 from logmq.security.hashing import Hashing
 from logmq.security.live_sessions import LiveSessions
+from logmq.security.proxies import TrustedProxies
 from logmq.security.quotas import Quotas
 from logmq.security.rule_store import RuleStore
 from logmq.security.session import Session
@@ -50,6 +51,7 @@ class Security:
         self.refresher = Refresher(meta, self.reload)
         """Brings users, tokens, quotas and rules up to date."""
         self.metrics = LoginMetrics()
+        self.proxies = TrustedProxies(config.trusted_proxies)
         self._superusers = frozenset(config.superusers)
         self._hashing = Hashing()
         self.sessions = LiveSessions(self._end, _call_later)

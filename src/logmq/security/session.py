@@ -14,8 +14,8 @@ class Session:
     """A client as the broker knows it. Requests are answered only if it is `admitted`."""
 
     __slots__ = (
-        "__weakref__", "_access_of", "_on_user", "_rates_of", "access", "address", "admitted", "claimed", "holds",
-        "method", "principal", "protocol", "rates",
+        "__weakref__", "_access_of", "_on_user", "_rates_of", "access", "address", "admitted", "claimed",
+        "client_address", "holds", "method", "principal", "protocol", "rates",
     )  # fmt: skip
 
     def __init__(
@@ -32,7 +32,9 @@ class Session:
         when the client has logged in."""
         self.protocol = protocol
         self.address = address
-        """The client's address without a port; empty if unknown."""
+        """The socket's remote address without a port; empty if unknown. Access rules use it."""
+        self.client_address = address
+        """The same, or the address that a trusted proxy has passed on. Limits and the audit log use it."""
         self.admitted = admitted
         self.principal = ANONYMOUS
         self.method: Method | None = None

@@ -115,7 +115,7 @@ class Connections:
         if len(self) >= self._connections_max:
             self._metrics.refused += 1
             return _FULL % self._connections_max
-        if self._addresses.is_full(address):
+        if self._addresses.is_full(address) and address not in self._security.proxies:
             self._metrics.refused_by_address += 1
             return _ADDRESS_FULL % self._config.connections_per_address_max
         return None
@@ -231,14 +231,14 @@ class Connections:
         from logmq.server.tunnels import Tunnels  # noqa: PLC0415 - it needs HTTP's modules
 
         new_inner = partial(self._new_detector, _IN_TUNNELS)
-        self._tunnels = Tunnels(self._broker.cluster, self._config, self._addresses, new_inner)
+        self._tunnels = Tunnels(self._broker.cluster, self._config, self._addresses, new_inner, self._security.proxies)
         if self._peers is not None:
             self._peers.serve_tunnel = self._serve_forwarded
         return self._tunnels
 
     def _serve_forwarded(self, client: TunnelClient, writer: asyncio.StreamWriter) -> None:
         assert self._tunnels is not None
-        if (line := self._refusal(client.host)) is not None:
+        if (line := self._refusal(client.address)) is not None:
             raise RetriableError(line.decode().removeprefix("ERR ").strip())
         self._tunnels.serve_forwarded(client, writer)
 

@@ -14,7 +14,7 @@ from logmq.errors import InvalidConfig
 from logmq.runtime.clock import SYSTEM_CLOCK, Clock
 from logmq.runtime.pacing import Backoff
 from logmq.server.descriptors import descriptors_for_files
-from logmq.storage.engine import Engine, LogStore, Meta
+from logmq.storage.engine import ClusterTools, Engine, LogStore, Meta
 from logmq.storage.life import Life
 from logmq.storage.local import engine as local
 from logmq.storage.local.file_systems import shared_type
@@ -162,6 +162,13 @@ async def open_meta(config: Config, stack: AsyncExitStack) -> Meta:
     from logmq.storage.cluster import engine as cluster  # noqa: PLC0415 - an extra
 
     return await cluster.open_meta(config, stack)
+
+
+def cluster_tools(cluster: str) -> ClusterTools:
+    """The commands that a broker runs for an operator on the cluster at this address."""
+    from logmq.storage.cluster.status import RemoteTools  # noqa: PLC0415 - an extra
+
+    return RemoteTools(cluster)
 
 
 async def check_cluster_services(config: Config, memory: Memory) -> None:

@@ -28,7 +28,15 @@ from logmq.errors import LogMQError
 from logmq.runtime.loading import loading
 from logmq.server.banner import clients_fact, tls_facts
 from logmq.server.clients import Clients
-from logmq.server.engines import EXIT_TAKEN_OVER, Memory, lock_directory, maintain, open_engine, unless_stopped
+from logmq.server.engines import (
+    EXIT_TAKEN_OVER,
+    Memory,
+    cluster_tools,
+    lock_directory,
+    maintain,
+    open_engine,
+    unless_stopped,
+)
 from logmq.server.host import Host, Started
 from logmq.server.sockets import address_of, bind_all, check_exposure
 from logmq.storage.engine import Engine
@@ -175,6 +183,7 @@ class Server:
             from logmq.server.peering import make_peering  # noqa: PLC0415 - a single broker does not load it
 
             peering = make_peering(engine.membership, self._tls, engine.store.metrics.problems, stack)
+            peering = replace(peering, tools=cluster_tools(config.cluster))
         security: Security | None = None
         broker = await BrokerCore.start(
             engine.meta,
@@ -188,6 +197,10 @@ class Server:
             life=self.life,
         )
         stack.push_async_callback(broker.stop)
+        if config.topics:
+            from logmq.server.declared_topics import create_declared_topics  # noqa: PLC0415 - most starts have none
+
+            await create_declared_topics(broker)
 
         async def open_reception() -> Reception:
             nonlocal security

@@ -25,6 +25,7 @@ from logmq.limits import (
 )
 from logmq.peers.wire import TunnelClient
 from logmq.protocols.http.access.tunnels import Accept
+from logmq.security.proxies import TrustedProxies
 from logmq.server.refusal import Addresses
 from logmq.storage.engine import Node
 from logmq.wire.tunnel import NO_LOG, Framing, Tunnel
@@ -39,11 +40,14 @@ class Tunnels:
         config: Config,
         addresses: Addresses,
         new_inner: Callable[[str], asyncio.Protocol],
+        proxies: TrustedProxies,
     ) -> None:
         """`new_inner` creates and counts the protocol inside a tunnel, for a client's address."""
         self._cluster = cluster
         self._addresses = addresses
         self._new_inner = new_inner
+        self._proxies = proxies
+        self._per_address_max = config.connections_per_address_max
         self._silence_max_s = config.idle_timeout_ms and max(config.idle_timeout_ms / 1000, 2 * TUNNEL_HEARTBEAT_S)
         """0 for no limit."""
         self._forwarded: dict[asyncio.Transport, asyncio.StreamWriter] = {}
@@ -52,12 +56,17 @@ class Tunnels:
     def __len__(self) -> int:
         return len(self._forwarded)
 
-    async def open(self, wanted: str, transport: asyncio.Transport, accept: Accept) -> None:
+    async def open(
+        self, wanted: str, headers: list[tuple[bytes, bytes]], transport: asyncio.Transport, accept: Accept
+    ) -> None:
         """See `OpenTunnel`. Raises: RetriableError, Unavailable."""
         if (peer := transport.get_extra_info("peername")) is None:  # it has gone
             return
         certificate = transport.get_extra_info("peercert") or {}
-        client = TunnelClient(peer[0], peer[1], certificate.get("subject"))
+        client = TunnelClient(peer[0], peer[1], certificate.get("subject"), self._proxies.client_of(peer[0], headers))
+        if client.address != client.host and self._addresses.is_full(client.address):
+            limit = f"connections_per_address_max={self._per_address_max}"
+            raise RetriableError(f"connection limit for your address reached ({limit}); close some connections")
 
         if (member := self._other_member(wanted)) is None:
             if accept():
@@ -94,7 +103,7 @@ class Tunnels:
         raise RetriableError("no member of the cluster has this address at the moment")
 
     def _serve(self, client: TunnelClient, transport: asyncio.BaseTransport) -> _ServedTunnel:
-        tunnel = _ServedTunnel(self._new_inner(client.host), client, self._silence_max_s)
+        tunnel = _ServedTunnel(self._new_inner(client.address), client, self._silence_max_s)
         transport.set_protocol(tunnel)
         tunnel.connection_made(transport)
         return tunnel
@@ -105,10 +114,10 @@ class Tunnels:
         def on_client_lost() -> None:
             member.abort()
             del self._forwarded[transport]
-            self._addresses.leave(client.host)
+            self._addresses.leave(client.address)
 
         self._forwarded[transport] = onward
-        self._addresses.enter(client.host)
+        self._addresses.enter(client.address)
         transport.set_protocol(_Relay(transport, member, self._silence_max_s, on_client_lost))
         member.set_protocol(_Relay(member, transport, self._silence_max_s, transport.close))
         transport.set_write_buffer_limits(high=1)  # so that whatever it does not read has a deadline
@@ -132,6 +141,7 @@ class _ServedTunnel(Tunnel):
         self._facts = {
             "peername": (client.host, client.port),
             "peercert": None if client.subject is None else {"subject": client.subject},
+            "client_address": client.address,
             "may_be_cut": True,
         }
         """What differs from the outer connection, which may be that of a forwarding broker."""

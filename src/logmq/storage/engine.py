@@ -36,8 +36,8 @@ from logmq.storage.epochs import Epochs
 from logmq.storage.key_storage import KeyStorage
 from logmq.storage.member_features import MemberFeature
 from logmq.storage.moved_keys import FindMovedKeys
-from logmq.storage.overview import Overview
 from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
+from logmq.wire.cluster_status import ClusterStatus, Overview
 
 
 class PlannedRead(NamedTuple):
@@ -763,6 +763,18 @@ class Membership(Protocol):
 
     async def secret(self) -> bytes:
         """32 bytes known to all brokers of the cluster and to nobody else. Raises: Unavailable."""
+        ...
+
+
+class ClusterTools(Protocol):
+    """The commands of `logmq cluster` that a broker runs for an operator. They raise Unavailable."""
+
+    async def status(self) -> ClusterStatus:
+        """The brokers, the lanes, the costs and the problems."""
+        ...
+
+    async def confirm(self) -> list[str]:
+        """Resume deleting old data after a recovery; returns the doubts that there were."""
         ...
 
 

@@ -20,7 +20,7 @@ from logmq.errors import StartupError
 from logmq.storage.cluster.formats import LANE_COUNT
 from logmq.storage.cluster.inspection import look
 from logmq.storage.cluster.membership.moves import place
-from logmq.storage.overview import Overview
+from logmq.wire.cluster_status import Overview
 
 LONG_LEASE = "--cluster-lease-ms=300s"
 """A lease that outlasts a test. The other brokers evict a killed one without waiting for its lease."""

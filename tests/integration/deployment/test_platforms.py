@@ -6,9 +6,11 @@ import os
 import re
 import shlex
 import signal
+import ssl
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from itertools import pairwise
 from pathlib import Path
@@ -20,8 +22,9 @@ from tests.integration.broker import BrokerProcess, environment
 from tests.integration.cluster.networks import CLIENTS, Networks
 from tests.integration.cluster.test_life import PORT, repeating, router, status_of
 from tests.needs import ROOT
+from tests.support.connect_proxy import ConnectProxy
 from tests.support.nginx import Nginx
-from tests.support.ports import free_ports
+from tests.support.ports import free_ports, refusing_address
 from tests.support.postgresql_fixtures import run_sql
 from tests.support.standbys import postgresql_servers
 from tests.support.waiting import until
@@ -43,13 +46,13 @@ def variables_in(title: str) -> dict[str, str]:
     return dict(line.split("=") for line in block(title).splitlines())
 
 
-def start_broker(directory: Path, database_url: str, port: int, under=()) -> BrokerProcess:
+def start_broker(directory: Path, database_url: str, port: int, under=(), **more: str) -> BrokerProcess:
     """The shell ignores the usual command, which follows its own."""
     variables = variables_in("The broker's variables") | PATH | {"PORT": str(port), "DATABASE_URL": database_url}
     if not under:
         variables["LOGMQ_HOST"] = "127.0.0.1"
     command = [*under, *shlex.split(block("The start command"))]
-    return BrokerProcess(directory, under=command, variables=variables, await_ready=False)
+    return BrokerProcess(directory, under=command, variables=variables | more, await_ready=False)
 
 
 def add_login(url: str) -> None:
@@ -72,9 +75,9 @@ class Shop:
         self.run("migrate", "--run-syncdb", "--verbosity=0")
 
     @contextmanager
-    def running(self, *arguments: str):
+    def running(self, *arguments: str, **more: str):
         command = [sys.executable, "-m", "django", *arguments]
-        with subprocess.Popen(command, cwd=self._directory, env=environment(self._variables)) as process:
+        with subprocess.Popen(command, cwd=self._directory, env=environment(self._variables | more)) as process:
             try:
                 yield process
             finally:
@@ -90,6 +93,7 @@ class Platform:
 
     def __init__(self, stack: ExitStack, directory: Path, database: str, *, has_private_network: bool) -> None:
         self.brokers: list[BrokerProcess] = []
+        self.addresses: list[str] = []
         self.peaks_bytes: list[int] = []
         self._stack = stack
         self._directory = directory
@@ -101,13 +105,13 @@ class Platform:
 
         address = stack.enter_context(router(self._networks.address(CLIENTS), [f"{database}/.s.PGSQL.5432"]))
         self._database_url = f"postgres://app:secret@{address}/app"
-        self.router = stack.enter_context(Nginx(directory, [self._start()], drain_ms=600_000))
+        self.router = stack.enter_context(Nginx(directory, [self.start()], drain_ms=600_000))
 
-    def _start(self) -> str:
+    def start(self, **variables: str) -> str:
         """Returns the new broker's address once it passes the health check."""
         name = self._names[len(self.brokers)]
         host = self._networks.address(name)
-        broker = start_broker(self._directory, self._database_url, PORT, self._networks.under(name))
+        broker = start_broker(self._directory, self._database_url, PORT, self._networks.under(name), **variables)
         self._stack.callback(broker.kill)
         self.brokers.append(broker)
 
@@ -119,12 +123,13 @@ class Platform:
                 return False
 
         until(is_healthy, pause_s=0.2)
-        return f"{host}:{PORT}"
+        self.addresses.append(f"{host}:{PORT}")
+        return self.addresses[-1]
 
-    def deploy(self, overlap_s: float) -> float:
+    def deploy(self, overlap_s: float, **variables: str) -> float:
         """Returns the time of the old broker's SIGTERM."""
         old = self.brokers[-1]
-        self.router.switch([self._start()])
+        self.router.switch([self.start(**variables)])
         time.sleep(overlap_s)
         self.peaks_bytes.append(old.memory_peak_bytes())
         stopped_s = time.monotonic()
@@ -191,6 +196,79 @@ def test_a_shop_keeps_its_books_through_deployments_and_a_failover(servers, tmp_
         assert [message.value for message in mq.topic("shop.ticks", int).read()] == list(range(len(sent_s)))
         assert any("stands by" in broker.output.text for broker in platform.brokers) != has_private_network
         assert max(peaks_mb) < 256
+
+
+@pytest.mark.release
+@pytest.mark.timeout(900)
+@pytest.mark.needs("nginx", "namespaces")
+@pytest.mark.parametrize("has_private_network", [False, True], ids=["isolated", "private"])
+def test_a_job_runs_once_through_routine_changes(servers, tmp_path, has_private_network):
+    """Its worker leaves its network through a proxy. The database on IPv6 is in test_platform_events.py."""
+    starts = tmp_path / "stocktaking"
+    command = [*block("The worker").split()[2:], "--log-level=warning"]
+
+    def check_worker(worker: subprocess.Popen, **variables: str) -> None:
+        with shop.running("shell", "-c", "from shop.tasks import *; place_order()", **variables) as customer:
+            assert customer.wait() == 0
+        unbilled = "select from shop_order where bill_count = 0"
+        until(lambda: worker.poll() is not None or not run_sql(servers.address, unbilled), pause_s=0.5)
+        assert (worker.poll(), starts.read_text()) == (None, "started\n")
+
+    with ExitStack() as stack:
+        platform = Platform(stack, tmp_path, servers.address, has_private_network=has_private_network)
+        router = platform.router
+        add_login(router.url)
+        shop = Shop(tmp_path, servers.address, router.url)
+        proxy = stack.enter_context(ConnectProxy(router.port))
+        by_proxy = {"LOGMQ_SERVER": f"wss://{refusing_address()}?ca={router.ca}&proxy=env", **proxy.variables}
+        worker = stack.enter_context(shop.running(*command, **by_proxy))
+
+        # The router turns to the next broker before the job's first renewal.
+        standby = platform.start()
+        shop.run("shell", "-c", "from shop.tasks import *; take_stock.enqueue()")
+        until(starts.exists)
+        router.switch([standby])
+        time.sleep(40)
+        platform.brokers[0].stop()
+        check_worker(worker)
+
+        with router.showing_default_certificate(platform.addresses[-1:]):
+            platform.deploy(0)
+            time.sleep(5)
+        router.switch(platform.addresses[-1:])
+        check_worker(worker)
+
+        router.host = "mq.example.com"
+        platform.deploy(0, LOGMQ_HTTP_ALLOWED_HOSTS="mq.exampel.com")
+        platform.deploy(0)
+        check_worker(worker)
+
+        trusted = ssl.create_default_context(cafile=router.ca)
+        browser = stack.enter_context(httpx.Client(base_url=f"https://127.0.0.1:{router.port}", verify=trusted))
+        browser.post("/login", json={"user": "root", "password": PASSWORD}, timeout=60).raise_for_status()
+        if has_private_network:
+            platform.start()
+            platform.brokers[-1].await_ready()
+            router.switch(platform.addresses[-2:])
+            time.sleep(1)
+        assert {browser.get("/topics", timeout=60).status_code for _ in range(10)} == {200}
+
+        root = environment(PATH | {"LOGMQ_SERVER": router.url, "LOGMQ_USER": "root", "LOGMQ_PASSWORD": PASSWORD})
+        subprocess.run(["logmq", "user", "rotate", "shop"], input="another-horse", text=True, env=root, check=True)
+        with ThreadPoolExecutor(20) as web:
+            stale = web.map(lambda _: browser.get("/topics", auth=("shop", PASSWORD), timeout=60), range(300))
+            assert {response.status_code for response in stale} - {200} == {401}
+        successor = stack.enter_context(shop.running(*command, LOGMQ_PASSWORD="another-horse"))
+
+        worker.terminate()
+        time.sleep(0.05)
+        worker.terminate()
+        check_worker(successor, LOGMQ_PASSWORD="another-horse")
+        (tmp_path / "closed").touch()
+        assert worker.wait() == 0
+        with logmq.Client(router.url, user="root", password=PASSWORD, application="shop") as mq:
+            until(lambda: not mq.queue("shop", "shop.queue.default").info().running, pause_s=0.5)
+        check_worker(successor, LOGMQ_PASSWORD="another-horse")
 
 
 def check_query(directory: Path, metrics: str, query: str, expected: int) -> None:

@@ -41,8 +41,8 @@ from logmq.storage.life import Life, Phase
 from logmq.storage.local.continuity import Continuity
 from logmq.storage.local.engine import LocalEngine
 from logmq.storage.local.meta import SqliteMeta, finish_drops
-from logmq.storage.overview import EtcdStatus
 from logmq.storage.sole_member import SoleMember
+from logmq.wire.cluster_status import EtcdStatus
 
 LINGER_MS = 5
 PORT = 8080

@@ -156,9 +156,7 @@ async def test_outcomes_heartbeats_and_empty_fetches_never_wait(http, staged, tr
         await worker.ask(limit=1)
         worker.session.transport.pause_reading = lambda: pytest.fail("an outcome had to wait")
         assert (await worker.ask(replace(worker.done(0), json=RESULT), limit=1)).refusals == [None]
-        assert (
-            await http.client.post(f"{QUEUE}/done", json={"receipt": job["receipt"], "result": result})
-        ).is_success
+        assert (await http.client.post(f"{QUEUE}/done", json={"receipt": job["receipt"], "result": result})).is_success
     await eventually(lambda: transit.size == 0)
 
 

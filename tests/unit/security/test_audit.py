@@ -18,7 +18,7 @@ from logmq.wire.principals import ANONYMOUS, Principal
 @dataclass(frozen=True)
 class Client:
     principal: Principal = ANONYMOUS
-    address: str = "10.0.0.7"
+    client_address: str = "10.0.0.7"
     protocol: str = "http"
 
 

@@ -23,7 +23,7 @@ import msgspec
 
 from logmq.errors import LogMQError
 from logmq.limits import PEER_CALL_TIME_MAX_S
-from logmq.storage.engine import Membership, Node
+from logmq.storage.engine import ClusterTools, Membership, Node
 
 if TYPE_CHECKING:
     from logmq.broker.tables.coordinators import Coordinators
@@ -136,6 +136,8 @@ class Peering(msgspec.Struct, frozen=True):
 
     peer_client: PeerClient
     service: PeerService
+    tools: ClusterTools | None = None
+    """For operators who can reach the brokers, but not their database or etcd."""
 
 
 class Router:

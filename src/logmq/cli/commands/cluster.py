@@ -17,20 +17,25 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from click.core import ParameterSource
 from msgspec import UNSET
 from msgspec.structs import asdict
 
 from logmq.cli.app import CommandGroup
+from logmq.cli.broker_options import ServerAddress
 from logmq.cli.exits import ExitCode
+from logmq.cli.http_calls import call
 from logmq.cli.options import PATH, OutputFormat, argument, format_option
 from logmq.cli.storage_options import check_objects, cluster_option, objects_option
 from logmq.cli.terminal import print_table
+from logmq.client.address import Address
 from logmq.config.kinds import is_postgresql
 from logmq.errors import StartupError
 from logmq.limits import MIB
+from logmq.wire.http.broker import CONFIRM_RECOVERY, SHOW_CLUSTER_STATUS
 
 if TYPE_CHECKING:
-    from logmq.storage.overview import ClusterStatus, Overview, RequestRates
+    from logmq.wire.cluster_status import ClusterStatus, Overview, RequestRates
 
 _BROKER_COUNT = 3
 _WAIT_S = 30.0
@@ -169,17 +174,55 @@ def _free_ports(count: int) -> list[int]:
         return [int(server.getsockname()[1]) for server in servers]
 
 
+_optional_cluster_option = click.option(
+    "--cluster",
+    metavar="URL",
+    envvar="LOGMQ_CLUSTER",
+    show_envvar=True,
+    help="The cluster, such as postgresql://user@host/database or etcd://host:2379/name.",
+)
+_server_option = click.option(
+    "--server",
+    metavar="HOST:PORT",
+    envvar="LOGMQ_SERVER",
+    show_envvar=True,
+    help="Without --cluster, go through this running broker, as an administrator.",
+)
+
+
+def _target(cluster: str | None, server: str | None) -> str | Address:
+    """The cluster's URL, or the broker to ask. Parsing an unused address could prompt for a password."""
+    context = click.get_current_context()
+    typed = [
+        name for name in ("cluster", "server") if context.get_parameter_source(name) is ParameterSource.COMMANDLINE
+    ]
+    if len(typed) > 1:
+        raise click.UsageError("give --cluster or --server, not both")
+    if cluster is not None and "server" not in typed:
+        return cluster
+    if server is None:
+        raise click.MissingParameter(
+            param_hint="'--cluster' (env var: 'LOGMQ_CLUSTER') or '--server'", param_type="option"
+        )
+    return ServerAddress().convert(server, None, context)
+
+
 @cluster.command()
-@cluster_option
+@_optional_cluster_option
+@_server_option
 @format_option
-def status(cluster: str, output: OutputFormat) -> None:
+def status(cluster: str | None, server: str | None, output: OutputFormat) -> None:
     """Show the brokers, lanes, request costs and problems.
 
     The exit code is 1 if a lane has no leader, etcd is filling up, or a broker reports a lasting problem.
     """
-    from logmq.storage.cluster.status import status_of  # noqa: PLC0415 - an extra
+    if isinstance(target := _target(cluster, server), Address):
+        found = call(target, SHOW_CLUSTER_STATUS())
+    else:
+        from logmq.storage.cluster.status import status_of  # noqa: PLC0415 - an extra
 
-    found = asyncio.run(status_of(cluster))
+        found = asyncio.run(status_of(target))
+
     if output is OutputFormat.JSON:
         click.echo(json.dumps(found.as_dict()))
     else:
@@ -409,16 +452,22 @@ def recover(
 
 
 @cluster.command()
-@cluster_option
-def confirm(cluster: str) -> None:
+@_optional_cluster_option
+@_server_option
+def confirm(cluster: str | None, server: str | None) -> None:
     """Resume deleting old data after a recovery.
 
     Retention, compaction and garbage collection wait if the recovered settings may be outdated. Check the topics'
     settings first.
     """
-    from logmq.storage.cluster import inspection  # noqa: PLC0415 - an extra
+    if isinstance(target := _target(cluster, server), Address):
+        doubts = call(target, CONFIRM_RECOVERY()).doubts
+    else:
+        from logmq.storage.cluster import inspection  # noqa: PLC0415 - an extra
 
-    if asyncio.run(inspection.confirm(cluster)):
+        doubts = asyncio.run(inspection.confirm(target))
+
+    if doubts:
         click.echo("confirmed; retention, compaction and garbage collection resume", err=True)
     else:
         click.echo("no recovery is waiting for confirmation", err=True)

@@ -47,8 +47,15 @@ class HttpContext:
     _decoder: Decoder | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
+        object.__setattr__(self, "logins", self._new_logins())
+
+    def _new_logins(self) -> Logins:
         lifetime_s = self.config.login_lifetime_ms / 1000
-        object.__setattr__(self, "logins", Logins(self.clock, lifetime_s, self.security.users.get))
+        if self.broker.cluster.peering is None:
+            return Logins(self.clock, lifetime_s, self.security.users.get)
+        from logmq.protocols.http.access.cluster_logins import ClusterLogins  # noqa: PLC0415 - only for a cluster
+
+        return ClusterLogins(self.clock, lifetime_s, self.security, self.broker.cluster, self.broker.cluster_id)
 
     def record_counter(self) -> RecordCounter:
         """A counter of records for one request."""

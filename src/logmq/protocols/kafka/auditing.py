@@ -26,7 +26,7 @@ async def audit_done(key: int, request: object, fields: Fields, context: KafkaCo
     audited = APIS[key].audited
     if audited is None or getattr(request, "validate_only", False):
         return
-    actor = ActorBefore(principal, context.session.address, context.session.protocol)
+    actor = ActorBefore(principal, context.session.client_address, context.session.protocol)
     async for item in in_turns(fields[audited.items] if audited.items else [fields]):
         action = item.get("action", audited.action)
         if action is not None and _has_changed(item):

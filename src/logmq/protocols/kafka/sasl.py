@@ -62,7 +62,7 @@ class Sasl:
         if self._mechanism == PLAIN:
             principal = await _plain(message, authenticator, session)
         else:
-            scram = self._scram = self._scram or authenticator.scram(Mechanism(self._mechanism), session.address)
+            scram = self._scram = self._scram or authenticator.scram(Mechanism(self._mechanism), session.client_address)
             answer = await _scram(message, scram, session)
             principal = scram.principal
         self.failed = False
@@ -97,7 +97,7 @@ async def _plain(message: bytes, authenticator: Authenticator, session: Session)
     session.claimed = name
     if authorization_id not in ("", name):
         raise AuthenticationFailed
-    principal = await authenticator.password(name, password, session.address)
+    principal = await authenticator.password(name, password, session.client_address)
     if principal is None:
         raise AuthenticationFailed
     return principal

@@ -40,7 +40,7 @@ def not_authenticated() -> NotAuthenticated:
 async def authenticate(context: TextContext, request: Authenticate) -> bytes:
     """`OK`, and the connection belongs to that user from now on. Raises: AuthenticationFailed, TooManyLogins."""
     session = context.session
-    principal = await context.security.authenticator.password(request.user, request.password, session.address)
+    principal = await context.security.authenticator.password(request.user, request.password, session.client_address)
     if principal is None:
         raise AuthenticationFailed
     session.become(principal, Method.PASSWORD)

@@ -17,7 +17,7 @@ def audit_done(audit: Audit, session: Session, principal: Principal, request: Re
     """Audit a request that was executed. `principal` is who sent it, even if the session has ended since."""
     action = command_of(request).action
     if action is not None:
-        audit.done(ActorBefore(principal, session.address, session.protocol), action, _target(request))
+        audit.done(ActorBefore(principal, session.client_address, session.protocol), action, _target(request))
 
 
 def audit_refused(audit: Audit, session: Session, request: Request, error: LogMQError) -> None:

@@ -128,7 +128,8 @@ class ClusterEngine:
         life.has_reached_services = True
 
         if config.advertise is None and address[0] in _EVERY_INTERFACE:
-            address = await own_address(config.cluster), address[1]
+            hosts = [address[0], *[one.host for one in config.listen if one.port == address[1]]]
+            address = await own_address(config.cluster, has_ipv6=any(":" in host for host in hosts)), address[1]
         with _failing_the_start("this broker cannot be announced"):
             async with objects.failing_on_refusal():
                 joining = _Joining(keys, objects, config, address, continuity)

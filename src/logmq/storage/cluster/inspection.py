@@ -44,7 +44,7 @@ from logmq.storage.cluster.services.services import (
 )
 from logmq.storage.objects.connecting import connect
 from logmq.storage.objects.retrying import CommandObjects, RequestAbandoned
-from logmq.storage.overview import LaneOverview, Overview
+from logmq.wire.cluster_status import LaneOverview, Overview
 
 if TYPE_CHECKING:
     from logmq.storage.cluster.services.etcd import EtcdKeys

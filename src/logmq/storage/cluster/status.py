@@ -2,18 +2,48 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
 from msgspec import UNSET, UnsetType
 
 from logmq.diagnostics.problems import Problem, ProblemKind
+from logmq.errors import StartupError, Unavailable
 from logmq.storage.cluster.formats import COUNTERS, STALLED
-from logmq.storage.cluster.inspection import connected, has_bucket, no_such_cluster, orphaned_lanes
+from logmq.storage.cluster.inspection import confirm, connected, has_bucket, no_such_cluster, orphaned_lanes
 from logmq.storage.cluster.metadata.doubts import read_doubts
 from logmq.storage.cluster.monitoring.etcd_space import space_problem, space_warning
 from logmq.storage.cluster.monitoring.overview import overview
 from logmq.storage.cluster.monitoring.reports import read_problems, request_rates
 from logmq.storage.cluster.recovery.database_rollback import Continuity
 from logmq.storage.cluster.services.services import DatabaseKeys, Keys
-from logmq.storage.overview import ClusterStatus, DatabaseStatus, EtcdStatus, Overview
+from logmq.wire.cluster_status import ClusterStatus, DatabaseStatus, EtcdStatus, Overview
+
+T = TypeVar("T")
+
+
+class RemoteTools:
+    """`ClusterTools` that connect as the commands do, but one at a time, since a database has few connections."""
+
+    def __init__(self, cluster: str) -> None:
+        self._cluster = cluster
+        self._running = asyncio.Lock()
+
+    async def status(self) -> ClusterStatus:
+        """See `ClusterTools.status`."""
+        return await self._run(status_of)
+
+    async def confirm(self) -> list[str]:
+        """See `ClusterTools.confirm`."""
+        return await self._run(confirm)
+
+    async def _run(self, command: Callable[[str], Awaitable[T]]) -> T:
+        async with self._running:
+            try:
+                return await command(self._cluster)
+            except StartupError as error:
+                raise Unavailable(str(error)) from error
 
 
 async def status_of(cluster: str) -> ClusterStatus:

@@ -61,9 +61,9 @@ from logmq.storage.engine import (
 )
 from logmq.storage.epochs import Epochs
 from logmq.storage.moved_keys import FindMovedKeys
-from logmq.storage.overview import Overview
 from logmq.storage.statistics import ClusterStatistics, LogStatistics, RecoveryStatistics, StoreStatistics
 from logmq.storage.waiters import Waiters
+from logmq.wire.cluster_status import Overview
 
 _log = logger(__name__)
 

@@ -6,6 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from logmq.wire.cluster_status import ClusterStatus
 from logmq.wire.http.call import Call, Query
 from logmq.wire.status import BackupStatistics, ClusterEvent, Status
 
@@ -211,6 +212,12 @@ class ClusterAnswer(Struct, frozen=True, omit_defaults=True):
     standbys: list[ClusterStandby] = []
 
 
+class ConfirmedRecovery(Struct, frozen=True):
+    """What was in doubt after the recovery; empty if none was waiting for confirmation."""
+
+    doubts: list[str]
+
+
 class CopyQuery(Query, frozen=True):
     """How to name the objects."""
 
@@ -223,6 +230,8 @@ DESCRIBE_BROKER = Call("GET", "/broker", answer=BrokerAnswer)
 LIST_SETTINGS = Call("GET", "/broker/settings", answer=SettingsAnswer)
 SHOW_STATISTICS = Call("GET", "/broker/statistics", answer=StatisticsAnswer)
 DESCRIBE_CLUSTER = Call("GET", "/cluster", answer=ClusterAnswer)
+SHOW_CLUSTER_STATUS = Call("GET", "/cluster/status", answer=ClusterStatus)
+CONFIRM_RECOVERY = Call("POST", "/cluster/confirm", answer=ConfirmedRecovery)
 DESCRIBE_BACKUP = Call("GET", "/backup", answer=BackupStatistics)
 COPY_BROKER: Call[None] = Call("POST", "/backup/copies", query=CopyQuery)
 SHOW_HEALTH = Call("GET", "/healthz", answer=StatusAnswer)

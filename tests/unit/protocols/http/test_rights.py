@@ -168,6 +168,8 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
     "GET /broker/settings": ("/broker/settings", {}, ["describe_configs cluster"]),
     "GET /broker/statistics": ("/broker/statistics", {}, ["describe cluster"]),
     "GET /metrics": ("/metrics", {}, ["describe cluster"]),
+    "GET /cluster/status": ("/cluster/status", {}, ["alter cluster"]),
+    "POST /cluster/confirm": ("/cluster/confirm", {}, ["alter cluster"]),
     "GET /cluster": ("/cluster", {}, ["describe cluster"]),
     "POST /transactions": (
         "/transactions",

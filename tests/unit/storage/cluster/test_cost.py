@@ -10,7 +10,7 @@ from tests.unit.storage.cluster.brokers import brokers
 
 from logmq.storage.cluster.monitoring.reports import REQUESTS, publish_rates, request_rates
 from logmq.storage.cluster.services.counting import CountedObjects
-from logmq.storage.overview import RequestRates
+from logmq.wire.cluster_status import RequestRates
 
 
 def test_the_last_minute_is_priced_and_dead_brokers_are_forgotten() -> None:

@@ -17,7 +17,7 @@ from logmq.storage.cluster.monitoring.overview import overview
 from logmq.storage.cluster.monitoring.reports import PROBLEMS, publish_problems
 from logmq.storage.cluster.services.services import ServiceTimeout
 from logmq.storage.cluster.status import problems_of
-from logmq.storage.overview import EtcdStatus
+from logmq.wire.cluster_status import EtcdStatus
 
 
 def test_others_see_a_problem_for_as_long_as_it_lasts() -> None:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import base64
 import binascii
 import re
+from collections import Counter
 from collections.abc import Mapping
 from typing import cast
 from urllib.parse import unquote
@@ -24,12 +25,13 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from logmq.config import Config
 from logmq.diagnostics.metrics import ProtocolMetrics
-from logmq.errors import AuthenticationFailed, LogMQError, NotAuthenticated
+from logmq.errors import AuthenticationFailed, LogMQError, NotAuthenticated, Throttled
 from logmq.protocols.http.access.guard import SAFE_METHODS, is_own_origin
-from logmq.protocols.http.access.logins import Logins, login_name_of
+from logmq.protocols.http.access.logins import Logins
 from logmq.protocols.http.problems import CrossSite, SecretInUrl, answer_error, answer_problem, headers_of, problem_of
 from logmq.security.access import ALL, CLUSTER_NAME, Access, Operation, ResourceType
 from logmq.security.authenticator import Authenticator
+from logmq.security.failures import network_of
 from logmq.security.security import Security
 from logmq.security.session import Session
 from logmq.wire.acl import OPERATIONS, word_of
@@ -38,6 +40,8 @@ from logmq.wire.principals import Principal
 
 PEER = "logmq.peer"
 """An ASGI extension: the subject of the client's certificate, None without one."""
+TUNNEL_CLIENT = "logmq.tunnel_client"
+"""An ASGI extension: inside a tunnel, its client's address. No proxy has seen the headers of such a request."""
 SESSION = "logmq.session"
 """The key of the session in a request's scope."""
 _UNAUTHENTICATED = "Unauthenticated"
@@ -61,6 +65,9 @@ class SessionMiddleware:
         self._logins = logins
         self._metrics = metrics
         self._metrics_public = config.metrics_public
+        self._per_address_max = config.connections_per_address_max
+        self._proxied = Counter[str]()
+        """The requests in progress that have come through trusted proxies, by their client's network."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """See ASGI."""
@@ -75,8 +82,11 @@ class SessionMiddleware:
 
             connection = HTTPConnection(scope)
             client = scope.get("client")
-            certificate = scope.get("extensions", {}).get(PEER)
-            session = self._security.session("http", client[0] if client else "", certificate)
+            extensions = scope.get("extensions", {})
+            proxies = self._security.proxies
+            session = self._security.session("http", client[0] if client else "", extensions.get(PEER))
+            tunnel_client = extensions.get(TUNNEL_CLIENT)
+            session.client_address = tunnel_client or proxies.client_of(session.address, scope["headers"])
             scope[SESSION] = session
             try:
                 if scope["query_string"]:
@@ -88,7 +98,25 @@ class SessionMiddleware:
             except LogMQError as error:
                 await self._refuse(connection, session, error)(scope, receive, send)
                 return
+            if self._per_address_max is not None and not tunnel_client and session.address in proxies:
+                await self._serve_proxied(network_of(session.client_address), scope, receive, send)
+                return
         await self._app(scope, receive, send)
+
+    async def _serve_proxied(self, network: str, scope: Scope, receive: Receive, send: Send) -> None:
+        """A proxy's connections serve many clients in turn, so the limit of an address counts requests instead."""
+        if self._proxied[network] == self._per_address_max:
+            limit = f"connections_per_address_max={self._per_address_max}"
+            error = Throttled(f"too many requests of your address are in progress ({limit}); retry later")
+            await answer_error(error, scope["path"])(scope, receive, send)
+            return
+        self._proxied[network] += 1
+        try:
+            await self._app(scope, receive, send)
+        finally:
+            self._proxied[network] -= 1
+            if not self._proxied[network]:
+                del self._proxied[network]
 
     def _refuse(self, connection: HTTPConnection, session: Session, error: LogMQError) -> ASGIApp:
         problem = problem_of(error)
@@ -175,12 +203,12 @@ async def authenticate(
     if header is not None:
         await _by_header(header, session, authenticator)
         return
-    name = login_name_of(connection) or ""
-    login = logins.find(name)
+    name = logins.name_in(connection)
+    login = await logins.find(name)
     if login is None:
         raise NotAuthenticated(_HOW)
     _check_own_page(connection)
-    session.become(Principal(login.user.name), Method.COOKIE, lambda: logins.find(name) is login)
+    session.become(Principal(login.user.name), Method.COOKIE, logins.validity(name))
 
 
 async def _by_header(header: str, session: Session, authenticator: Authenticator) -> None:
@@ -190,7 +218,7 @@ async def _by_header(header: str, session: Session, authenticator: Authenticator
     elif scheme.lower() == "basic":
         user, password = _decoded(given)
         session.claimed = user
-        principal = await authenticator.password(user, password, session.address)
+        principal = await authenticator.password(user, password, session.client_address)
         if principal is None:
             raise AuthenticationFailed
         session.become(principal, Method.PASSWORD)
@@ -199,7 +227,7 @@ async def _by_header(header: str, session: Session, authenticator: Authenticator
 
 
 async def _by_token(given: str, session: Session, authenticator: Authenticator) -> None:
-    token = await authenticator.token(given, session.address)
+    token = await authenticator.token(given, session.client_address)
     if token is None:
         raise AuthenticationFailed
     session.become(Principal(token.user), Method.TOKEN, lambda: authenticator.holds(token))

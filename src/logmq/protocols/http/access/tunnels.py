@@ -19,8 +19,11 @@ HAND_OVER = "logmq.hand_over"
 """An ASGI extension of WebSockets: their transport, and their `Accept`."""
 Accept = Callable[[], bool]
 """Completes the handshake, and leaves the transport to the caller. Returns False if the client has gone."""
-OpenTunnel = Callable[[str, asyncio.Transport, Accept], Awaitable[None]]
-"""Serves a client that wants the broker at this address, or any if that is empty. Raises: LogMQError."""
+OpenTunnel = Callable[[str, list[tuple[bytes, bytes]], asyncio.Transport, Accept], Awaitable[None]]
+"""Serves a client that wants the broker at this address, or any if that is empty. It gets the headers too.
+
+Raises: LogMQError.
+"""
 
 
 class TunnelHandshakes:
@@ -44,6 +47,6 @@ class TunnelHandshakes:
                 raise CrossSite("web pages cannot open a tunnel; use the HTTP API")
             if isinstance(transport, Tunnel):
                 raise RequestProblem("a tunnel cannot be opened inside another")
-            await self._open_tunnel(request.query_params.get(BROKER_PARAMETER, ""), transport, accept)
+            await self._open_tunnel(request.query_params.get(BROKER_PARAMETER, ""), scope["headers"], transport, accept)
         except LogMQError as error:
             await answer_error(error)(scope, receive, send)

@@ -59,7 +59,7 @@ def audit_done(request: Request, route: ApiRoute, response: Response) -> None:
 def _done(request: Request, action: str) -> None:
     session = session_of(request)
     principal = request.scope.get(_PRINCIPAL, session.principal)  # requests from another broker were noted there
-    actor = ActorBefore(principal, session.address, session.protocol)
+    actor = ActorBefore(principal, session.client_address, session.protocol)
     context_of(request).security.audit.done(actor, action, _target(request))
 
 

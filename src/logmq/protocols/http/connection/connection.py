@@ -38,7 +38,7 @@ from logmq.limits import (
 )
 from logmq.protocols.client_identity import own_address, principal_of
 from logmq.protocols.connection import ClientConnection, Overdue
-from logmq.protocols.http.access.sessions import PEER
+from logmq.protocols.http.access.sessions import PEER, TUNNEL_CLIENT
 from logmq.protocols.http.connection.heads import authority_of, check_head, has_body, without_upgrade
 from logmq.protocols.http.connection.output import EXTENSION, INPUT_ENDED, WAIT_LONGER, HttpOutput
 from logmq.protocols.http.connection.turns import Flow, Turn, answer, use_http_1_0
@@ -108,6 +108,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         HttpToolsProtocol.connection_made(self, self.transport)
         self.flow = Flow(self)
         self._certificate = principal_of(transport)
+        self._tunnel_client = transport.get_extra_info("client_address")
         if self.server is not None:
             self.server = own_address(self.server)
 
@@ -188,6 +189,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         cast(Any, self.scope)["extensions"] = {
             EXTENSION: output,
             PEER: self._certificate,
+            TUNNEL_CLIENT: self._tunnel_client,
             INPUT_ENDED: self._ended,
             WAIT_LONGER: self.wait_longer_for_reader,
         }
@@ -272,7 +274,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
             "path": unquote(raw_path),
             "raw_path": raw_path,
             "query_string": query,
-            "extensions": {PEER: self._certificate},
+            "extensions": {PEER: self._certificate, TUNNEL_CLIENT: self._tunnel_client},
         }
         connections = cast(set[asyncio.BaseProtocol], self.connections)
 

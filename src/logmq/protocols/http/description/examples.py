@@ -293,6 +293,17 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
         query="principal=User:alice&resource_name=orders", answer={"enforced": True, "rules": [_RULE]}
     ),
     ("GET", "/cluster"): Example(answer=_CLUSTER),
+    ("GET", "/cluster/status"): Example(
+        answer={
+            "brokers": [],
+            "lanes": [],
+            "standbys": [],
+            "problems": [],
+            "warnings": [],
+            "database": {"used_bytes": 8192},
+        }
+    ),
+    ("POST", "/cluster/confirm"): Example(answer={"doubts": []}),
     ("GET", "/healthz"): Example(answer=_READY),
     ("GET", "/readyz"): Example(answer=_READY),
     ("PUT", "/streams/{topic}"): Example(body="", body_type="*/*"),

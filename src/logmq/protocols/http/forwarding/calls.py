@@ -29,6 +29,8 @@ class ForwardedRequest(msgspec.Struct, frozen=True, array_like=True):
     """None on a broker without authentication."""
     login_method: str | None
     """How it logged in, a `Method`."""
+    client_address: str = ""
+    """See `Session.client_address`. Earlier releases send none."""
 
 
 class ResponseStart(msgspec.Struct, frozen=True, array_like=True):

@@ -60,7 +60,7 @@ def _forwarded_request(request: Request) -> ForwardedRequest:
     user = None if session.method is None else session.principal.name
     return ForwardedRequest(
         request.method, scope["path"], scope["query_string"], scope["scheme"], headers, session.address, user,
-        session.method,
+        session.method, session.client_address,
     )  # fmt: skip
 
 

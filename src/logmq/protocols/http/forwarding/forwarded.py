@@ -113,6 +113,7 @@ class Forwarded:
 
     def _session(self, request: ForwardedRequest) -> Session:
         session = self._security.session("http", request.address)
+        session.client_address = request.client_address or request.address
         if request.user is not None and request.login_method is not None:
             session.become(Principal(request.user), Method(request.login_method))
         session.rates = RateLimits()  # the other broker counts it

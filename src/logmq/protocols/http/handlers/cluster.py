@@ -9,8 +9,9 @@ from logmq.protocols.http.context import context_of
 from logmq.protocols.http.handlers.broker import durations
 from logmq.protocols.http.problems import NotFound
 from logmq.protocols.http.requests.bodies import answer_json
-from logmq.storage.overview import BrokerOverview, LaneOverview
+from logmq.storage.engine import ClusterTools
 from logmq.storage.statistics import ClusterStatistics, StoreStatistics
+from logmq.wire.cluster_status import BrokerOverview, LaneOverview
 from logmq.wire.http.broker import (
     Backlog,
     ClusterAnswer,
@@ -20,7 +21,27 @@ from logmq.wire.http.broker import (
     ClusterLane,
     ClusterObjects,
     ClusterStandby,
+    ConfirmedRecovery,
 )
+
+_NO_CLUSTER = "this broker keeps its records in local files and is not part of a cluster"
+
+
+async def show_cluster_status(request: Request) -> Response:
+    """Show what `logmq cluster status` does. The broker opens another connection to its database or etcd for this."""
+    return answer_json(await _tools(request).status())
+
+
+async def confirm_recovery(request: Request) -> Response:
+    """Resume retention, compaction and garbage collection after a recovery. Check the topics' settings first."""
+    return answer_json(ConfirmedRecovery(await _tools(request).confirm()))
+
+
+def _tools(request: Request) -> ClusterTools:
+    peering = context_of(request).broker.cluster.peering
+    if peering is None or peering.tools is None:
+        raise NotFound(_NO_CLUSTER)
+    return peering.tools
 
 
 async def describe_cluster(request: Request) -> Response:
@@ -28,7 +49,7 @@ async def describe_cluster(request: Request) -> Response:
     broker = context_of(request).broker
     overview, held = await broker.store.overview(), broker.store.store_statistics()
     if overview is None or held.cluster is None:
-        raise NotFound("this broker keeps its records in local files and is not part of a cluster")
+        raise NotFound(_NO_CLUSTER)
     done = held.cluster.metrics
     has_objects = broker.config.objects is None
     return answer_json(

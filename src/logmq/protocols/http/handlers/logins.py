@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.errors import AuthenticationFailed, TooManyLogins
-from logmq.protocols.http.access.logins import login_name_of, set_cookie
+from logmq.errors import AuthenticationFailed, LogMQError, TooManyLogins
 from logmq.protocols.http.access.sessions import access_of, challenge, operations_of, session_of
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import AuthenticationOff, answer_error
@@ -24,7 +25,7 @@ async def log_in(request: Request) -> Response:
     if not context.security.required:
         raise AuthenticationOff
     try:
-        principal = await context.security.authenticator.password(given.user, given.password, session.address)
+        principal = await context.security.authenticator.password(given.user, given.password, session.client_address)
         user = None if principal is None else context.security.users.get(principal.name)
         if principal is None or user is None:
             raise AuthenticationFailed
@@ -33,32 +34,29 @@ async def log_in(request: Request) -> Response:
         answer = answer_error(error)
         answer.headers.update(challenge(request, error))
         return answer
-    _end_former(request)
+    with suppress(LogMQError):  # the broker of the former login may just have died
+        await context.logins.end(context.logins.name_in(request))
     session.become(principal, Method.COOKIE)
     context.security.audit.done(session, "login")
     name, login = context.logins.begin(user)
     answer = answer_json(_who(request, login.expires_ms))
-    answer.headers["Set-Cookie"] = set_cookie(request, name, context.logins.lifetime_s)
+    answer.headers["Set-Cookie"] = context.logins.cookie(request, name)
     return answer
 
 
 async def log_out(request: Request) -> Response:
     """End the login, if there is one, and remove the cookie."""
-    _end_former(request)
-    return Response(status_code=204, headers={"Set-Cookie": set_cookie(request, "", 0)})
-
-
-def _end_former(request: Request) -> None:
-    name = login_name_of(request)
-    if name is not None:
-        context_of(request).logins.end(name)
+    logins = context_of(request).logins
+    await logins.end(logins.name_in(request))
+    return Response(status_code=204, headers={"Set-Cookie": logins.cookie(request, "")})
 
 
 async def who_am_i(request: Request) -> Response:
     """Show the client's identity, as the broker knows it."""
     session, expires_ms = session_of(request), None
     if session.method is Method.COOKIE:
-        login = context_of(request).logins.find(login_name_of(request) or "")
+        logins = context_of(request).logins
+        login = await logins.find(logins.name_in(request))
         expires_ms = None if login is None else login.expires_ms
     return answer_json(_who(request, expires_ms))
 

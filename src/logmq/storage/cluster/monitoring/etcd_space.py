@@ -12,7 +12,7 @@ from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.limits import MIB
 from logmq.storage.cluster.services.etcd_advice import COMPACTION_FLAGS, FULL
 from logmq.storage.cluster.services.services import ServiceTimeout
-from logmq.storage.overview import EtcdStatus
+from logmq.wire.cluster_status import EtcdStatus
 
 if TYPE_CHECKING:
     from logmq.storage.cluster.services.etcd import EtcdKeys

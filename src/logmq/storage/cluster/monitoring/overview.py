@@ -14,7 +14,7 @@ from logmq.storage.cluster.metadata.applicants import read_applicants
 from logmq.storage.cluster.metadata.view import look
 from logmq.storage.cluster.monitoring.reports import read_problems
 from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects
-from logmq.storage.overview import BrokerOverview, LaneOverview, Overview, StandbyOverview
+from logmq.wire.cluster_status import BrokerOverview, LaneOverview, Overview, StandbyOverview
 
 
 async def overview(keys: Keys) -> Overview:

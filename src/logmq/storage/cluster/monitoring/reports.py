@@ -20,7 +20,7 @@ from logmq.diagnostics.problems import Problem, Problems
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.metadata.leadership import Leadership
 from logmq.storage.cluster.services.services import TRANSACTION_SIZE_MAX, Keys, ServiceTimeout
-from logmq.storage.overview import RequestRates
+from logmq.wire.cluster_status import RequestRates
 
 PROBLEMS = "problems/"
 REQUESTS = "requests/"

@@ -19,7 +19,7 @@ from logmq.limits import MIB
 from logmq.storage.cluster.services.etcd_nodes import TIMEOUT_S, EtcdAddress, EtcdNode, Nodes, TooLarge
 from logmq.storage.cluster.services.etcd_presence import EtcdPresence
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, StoredValue
-from logmq.storage.overview import EtcdStatus
+from logmq.wire.cluster_status import EtcdStatus
 
 _START_TIMEOUT_S = 8.0
 """Nodes that are electing a leader, or have just started, answer within this time."""

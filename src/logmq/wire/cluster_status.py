@@ -93,10 +93,10 @@ class Overview(Struct, frozen=True):
 class ClusterStatus(Overview, frozen=True):
     """What `logmq cluster status` shows. What a cluster does not have is unset."""
 
-    etcd: EtcdStatus | UnsetType
-    requests: RequestRates | UnsetType
-    problems: list[str]
+    etcd: EtcdStatus | UnsetType = UNSET
+    requests: RequestRates | UnsetType = UNSET
+    problems: list[str] = []
     """What is wrong now, including the problems of each broker."""
-    warnings: list[str]
+    warnings: list[str] = []
     """Those of the problems that do no harm yet."""
     database: DatabaseStatus | UnsetType = UNSET

@@ -1,0 +1,88 @@
+"""The setting `topics`, which declares the topics that must exist.
+
+LOGMQ_TOPICS='orders partitions=3 retention.ms=7d; audit'
+
+[[topics]]                 the same in the file
+name = "orders"
+partitions = 3
+retention.ms = "7d"
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from logmq.config.ignored_settings import parse_overrides
+from logmq.config.settings import SETTINGS
+from logmq.errors import InternalTopic, InvalidConfig, LogMQError
+from logmq.model import INTERNAL_TOPICS, check_topic_name
+
+
+class DeclaredTopic(Struct, frozen=True):
+    """A topic as the operator has declared it. What is left out has the broker's default."""
+
+    name: str
+    partition_count: int | None
+    overrides: dict[str, str]
+
+
+def parse_declarations(texts: Iterable[str]) -> list[DeclaredTopic]:
+    """Parse and check declarations such as `orders partitions=3`. Raises: InvalidConfig."""
+    by_name: dict[str, DeclaredTopic] = {}
+    for text in texts:
+        try:
+            topic = _parse(text)
+        except (ValueError, LogMQError) as error:
+            raise InvalidConfig(f"topics: in the declaration {text!r}: {error}") from None
+        if by_name.setdefault(topic.name, topic) is not topic:
+            raise InvalidConfig(f"topics: {topic.name} is declared twice")
+    return list(by_name.values())
+
+
+def _parse(text: str) -> DeclaredTopic:
+    name, *options = shlex.split(text)
+    if "," in name:
+        raise ValueError("separate topics with a semicolon")
+    if check_topic_name(name) in INTERNAL_TOPICS:
+        raise InternalTopic(name)
+
+    overrides: dict[str, str] = {}
+    for option in options:
+        key, equals_sign, value = option.partition("=")
+        if not equals_sign:
+            raise ValueError(f"{option!r} is not SETTING=VALUE; separate topics with a semicolon")
+        if key in overrides:
+            raise ValueError(f"{key} is given twice")
+        overrides[key] = value
+
+    count = overrides.pop("partitions", None)
+    parse_overrides(overrides)
+    return DeclaredTopic(name, None if count is None else _parse_count(count), overrides)
+
+
+def _parse_count(text: str) -> int:
+    kind = SETTINGS["partition_count"].kind
+    try:
+        return int(kind.parse(text))
+    except ValueError:
+        raise ValueError(f"partitions must be {kind.allowed}") from None
+
+
+def declaration_of(table: Mapping[str, Any]) -> str:
+    """The text that stands for one `[[topics]]` of the file. Raises: InvalidConfig."""
+    if not isinstance(table.get("name"), str):
+        raise InvalidConfig('topics: each [[topics]] needs a line such as name = "orders"')
+    return shlex.join([table["name"], *_options({key: value for key, value in table.items() if key != "name"})])
+
+
+def _options(table: Mapping[str, Any], prefix: str = "") -> Iterator[str]:
+    """TOML reads a key with dots as nested tables."""
+    for key, value in table.items():
+        if isinstance(value, Mapping):
+            yield from _options(value, f"{prefix}{key}.")
+        else:
+            yield f"{prefix}{key}={str(value).lower() if isinstance(value, bool) else value}"

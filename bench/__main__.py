@@ -72,6 +72,8 @@ SCENARIOS = {
     "postgresql-growth": Scenario("postgresql", 1, "its rate and memory with ten times the stored data"),
     "schedules-at-once": Scenario("schedules", 1, "50,000 schedules of a task with the same tick"),
     "small-container": Scenario("small_container", 1, "the peak memory of one broker on PostgreSQL"),
+    "scaling": Scenario("scaling", 3, "the processor time of one broker and of four, on PostgreSQL"),
+    "scaling-etcd": Scenario("scaling", 3, "the same on etcd with a bucket"),
     "transit": Scenario("transit", 1, "the peak memory of a small broker with many consumers, or large jobs"),
     "reads": Scenario("transit", 1, "the bytes that a broker reads for a wide backlog, and for due jobs"),
     "postgresql-guest": Scenario("postgresql", 1, "its idle load, size, and a long transaction; takes 15 minutes"),

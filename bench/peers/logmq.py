@@ -46,8 +46,11 @@ class LogMQServer(ServerProcess):
 
     def metric(self, name: str, **labels: str) -> float:
         """The sum of a metric's series."""
-        url = f"http://{self.address.host}:{self.address.port}/metrics"
-        return Exposition(httpx.get(url, timeout=60, trust_env=False).text).total(name, **labels)
+        return Exposition(self.get("/metrics").text).total(name, **labels)
+
+    def get(self, path: str) -> httpx.Response:
+        """The answer to an HTTP request."""
+        return httpx.get(f"http://{self.address.host}:{self.address.port}{path}", timeout=60, trust_env=False)
 
     def produce(self, size: int) -> TextProduce:
         """PRODUCE."""

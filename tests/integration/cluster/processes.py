@@ -53,6 +53,11 @@ class Process:
                 socket.create_connection(self._place, 1).close()
                 return
 
+    @property
+    def pid(self) -> int:
+        assert self._process is not None
+        return self._process.pid
+
     def signal(self, number: int) -> None:
         """Send it a signal."""
         assert self._process is not None

@@ -51,6 +51,7 @@ class TopicLogs:
         transit_size = TRANSIT_SIZE_MAX if memory_size is None else memory_size // 8
         self.transit = Transit(transit_size, asyncio.get_running_loop())
         """The memory for requests, responses and results."""
+        self.transit.requests.is_backed_up = lambda: self.records.backpressure() is not None
 
     @property
     def epoch_for_event_ids(self) -> int | None:

@@ -2,10 +2,10 @@
 
     waiting --(its line has room)--> active --(TRANSIT_PATIENCE_S)--> overdue        until the share is released
 
-Requests and answers each have a line, which admits shares in turn while its active ones have less than half of the
-account. All shares make answers smaller, but only active ones make others wait. So neither a slow client nor a read
-that hangs can stop a line, and no two shares can wait for each other. What must never wait, such as an outcome, is
-only counted (`Share.hold`).
+Requests, answers and large outcomes each have a line, which admits shares in turn while its active ones have less than
+half of the account. All shares make answers smaller, but only active ones make others wait. So neither a slow client
+nor a read that hangs can stop a line, and no two shares can wait for each other. Only what waits for the storage is
+never overdue, since admitting more would not help.
 """
 
 from __future__ import annotations
@@ -15,6 +15,9 @@ from collections import OrderedDict
 from collections.abc import Callable
 
 from logmq.limits import MIB, READ_SIZE, TRANSIT_PATIENCE_S, TRANSIT_SMALL_SIZE
+
+COPY_COUNT = 3
+"""A request that has to be decoded is in memory as it came, decoded, and as it is stored."""
 
 _ANSWER_FRACTION = 8
 """One answer gets this fraction of what is free."""
@@ -32,7 +35,14 @@ class Transit:
         """How many bytes of records the next answer should have at most."""
         self.requests = Line(self, loop)
         self.answers = Line(self, loop)
+        self.outcomes = Line(self, loop)
+        """For outcomes with large results. These wait only for each other, as they would at the disk."""
         self.count(0)
+
+    @property
+    def waiting_count(self) -> int:
+        """The shares that wait in any line."""
+        return len(self.requests.waiting) + len(self.answers.waiting) + len(self.outcomes.waiting)
 
     def count(self, growth: int) -> None:
         """Note that a share has grown or shrunk."""
@@ -41,7 +51,7 @@ class Transit:
 
 
 class Line:
-    """The shares of one direction, first come, first served."""
+    """The shares of one kind, first come, first served."""
 
     def __init__(self, transit: Transit, loop: asyncio.AbstractEventLoop) -> None:
         self.transit = transit
@@ -49,9 +59,13 @@ class Line:
         """Whether another share would have to wait."""
         self.waiting: OrderedDict[Share, tuple[int, Callable[[], object]]] = OrderedDict()
         """Each with the size that it wants, and what to call once it has that."""
+        self.is_backed_up: Callable[[], bool] = bool
+        """Whether the storage takes no more for now."""
         self._loop = loop
         self._active: dict[Share, float] = {}
         """Each with the time at which it is overdue, the earliest first."""
+        self._pinned: set[Share] = set()
+        """Further active ones, which have no such time."""
         self._active_size = 0
         self._active_size_max = transit.size_max // 2
         self._timer: asyncio.TimerHandle | None = None
@@ -62,12 +76,17 @@ class Line:
         if self.is_full or self._active_size >= self._active_size_max:
             self._admit()
 
+    def pin(self, share: Share) -> None:
+        """Keep an active share from becoming overdue until it is resized."""
+        if self._active.pop(share, None) is not None:
+            self._pinned.add(share)
+
     def _is_overdue(self, share: Share) -> bool:
-        """Whether a share has had its memory for so long that others no longer wait for it."""
-        return self._active[share] <= self._loop.time()
+        return self._active[share] <= self._loop.time() and not self.is_backed_up()
 
     def _enter(self, share: Share, size: int, *, is_active: bool) -> None:
-        if self._active.pop(share, None) is not None:
+        if self._active.pop(share, None) is not None or share in self._pinned:
+            self._pinned.discard(share)
             self._active_size -= share.size
         self.transit.count(size - share.size)
         share.size = size
@@ -140,6 +159,11 @@ class Share:
             self.line.resize(self, size, is_active=True)
         elif self.size:
             self.release()
+
+    def hold_until_stored(self, size: int) -> None:
+        """As `hold`, for data that waits for nothing but the storage."""
+        self.hold(size)
+        self.line.pin(self)
 
     def release(self) -> None:
         """Return its memory, or give up its place in the line."""

@@ -11,11 +11,13 @@ from contextlib import AsyncExitStack
 from time import thread_time
 
 from logmq.config import Config
+from logmq.limits import MEMORY_AMPLE_SIZE
 from logmq.runtime.clock import SYSTEM_CLOCK, Clock
 from logmq.runtime.loading import own_the_collector
 from logmq.runtime.loops import new_loop
 from logmq.server.banner import banner_lines
 from logmq.server.descriptors import descriptor_limit, raise_descriptor_limit, with_connections_that_fit
+from logmq.server.heap import return_freed_memory, share_one_heap
 from logmq.server.host import Started
 from logmq.server.server import Server
 from logmq.storage.engine import LogStore
@@ -57,6 +59,8 @@ class OwnProcess:
         """See `Host.fit`. Raises the limit on descriptors as far as the system allows."""
         sys.setswitchinterval(_SWITCH_INTERVAL_S)
         own_the_collector()
+        if _is_memory_scarce(config):
+            share_one_heap()
         return with_connections_that_fit(config, raise_descriptor_limit())
 
     def descriptors_max(self) -> int:
@@ -85,6 +89,12 @@ class OwnProcess:
         shorten_pauses()
         keep_freed_memory()
         stack.callback(asyncio.create_task(collect_when_grown()).cancel)
+        if _is_memory_scarce(started.config):
+            stack.callback(asyncio.create_task(return_freed_memory()).cancel)
+
+
+def _is_memory_scarce(config: Config) -> bool:
+    return config.memory_bytes is not None and config.memory_bytes < MEMORY_AMPLE_SIZE
 
 
 class _StopSignals:

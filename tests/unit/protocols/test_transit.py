@@ -77,6 +77,15 @@ async def test_shares_are_admitted_in_turn_unless_they_leave(transit):
     assert admitted == [1, 2]
 
 
+async def test_what_waits_for_the_storage_is_never_overdue(transit, time):
+    transit.requests.is_backed_up = lambda: True
+    with Share(transit.outcomes) as result, filling(transit.requests), filling(transit.answers):
+        result.hold_until_stored(SIZE)
+        time.advance(10 * TRANSIT_PATIENCE_S)
+        assert (transit.outcomes.is_full, transit.requests.is_full, transit.answers.is_full) == (True, True, False)
+    assert not transit.outcomes.is_full
+
+
 async def test_nobody_waits_twice_for_a_slow_reader(transit):
     unread = Unread(transit)
     unread.begin(SIZE, 0)
@@ -158,6 +167,18 @@ async def test_outcomes_heartbeats_and_empty_fetches_never_wait(http, staged, tr
         assert (await worker.ask(replace(worker.done(0), json=RESULT), limit=1)).refusals == [None]
         assert (await http.client.post(f"{QUEUE}/done", json={"receipt": job["receipt"], "result": result})).is_success
     await eventually(lambda: transit.size == 0)
+
+
+async def test_large_results_take_turns_with_each_other_but_other_outcomes_do_not(http, staged, transit):
+    await send(staged, b"a", b"b")
+    worker = await Worker(staged.session()).start(1)
+    (job,) = (await http.client.post(f"{QUEUE}/take")).json()["jobs"]
+    with filling(transit.outcomes):
+        body = {"receipt": job["receipt"], "result": LARGE.decode()}
+        finishing = asyncio.create_task(http.client.post(f"{QUEUE}/done", json=body))
+        await eventually(lambda: transit.outcomes.waiting)
+        assert (await worker.ask(worker.done(0), limit=1)).refusals == [None]
+    assert (await finishing).is_success
 
 
 async def test_a_client_gets_large_results_a_few_at_a_time(staged, transit):

@@ -45,6 +45,7 @@ from logmq.protocols.kafka.framing import BadFrame, Frame, Frames
 from logmq.protocols.kafka.intake import Intake, Reservation
 from logmq.protocols.kafka.messages import MalformedKafkaRequest
 from logmq.runtime.clock import Clock
+from logmq.runtime.transit import COPY_COUNT, Share
 from logmq.security.buckets import Bucket
 from logmq.security.freshness import Freshness
 from logmq.wire.conditions import APPEND_IF
@@ -113,6 +114,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         "_request_size_max",
         "_requests",
         "_reservation",
+        "_results",
         "_task",
     )  # fmt: skip
 
@@ -136,6 +138,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._frames = Frames(self._request_size_max, intake.buffers)
         self._buffers = intake.buffers
         self._reservation = Reservation(intake, self._on_admitted, self._evict, self._is_parked)
+        self._results = Share(intake.transit.outcomes)
+        """For large outcomes of jobs, until they are answered."""
         self._requests: deque[Frame] = deque()
         self._in_flight: deque[_Pending] = deque()
         """Requests that are being answered, in order; `_in_flight_size` is their size in bytes."""
@@ -244,6 +248,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._closing = True
         self._requests.clear()
         self._reservation.leave()
+        self._results.release()
         self._cancel_blocking(_LONG_POLLS)
         self._in_flight.clear()
         self._context.broker.groups.expected.close(self._context)
@@ -383,6 +388,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
     def _enqueue(self, frame: Frame, response: Later | Response | None) -> None:
         self._in_flight.append(_Pending(frame, self._heard_at, response))
         self._in_flight_size += len(frame.data)
+        if self._reservation.size and frame.key in {STREAM_JOBS, ACKNOWLEDGE_JOBS}:
+            self._results.hold_until_stored(COPY_COUNT * self._in_flight_size)
 
     def _answered(self, _: object) -> None:
         self._write_answers()
@@ -402,6 +409,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             if self._in_flight:  # a failure drops them all
                 self._in_flight.popleft()
                 self._in_flight_size -= len(frame.data)
+                if self._results.size:
+                    self._results.hold_until_stored(COPY_COUNT * self._in_flight_size)
                 self._write(frame, pending.began, response)
                 if frame.key == PRODUCE and type(frame.data) is bytearray:
                     self._buffers.give(frame.data)
@@ -418,6 +427,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             unexpected = True
         self._in_flight.clear()
         self._in_flight_size = 0
+        self._results.release()
         if unexpected:
             self._fail(frame, refused)
         else:
@@ -427,11 +437,14 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
     def _write(self, frame: Frame, began: float, response: Response | None) -> None:
         if response is not None and self._is_open():
             outlet = self._context.outlet
-            if outlet.held and frame.key != STREAM_JOBS:
+            # A cluster's commit answers many requests of a producer, which then share one write.
+            is_followed = frame.key == PRODUCE and self._in_flight and not self._context.broker.alone
+            may_be_held = (frame.key == STREAM_JOBS or is_followed) and not isinstance(response, list)
+            if outlet.held and not may_be_held:
                 outlet.flush()
             if isinstance(response, list):
                 self.transport.writelines(response)
-            elif frame.key == STREAM_JOBS:
+            elif may_be_held:
                 outlet.write_soon(response)
             else:
                 self.transport.write(response)

@@ -6,8 +6,8 @@ The memory is released when the request is passed to the broker, whose own queue
 `append_queue_size_bytes`. Large requests share one half of the memory and ordinary ones the other, so that a few
 large ones do not block the rest. Kafka has the same bound in queued.max.request.bytes.
 
-A request first takes its turn in the account that all protocols share. An *urgent* one, such as a job's outcome, is
-only counted there, and has a pool of its own, so that it never waits for producers.
+A request first takes its turn in the account that all protocols share. An *urgent* one, such as a job's outcome, has
+a line of its own there and a pool of its own here, so that it never waits for producers.
 
 A client that never finishes its request could occupy the memory forever. So while others wait, a connection whose
 request has stalled or takes too long is closed. So is one whose request has arrived but only waits, such as a long
@@ -28,7 +28,7 @@ from logmq.limits import (
 )
 from logmq.protocols.kafka.framing import BufferPool
 from logmq.runtime.clock import Clock
-from logmq.runtime.transit import Share, Transit
+from logmq.runtime.transit import COPY_COUNT, Share, Transit
 
 _CHECK_INTERVAL_S = 1.0
 
@@ -89,9 +89,9 @@ class Reservation:
             return True
         self._heard_at = now
         if not self.size:
-            if is_urgent:
-                self._share.hold(size)
-            elif not self._share.ask(size, self._on_admitted):
+            transit = self._intake.transit
+            self._share.line = transit.outcomes if is_urgent else transit.requests
+            if not self._share.ask(COPY_COUNT * size if is_urgent else size, self._on_admitted):
                 return False
             self.is_urgent = is_urgent
             self._began_at = now
@@ -155,7 +155,7 @@ class _Pool:
 
 
 class Intake:
-    """The memory of all connections: `size_max` bytes, a quarter more for urgent requests, and a chunk each."""
+    """The memory of all connections: `size_max` bytes, as many for urgent requests, and a chunk each."""
 
     def __init__(self, size_max: int, clock: Clock, loop: asyncio.AbstractEventLoop, transit: Transit) -> None:
         self.transit = transit
@@ -163,7 +163,7 @@ class Intake:
         self._loop = loop
         self._ordinary = _Pool(size_max - size_max // 2)
         self._large = _Pool(size_max // 2)
-        self._urgent = _Pool(size_max // 4)
+        self._urgent = _Pool(size_max)
         self._pools = (self._ordinary, self._large, self._urgent)
         self._timer: asyncio.TimerHandle | None = None
         self.buffers = BufferPool()

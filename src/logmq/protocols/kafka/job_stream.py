@@ -179,6 +179,7 @@ class JobStream(Demand):
                 await context.outlet.wait_until_ready()
                 if taken := await self._take_ready():
                     self._deliver(taken)
+                del taken  # or each idle worker would keep its last messages in memory
         except LogMQError as error:
             self._give_up(self._failure(error))
         except Exception:

@@ -308,7 +308,7 @@ class StateLog:
         self._is_write_due = False
 
         is_long = self._weight > max(QUEUE_LOG_SIZE_MIN, self._snapshot_size // _SNAPSHOT_FACTOR)
-        if self._needs_snapshot or (is_long and self.gap is None):
+        if self._needs_snapshot or (is_long and self.gap is None and not self._would_copy_results()):
             self._needs_snapshot = True  # so that no row is kept until the snapshot has begun
             self._writer = self._loop.create_task(self._write_slowly(None))
         elif not rows:
@@ -317,6 +317,11 @@ class StateLog:
             self._writer = self._loop.create_task(self._write_slowly(rows))
         else:
             self._start_append(rows, at_once=at_once).add_done_callback(self._appended)
+
+    def _would_copy_results(self) -> bool:
+        """Whether a snapshot should wait, since it would mostly repeat large results that are about to be moved."""
+        size = sum([state.unmoved_size for state in self.queues.values()])
+        return size > 2 * MIB and 3 * size > self._weight
 
     def _appended(self, appending: Appending) -> None:
         (result,) = appending.result()

@@ -170,7 +170,7 @@ def _require_upgraded(request: Request, action: str) -> None:
 
 
 def _urgent(request: Request) -> Request:
-    """Let the request's body be read even while others wait for memory."""
+    """Let the request's body be read even while producers wait for memory."""
     claim_of(request).is_urgent = True
     return request
 

@@ -25,6 +25,7 @@ from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import BodyTooLarge, BodyTooSlow, InvalidInput, invalid_input
 from logmq.protocols.http.requests.body_budget import claim_of, share_of
 from logmq.records.json_input import syntax_problem
+from logmq.runtime.transit import COPY_COUNT
 from logmq.values.utf8 import WrongEncoding, as_utf8
 from logmq.wire.http.call import Query
 
@@ -32,8 +33,6 @@ T = TypeVar("T")
 
 JSON = "application/json"
 EVENTS = "text/event-stream"
-_COPY_COUNT = 3
-"""A body is in memory as it came, decoded, and as batches."""
 _HELD = "logmq.body"
 _STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 
@@ -133,10 +132,9 @@ async def _read(request: Request) -> bytes:
 async def _count(request: Request, size: int) -> None:
     """Count a large body as data in transit. The first call waits for its turn."""
     share = share_of(request)
-    if not claim_of(request).is_urgent:
-        await share.wait(_COPY_COUNT * size)
-    if share.size < _COPY_COUNT * size // 2:
-        share.hold(_COPY_COUNT * size)
+    await share.wait(COPY_COUNT * size)
+    if share.size < COPY_COUNT * size // 2:
+        share.hold(COPY_COUNT * size)
 
 
 def _size_max(request: Request) -> int:

@@ -46,7 +46,7 @@ class Claim:
         self._budget = budget
         self._held = 0
         self.is_urgent = False
-        """Whether the body has outcomes or renewals, which never wait for memory."""
+        """Whether the body has outcomes or renewals, which never wait for other requests."""
         self.share: Share | None = None
 
     def grow(self, size: int) -> None:
@@ -76,5 +76,6 @@ def share_of(request: HTTPConnection) -> Share:
     """The share of the request's body in the account for data in transit. It is released with the response."""
     claim = claim_of(request)
     if claim.share is None:
-        claim.share = Share(context_of(request).broker.transit.requests)
+        transit = context_of(request).broker.transit
+        claim.share = Share(transit.outcomes if claim.is_urgent else transit.requests)
     return claim.share

@@ -86,6 +86,8 @@ class Pipeline:
         self.joint: JointCommits | None = None
         self.uploads = Uploads(objects, clock, metrics, lambda: self.failure)
         self.unanswered = UnansweredCalls(config.append_queue_size_bytes, config.append_refusal_size)
+        self._object_size_max = min(CLUSTER_OBJECT_SIZE_MAX, config.scaled(2 * CLUSTER_OBJECT_SIZE_MAX))
+        """A connection to PostgreSQL keeps a buffer for the largest object that it has ever sent."""
         self._next = NextBatch()
         self._linger = Linger(config.cluster_linger_ms)
         self._partitions = partitions
@@ -243,7 +245,7 @@ class Pipeline:
             return
         if self._under_way and self._fits_joint_commit():
             return
-        if self._next.size >= CLUSTER_OBJECT_SIZE_MAX:
+        if self._next.size >= self._object_size_max:
             self.flush()
         elif self._is_cut_short() and len(self._under_way) <= 1:
             self._linger.cut_short(self.flush)
@@ -262,11 +264,11 @@ class Pipeline:
             return
         if self._next.is_empty:
             return
-        is_full = self._next.size >= CLUSTER_OBJECT_SIZE_MAX
+        is_full = self._next.size >= self._object_size_max
         joint = self.joint if self._fits_joint_commit() and not self._under_way else None
         self._object_number += 1
         name = f"{WAL}{self._leadership.incarnation}/{self._object_number:012d}"
-        batch = self._next.take(self._plan, name, self._clock.now_ms(), CLUSTER_OBJECT_SIZE_MAX)
+        batch = self._next.take(self._plan, name, self._clock.now_ms(), self._object_size_max)
         batch.began = self._clock.monotonic()
         if joint is not None and batch.sections:
             batch.is_joint = True

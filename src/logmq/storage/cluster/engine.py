@@ -20,7 +20,8 @@ from logmq.storage.cluster.formats import BROKERS, CHANGES, DRAINS, LANE_COUNT
 from logmq.storage.cluster.membership.admission import Applicant, Introducer, reach_applicants
 from logmq.storage.cluster.membership.eviction import evict_predecessor, place_of, this_machine, this_network
 from logmq.storage.cluster.membership.member import ClusterMember
-from logmq.storage.cluster.metadata.applicants import APPLICANTS
+from logmq.storage.cluster.membership.moves import best_name
+from logmq.storage.cluster.metadata.applicants import APPLICANTS, read_brokers
 from logmq.storage.cluster.metadata.catalog_writer import wait_for_brokers
 from logmq.storage.cluster.metadata.identity import ForeignObjects, claim
 from logmq.storage.cluster.metadata.leadership import Leadership
@@ -62,6 +63,8 @@ _log = logger(__name__)
 
 LEAVE_TIME_MAX_S = 15.0
 """How long a stopping broker may take to hand over its lanes."""
+_NAME_COUNT = 256
+"""Trying so many names takes about 40 ms."""
 _ELECTION_TIMEOUT_S = 15.0
 """How long a start waits for etcd to elect a leader, as is likely when a machine has just died."""
 _PROBE_TIMEOUT_S = 10.0
@@ -288,7 +291,7 @@ class _Joining:
     async def _announce(self) -> _Announced:
         """Each attempt is another incarnation, to which the key of an unanswered one is that of a dead predecessor."""
         keys = self._keys
-        incarnation = f"{SYSTEM_CLOCK.now_ms():012x}-{uuid4().hex[:8]}"
+        incarnation = await self._new_incarnation()
         others = await self._prepare(incarnation)  # again, as it may have stood by for days
         meta = ClusterMeta(keys, incarnation, {}, self._config, SYSTEM_CLOCK)
         if await meta.is_of_first_release():
@@ -299,6 +302,14 @@ class _Joining:
         if self._continuity is not None:
             await self._continuity.confirm_joining(self._config)
         return _Announced(node, Leadership(keys, incarnation, presence), presence)
+
+    async def _new_incarnation(self) -> str:
+        """Brokers join one at a time, so each can choose a name that evens out the lanes."""
+        now_ms = SYSTEM_CLOCK.now_ms()
+        drawn = int(uuid4().hex[:8], 16)
+        names = [f"{now_ms:012x}-{drawn ^ number:08x}" for number in range(_NAME_COUNT)]
+        others = tuple(await read_brokers(self._keys))
+        return best_name(names, others) if others else names[0]
 
     def _announcement(self, node: Node) -> bytes:
         return announcement(node, __version__, self._machine, self._network)

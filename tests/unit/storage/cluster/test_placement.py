@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logmq.storage.cluster.formats import LANE_COUNT
-from logmq.storage.cluster.membership.moves import place
+from logmq.storage.cluster.membership.moves import best_name, place
 
 LANES = range(LANE_COUNT)
 brokers = st.sets(st.text(min_size=1, max_size=12), min_size=1, max_size=8).map(lambda found: tuple(sorted(found)))
@@ -38,3 +38,12 @@ def test_lanes_are_spread() -> None:
         led = [sum(place(lane, candidates) == one for lane in LANES) for one in candidates]
         assert min(led) > 0
         assert max(led) <= 2 * LANE_COUNT / count, led
+
+
+def test_brokers_that_choose_their_names_share_the_lanes_evenly() -> None:
+    for cluster in range(5):
+        names = (f"{cluster}",)
+        for broker in range(3):
+            names += (best_name([f"{cluster}-{broker}-{number}" for number in range(256)], names),)
+        owners = [place(lane, names) for lane in LANES]
+        assert max(map(owners.count, names)) <= 18

@@ -10,17 +10,19 @@ Placement is a pure function of the living brokers, so that they need not agree 
 
 Rendezvous hashing: each broker has a hash for each lane, and the highest wins. When a broker joins, only the lanes that
 it wins move; when one leaves, only those that it had. Source: Thaler and Ravishankar, "A Name-Based Mapping Scheme for
-Rendezvous", 1996.
+Rendezvous", 1996. Hashes alone spread unevenly, so a broker joins under the best of many names.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from hashlib import blake2b
 
-from logmq.limits import CLUSTER_HANDOVER_LANES
+from logmq.limits import CLUSTER_HANDOVER_LANES, GROUP_PARTITION_COUNT
+from logmq.storage.cluster.formats import LANE_COUNT
 from logmq.storage.cluster.metadata.view import ClusterView
 from logmq.storage.cluster.services.services import StoredValue
 
@@ -100,6 +102,23 @@ def place(lane: int, candidates: tuple[str, ...]) -> str:
     return max(candidates, key=lambda one: (_lot(lane, one), one))
 
 
-@lru_cache(_KEPT)
+def best_name(names: Iterable[str], others: tuple[str, ...]) -> str:
+    """The name with which a new broker and at least one other would share the lanes most evenly."""
+    owners = [place(lane, others) for lane in range(LANE_COUNT)]
+    lots = [_lot(lane, owner) for lane, owner in enumerate(owners)]
+
+    def unevenness_with(name: str) -> int:
+        return _unevenness([name if _lot(lane, name) > lots[lane] else owner for lane, owner in enumerate(owners)])
+
+    return min(names, key=unevenness_with)
+
+
+def _unevenness(owners: list[str]) -> int:
+    """The partitions of a topic, and so the coordinators of groups, are in consecutive lanes, so runs count too."""
+    ring = owners + owners
+    runs = [ring[start : start + GROUP_PARTITION_COUNT] for start in range(0, LANE_COUNT, 4)]
+    return sum([count**2 for run in (owners, *runs) for count in Counter(run).values()])
+
+
 def _lot(lane: int, incarnation: str) -> bytes:
     return blake2b(f"{lane}/{incarnation}".encode(), digest_size=8).digest()

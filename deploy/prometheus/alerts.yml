@@ -94,6 +94,32 @@ groups:
           summary: "{{ $labels.instance }} constantly has {{ $value | humanize1024 }}B waiting for the disk"
           description: Producers send more than the disk can write, so backpressure slows them down.
 
+      - alert: LogMQClientsWaitForMemory
+        expr: logmq_transit_bytes / logmq_transit_max_bytes and min_over_time(logmq_transit_waiting[5m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients of {{ $labels.instance }} constantly wait for memory"
+          description: Requests and responses take turns for their part of memory_bytes. Give the broker more memory.
+
+      - alert: LogMQSaturated
+        expr: logmq_problems{kind="saturated"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has no processor time to spare"
+          description: The console names its groups. More brokers can share partitions and groups, but not one group.
+
+      - alert: LogMQGroupOnSaturatedBroker
+        expr: >-
+          sum by (instance, consumergroup) (rate(logmq_queue_jobs_taken_total[5m])) > 100
+          and on (instance) logmq_problems{kind="saturated"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} takes {{ $value | humanize }} jobs a second from the saturated {{ $labels.instance }}"
+          description: One broker has all queues of a group. Use prefetching, or split the tasks over several applications.
+
       - alert: LogMQErrors
         expr: sum by (instance, protocol, code) (rate(logmq_request_errors_total{code=~"DISK_FULL|KAFKA_STORAGE_ERROR|UNAVAILABLE|DAMAGED|INTERNAL|UNKNOWN_SERVER_ERROR|UNEXPECTED|ERROR"}[5m])) > 0
         labels: {severity: warning}
@@ -264,7 +290,7 @@ groups:
           description: "It belongs to producer {{ $labels.producer_id }}, transactional id '{{ $labels.transactional_id }}'. Restart that producer, or wait for the transaction's timeout; `logmq topic describe` has the details."
 
       - alert: LogMQProblem
-        expr: logmq_problems > 0
+        expr: logmq_problems{kind!="saturated"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -207,3 +207,10 @@ def test_celery_waits_for_a_chord_without_an_alert(mq, tmp_path):
         for _ in range(4):
             project.task("keep_failing").delay()
         assert fired_while("keep_failing") == {"LogMQTaskFails", "LogMQTaskMostlyFails"}
+
+
+def test_a_saturated_broker_is_noticed_with_its_busy_group(mq, tmp_path):
+    scrapes = Scrapes(mq)
+    taken = 'logmq_queue_jobs_taken_total{consumergroup="shop",topic="t"}'
+    scrapes._scrapes = [{'logmq_problems{kind="saturated"}': 1, taken: 5000 * SCRAPE_S * n} for n in range(10)]
+    assert scrapes.fired(tmp_path) == {"LogMQSaturated", "LogMQGroupOnSaturatedBroker"}

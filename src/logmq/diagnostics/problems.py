@@ -41,6 +41,7 @@ class ProblemKind(StrEnum):
     QUEUE = "queue"
     SCHEDULE = "schedule"
     DECLARED_TOPIC = "declared_topic"
+    SATURATED = "saturated"
     MAINTENANCE = "maintenance"
 
 

@@ -1,7 +1,8 @@
 """Runs a broker: start and stop, listening sockets, connections and log output. Start reading at server.py.
 
     life cycle     server.py, engines.py, peering.py, rejoining.py, banner.py, logs.py
-    where it runs  host.py (the contract), process.py (`logmq serve`), descriptors.py, heap.py, systems.py
+    where it runs  host.py (the contract), process.py (`logmq serve`), descriptors.py, systems.py,
+                   heap.py, saturation.py
     clients        sockets.py -> clients.py -> reception.py -> listener.py -> handshakes.py -> connections.py,
                    with refusal.py, tls.py and tunnels.py; lobby.py while a broker of a cluster does not serve
 

@@ -19,6 +19,7 @@ from logmq.server.banner import banner_lines
 from logmq.server.descriptors import descriptor_limit, raise_descriptor_limit, with_connections_that_fit
 from logmq.server.heap import return_freed_memory, share_one_heap
 from logmq.server.host import Started
+from logmq.server.saturation import Saturation
 from logmq.server.server import Server
 from logmq.storage.engine import LogStore
 
@@ -89,6 +90,7 @@ class OwnProcess:
         shorten_pauses()
         keep_freed_memory()
         stack.callback(asyncio.create_task(collect_when_grown()).cancel)
+        stack.callback(asyncio.create_task(Saturation(started.broker).watch(self.clock.monotonic)).cancel)
         if _is_memory_scarce(started.config):
             stack.callback(asyncio.create_task(return_freed_memory()).cancel)
 

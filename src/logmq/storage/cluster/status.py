@@ -86,9 +86,10 @@ async def problems_of(keys: Keys, found: Overview, etcd: EtcdStatus | UnsetType)
 
     problems = list(shared.values())
     reports = await read_problems(keys, [broker.incarnation for broker in found.brokers])
+    left_out = {*shared, ProblemKind.SATURATED}  # a busy cluster must not fail a health check
     stalled = await keys.under(STALLED)
     for broker in found.brokers:
-        own = [problem for problem in reports.get(broker.incarnation, []) if problem.kind not in shared]
+        own = [problem for problem in reports.get(broker.incarnation, []) if problem.kind not in left_out]
         has_reported_store = any(problem.kind in {ProblemKind.OBJECT_STORE, ProblemKind.DATABASE} for problem in own)
         if STALLED + broker.incarnation in stalled and not has_reported_store:  # earlier releases report nothing else
             own.append(Problem(ProblemKind.OBJECT_STORE, "cannot use the object store; its log has the reason"))

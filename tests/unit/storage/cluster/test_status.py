@@ -54,7 +54,8 @@ def test_what_etcd_shows_is_listed_once_whether_or_not_brokers_report_it() -> No
             assert "etcd is filling up" in filling
             assert "logmq cluster confirm (it was a copy)" in unconfirmed
 
-            report = b'[["etcd_space", "1"], ["unconfirmed_recovery", "2"], ["object_store", "3"], ["future", "4"]]'
+            report = b'[["etcd_space", "1"], ["unconfirmed_recovery", "2"], ["object_store", "3"], ["future", "4"]'
+            report += b', ["saturated", "5"]]'
             a.world.commit({}, {PROBLEMS + a.name: report, STALLED + a.name: b"", STALLED + b.name: b""}, ())
             assert await problems() == [
                 filling,

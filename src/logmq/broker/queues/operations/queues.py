@@ -6,6 +6,7 @@ They work for every group of a cluster, whichever broker they are called on. Tho
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
@@ -285,6 +286,13 @@ class Queues:
                 one.queue.advance()
                 reports.append(queue_report(one))
         return reports
+
+    def taken_counts_here(self) -> Counter[str]:
+        """How many jobs this broker has handed out for each group whose queues it has."""
+        counts: Counter[str] = Counter()
+        for one in self._here():
+            counts[one.queue.state.group] += one.queue.counters.taken
+        return counts
 
     def _here(self) -> list[ServedQueue]:
         return [one for coordinator in self.coordinators.all().values() for one in coordinator]

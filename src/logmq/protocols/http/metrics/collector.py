@@ -68,7 +68,7 @@ class BrokerCollector:
         transit = self._broker.transit
         yield _gauge("logmq_transit_bytes", transit.size)
         yield _gauge("logmq_transit_max_bytes", transit.size_max)
-        yield _gauge("logmq_transit_waiting", len(transit.requests.waiting) + len(transit.answers.waiting))
+        yield _gauge("logmq_transit_waiting", transit.waiting_count)
 
     def _tls(self) -> Iterator[Metric]:
         tls = self._broker.metrics.tls

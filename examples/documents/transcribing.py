@@ -15,7 +15,7 @@ class Page:
     text: str
 
 
-@mq.task(retry_on=(OSError, logmq.TimedOut))  # TimedOut: the broker was down
+@mq.task(resumable=True, retry_on=(OSError, logmq.TimedOut))  # TimedOut: the broker was down
 def transcribe(document: int) -> None:
     job = logmq.current_job()
     pages = mq.topic(PAGES_TOPIC, Page)

@@ -230,6 +230,9 @@ JOB_BOOKMARK_SIZE_MAX = 4 * KIB
 QUEUE_BOOKMARKS_SIZE_MAX = 32 * MIB
 """Memory for the bookmarks of one queue. Beyond that, only those that do not grow can be saved."""
 
+JOB_FORGIVEN_FAILURES_MAX = 1_000
+"""Progress makes up for so many failures of a resumable job. One that saves the time would otherwise never fail."""
+
 JOB_STALLED_RETURNS = 5
 """A job is reported as stalled once it has come back so often in a row without a new bookmark."""
 

@@ -1,6 +1,6 @@
 """What release 0.10.0 stored for three jobs: one has failed, one has snoozed, and one was interrupted.
 
-The last two would have expired by now, had they not started.
+The last two would have expired by now, had they not started. Release 0.11.0 has stored a resumable job.
 """
 
 from __future__ import annotations
@@ -39,3 +39,17 @@ def test_dump_does_not_take_bookmarks_and_records_for_damage(tmp_path):
     unpack("bookmarks-killed.tar.xz", tmp_path)
     code, printed = command("dump", str(tmp_path / "data" / "__share_group_state.log"))
     assert code == 0, printed
+
+
+@pytest.mark.needs("faketime")
+@pytest.mark.parametrize("source", ["data", "backup"])
+def test_failures_before_the_last_progress_stay_forgiven(source, tmp_path):
+    with client_of("progress-killed.tar.xz", source, datetime(2027, 1, 2, 15, tzinfo=UTC), tmp_path) as log:
+
+        @log.task(name="read", resumable=True)
+        def read() -> list[int]:
+            job = logmq.current_job()
+            return [job.bookmark(int), job.attempt, job.max_attempts]
+
+        log.work(timeout=0, raise_errors=True)
+        assert read.job("0-0").result(timeout=0) == [13, 13, 22]

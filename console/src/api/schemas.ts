@@ -782,6 +782,7 @@ export interface components {
             receipt: string;
             bookmark: unknown;
             sequence?: number;
+            resumable?: boolean;
         };
         SchedulePage: {
             schedules: components["schemas"]["ScheduleAnswer"][];

@@ -220,6 +220,8 @@ class AsyncLog:
         - `retry_on` is an exception class, or a tuple of them. Any other exception fails the job at once.
         - `backoff` is the wait after the first failure, by default the group's. It doubles with each further one.
         - `time_limit` fails an attempt after this many seconds. The default is the worker's.
+        - `resumable=True` lets attempts, back-off and the time limit count from the job's last changed bookmark.
+          A save then also ends a cancelled job, and a bookmark that is too large fails the job at once.
         - `expires` drops a job that has not started so many seconds after it was due.
         - `unique` keeps at most one job waiting and one running for each key; further calls are merged into the waiting
           one. `True` makes the arguments the key. It can also be a string, or a function that takes the `TaskCall`.

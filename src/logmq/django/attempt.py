@@ -152,8 +152,9 @@ class _Adapter:
         self._job = job
         self._result = result
         self._task = backend._task_of(result.call)
-        self._policy = RetryPolicy(min(backend._options.attempts_max_of(result.call.task), job.max_attempts))
+        self._policy = RetryPolicy(min(backend._options.attempts_max_of(result.call.task), job._attempt.attempts_max))
         """Only for the task's own failures. Those of the worker, as when it cannot store a result, have the group's."""
+        job._attempt.is_resumable = backend._options.is_resumable(result.call.task)
         self._is_in_parent = False
         self._thread_id = threading.get_ident()
 
@@ -203,7 +204,7 @@ class _Adapter:
 
     def on_timed_out(self, error: Exception, *, was_held_up: bool) -> None:
         if was_held_up:
-            self._policy = RetryPolicy(self._job.max_attempts)
+            self._policy = RetryPolicy(self._job._attempt.attempts_max)
         try:
             with suppress(logmq.JobFinished, logmq.ClientClosed):  # the worker has stopped, or has retried the job
                 self._fail_from_outside(error)
@@ -216,7 +217,7 @@ class _Adapter:
     def fail_in_parent(self, error: BaseException) -> None:
         self._is_in_parent = True
         if not isinstance(error, TimeoutError):  # a crash need not be the task's fault
-            self._policy = RetryPolicy(self._job.max_attempts)
+            self._policy = RetryPolicy(self._job._attempt.attempts_max)
         self._fail_from_outside(error, is_reported=True)
 
     def _fail_from_outside(self, error: BaseException, *, is_reported: bool = False) -> None:
@@ -239,7 +240,7 @@ class _Adapter:
             return
         job = self._job
         result = self._result
-        is_last = retry_after(job.attempt, self._policy) is None
+        is_last = job._attempt.is_hopeless or retry_after(job.attempt - job._attempt.forgiven, self._policy) is None
         if is_last and may_release and is_due_to_signal(error, lambda: host_of(job).was_signalled):
             self._release(error)
             return

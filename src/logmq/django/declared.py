@@ -70,6 +70,9 @@ class Declarations(declared.Declarations):
         for name in options.attempts_max.keys() - {OTHER_TASKS}:
             with self._checking("MAX_ATTEMPTS", name):
                 import_task(name)
+        for name in options.resumable - {OTHER_TASKS}:
+            with self._checking("RESUMABLE", name):
+                import_task(name)
 
         schedules = sorted((queue_name, sorted(own)) for queue_name, own in self._schedules.items())
         entries = (schedules, sorted(options.limits.items()))

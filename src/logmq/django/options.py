@@ -13,7 +13,7 @@ from logmq.api.arguments.settings import check_compression, check_timeout
 from logmq.django.messages import Call
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_DEPLOYMENT_WAIT_S
 from logmq.results.namespace import TIMEOUT_S, Url
-from logmq.values.arguments import check_count, check_seconds, checked
+from logmq.values.arguments import check_count, check_seconds, check_several, checked
 
 _DEFAULTS = {
     "URL": "logmq://",
@@ -26,6 +26,7 @@ _DEFAULTS = {
     "LIMITS": {},
     "LIFESPAN": None,
     "OUTBOX": None,
+    "RESUMABLE": (),
 }
 _NAMESPACE = "django"
 _DAY_S = 86_400
@@ -48,6 +49,8 @@ class Options:
     """`declared.py` checks the entries of these two."""
     lifespan_path: str | None
     outbox_database: str | None
+    resumable: frozenset[str]
+    """The paths of tasks, or `OTHER_TASKS`."""
 
     @classmethod
     def parse(cls, given: Mapping[str, Any]) -> Options:
@@ -58,6 +61,7 @@ class Options:
         lifetime_s = math.inf if expires is None else check_seconds(expires, "RESULT_EXPIRES")
         if not lifetime_s:
             raise ValueError("RESULT_EXPIRES must be more than 0 seconds, or None to keep results for ever")
+        check_several(options["RESUMABLE"], "RESUMABLE")
         check_compression(options["COMPRESSION"])
         return cls(
             url if url.path.strip("/") else url._replace(path=f"/{_NAMESPACE}"),
@@ -70,12 +74,17 @@ class Options:
             checked(options["LIMITS"], Mapping, "LIMITS"),
             None if options["LIFESPAN"] is None else checked(options["LIFESPAN"], str, "LIFESPAN"),
             None if options["OUTBOX"] is None else checked(options["OUTBOX"], str, "OUTBOX"),
+            frozenset([checked(task, str, "a task in RESUMABLE") for task in options["RESUMABLE"]]),
         )
 
     def first_lifetime_s(self, call: Call) -> float:
         """For how long the result of a call is kept from now, if it does not start."""
         wait_s = 0 if call.run_after is None else max(0, call.run_after.timestamp() - time.time())
         return self.result_lifetime_s + math.ceil(wait_s / _DAY_S) * _DAY_S  # retention seldom grows
+
+    def is_resumable(self, task: str) -> bool:
+        """Whether the limits of the task with this path count from a job's last progress."""
+        return not self.resumable.isdisjoint({task, OTHER_TASKS})
 
     def attempts_max_of(self, task: str) -> int:
         """The limit for the task with this path."""

@@ -30,6 +30,8 @@ class MemberFeature(StrEnum):
     """Saying whether it reaches a broker that wants to join. Without it, everybody is admitted."""
     KEEPS_BOOKMARKS = auto()
     """The bookmarks of jobs, and that a job was interrupted. Other brokers drop both."""
+    COUNTS_PROGRESS = auto()
+    """That the attempts of a resumable job count from its last progress. Other brokers count them all."""
     ARCHIVES_TRANSACTIONAL_IDS = auto()
     """The archive of idle transactional ids. Other brokers forget those."""
     DETECTS_LATE_WRITES = auto()

@@ -18,13 +18,12 @@ from logmq.api.jobs.handles import JobHandle, bookmark_json
 from logmq.api.jobs.reasons import reason_text
 from logmq.api.record import Record
 from logmq.api.task_queue.applications import queue_topic
-from logmq.api.task_queue.current import Confirmation, CurrentJob, TaskContext, task_context
+from logmq.api.task_queue.current import CurrentJob, TaskContext, task_context
 from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.messages import checked_headers
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
 from logmq.limits import JOB_LOCK_MAX_MS, JOB_RESULT_SIZE_MAX
 from logmq.runtime.clock import SYSTEM_CLOCK
-from logmq.runtime.turns import run_now
 from logmq.values.arguments import check_count, checked
 from logmq.wire.http.tasks import DEFAULT_GROUP
 from logmq.wire.job_records import new_uuid
@@ -127,8 +126,7 @@ class _Job(AsyncJob[bytes], eq=False):
 class _CurrentJob(CurrentJob, eq=False):
     def save_bookmark(self, value: object, *, may_stop: bool = True) -> Any:
         """Save at once, since the task may or may not be async."""
-        run_now(self._original.save_bookmark(value, may_stop=may_stop))
-        return Confirmation(self, is_wanted=False)
+        return self._save_now(value, may_stop)
 
 
 class _Handle(JobHandle):
@@ -139,7 +137,7 @@ class _Handle(JobHandle):
 
     def __init__(self, fake: FakeJob) -> None:
         self._fake = fake
-        self.host = fake
+        self.host = self
 
     def submit(self, attempt: Attempt) -> None:
         attempt.conclude(None)
@@ -151,6 +149,12 @@ class _Handle(JobHandle):
 
     def is_stopping(self, attempt: Attempt) -> bool:
         return self._fake.is_stopping
+
+    def is_in_transaction(self) -> bool:
+        return False
+
+    def restart_time_limit(self, attempt: Attempt) -> None:
+        pass
 
     def set_progress(self, attempt: Attempt, progress: bytes) -> None:
         self._fake.progress.append(msgspec.json.decode(progress))

@@ -269,6 +269,10 @@ class Taken(Struct, frozen=True, array_like=True):
     """Whether all brokers know SAVE and `Ack.is_interrupted`."""
     bookmarks: dict[int, bytes] | None = None
     """The JSON that some of the jobs have saved, by offset."""
+    counts_progress: bool = False
+    """Whether all brokers know `Ack.is_resumable`."""
+    forgiven: dict[int, int] | None = None
+    """For some of the jobs, how many of their attempts do not count towards a limit or the back-off."""
 
     def returned(self) -> Ack:
         """The acknowledgement that gives these jobs back."""
@@ -341,6 +345,12 @@ class Ack(Struct, frozen=True, array_like=True):
     """For RETURN: whether the jobs had started, and come back because their worker is stopping."""
     sequence: int = 0
     """For SAVE: it grows within an attempt, so that a request which arrives late cannot undo a later one."""
+    builds_on: int = 0
+    """For SAVE and DONE: the `sequence` of the attempt's last confirmed save. If that is lost, so is the lock."""
+    is_resumable: bool = False
+    """For SAVE: whether a change forgives the job's earlier failures, and a cancelled job gets WrongJobState."""
+    task: Annotated[str, Meta(max_length=TASK_NAME_LENGTH_MAX)] = ""
+    """For SAVE: the job's task, which spares the broker a read."""
 
     @property
     def is_snooze(self) -> bool:
@@ -350,7 +360,9 @@ class Ack(Struct, frozen=True, array_like=True):
     def __reduce__(self) -> tuple[type[Ack], tuple[object, ...]]:
         """A worker process pickles it for its parent, whose release may lack the fields from `ran_ms` on."""
         fields = astuple(self)
-        return Ack, fields if self.ran_ms or self.is_interrupted or self.sequence else fields[:-3]
+        if self.builds_on or self.is_resumable or self.task:
+            return Ack, fields
+        return Ack, fields[:-3] if self.ran_ms or self.is_interrupted or self.sequence else fields[:-6]
 
 
 RunOutcome: TypeAlias = Literal["done", "retried", "failed"]

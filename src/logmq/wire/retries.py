@@ -8,7 +8,12 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from logmq.limits import JOB_ATTEMPTS_MAX
+from logmq.limits import JOB_ATTEMPTS_MAX, JOB_FORGIVEN_FAILURES_MAX
+
+RESUMABLE_HINT = (
+    "The job had saved a bookmark. With the option `resumable`, its attempts and its time limit would count from its"
+    " last progress."
+)
 
 _JITTER = 0.25
 """A back-off is shortened by up to this share, so that jobs that failed together do not return together."""
@@ -45,3 +50,8 @@ def retry_after(attempt: int, policy: RetryPolicy, delay_ms: int | None = None, 
     doubled_ms = policy.backoff_ms << min(attempt - 1, _DOUBLINGS_MAX)
     longest_ms = min(doubled_ms, policy.backoff_max_ms)
     return Retry(round(longest_ms * (1 - _JITTER * jitter)))
+
+
+def forgiven_by_progress(attempt: int) -> int:
+    """How many attempts of a resumable job no longer count, once the one with this number has changed its bookmark."""
+    return min(attempt - 1, JOB_FORGIVEN_FAILURES_MAX)

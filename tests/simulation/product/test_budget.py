@@ -103,16 +103,17 @@ async def steps_per_job(work: Awaitable[object], job_count: int = JOB_COUNT) -> 
 @on_one_broker
 async def test_a_job_of_a_backlog_stays_within_its_budget(simulation: Simulation, concurrency: int) -> None:
     mq, echo = application(simulation)
+    jobs = []
 
     async def drain(count: int) -> None:
-        jobs = await mq.enqueue_many([echo.bind(number) for number in range(count)])
+        jobs[:] = await mq.enqueue_many([echo.bind(number) for number in range(count)])
         await simulation.party("worker").start(work_until(simulation, count - 1, concurrency))
-        assert await jobs[-1].result(0) == count - 1
 
     await drain(JOB_COUNT)  # this opens the queue and its results, and fills caches
     await asyncio.sleep(1)
 
     check_budget(await steps_per_job(drain(JOB_COUNT)), BACKLOG_BUDGETS[concurrency])
+    assert await jobs[-1].result(0) == JOB_COUNT - 1  # not counted, since it may or may not read a whole batch
 
 
 @on_a_cluster

@@ -13,6 +13,7 @@ from logmq.api.admin.queues import JobReference, QueueAdmin
 from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds
 from logmq.api.job_reports import GivenState, JobInfo, JobRecord, QueueInfo, QueueSettings, SettingChanges
 from logmq.api.jobs.attempt import CONCLUDED, Attempt
+from logmq.api.jobs.bookmarks import as_saving_task
 from logmq.api.jobs.direct import DirectTaskWorker
 from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
 from logmq.api.jobs.worker_state import WorkPlan
@@ -20,7 +21,7 @@ from logmq.api.jobs.workers import workers_of
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.session import ClientSession
 from logmq.client.errors import ClientClosed
-from logmq.errors import LockLost, LogMQError
+from logmq.errors import LogMQError
 from logmq.runtime.loops import running_loop
 from logmq.wire.jobs import Outcome
 
@@ -127,16 +128,13 @@ class AsyncJob(HeldJob[T_co], eq=False):
         database, so commit the work first.
 
         If `work` runs the job and is stopping, this then raises a `BaseException` that gives the job back without using
-        an attempt. `may_stop=False` prevents that. Raises `LockLost` if the job may be running elsewhere, `TypeError`,
+        an attempt. A resumable job that was cancelled ends in the same way. `may_stop=False` prevents both.
+
+        Raises `LockLost` if the job may be running elsewhere or the broker was restored during this run, `TypeError`,
         `MessageTooLarge` and `TimedOut`.
         """
-        ack = self._begin_save(value, may_stop)
-        try:
+        with as_saving_task(self._attempt), self._saving(value, may_stop) as ack:
             await self._handle.save_async(self._attempt, ack)
-        except LockLost:
-            self._note_lost_lock()
-            raise
-        self._end_save(ack, may_stop)
 
     async def __aenter__(self) -> Self:
         self._begin_block()

@@ -11,6 +11,7 @@ between reading and setting an attribute.
 
 from __future__ import annotations
 
+import asyncio
 from enum import IntEnum
 from math import inf
 from typing import Any
@@ -20,11 +21,13 @@ from msgspec.structs import replace
 
 from logmq.api.record import Record
 from logmq.errors import LogMQError
+from logmq.limits import JOB_ATTEMPTS_MAX
 from logmq.runtime.clock import monotonic
 from logmq.runtime.sources import RANDOM
-from logmq.wire.job_records import identity_in
+from logmq.wire.failure_causes import summary_of
+from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, identity_in
 from logmq.wire.jobs import Ack, Outcome
-from logmq.wire.retries import RetryPolicy, retry_after
+from logmq.wire.retries import RESUMABLE_HINT, RetryPolicy, forgiven_by_progress, retry_after
 
 _LOCK_MIN_S = 1.0
 """A shorter lock counts as this long. Otherwise it could be over by the time that each confirmation arrives."""
@@ -82,7 +85,19 @@ class Attempt(Struct, eq=False):
 
     is_ordered: bool = False
     keeps_bookmarks: bool = False
-    """These two are as in `Taken`."""
+    counts_progress: bool = False
+    forgiven: int = 0
+    """These four are as in `Taken`. The forgiven attempts come on top of `attempts_max`."""
+    is_resumable: bool = False
+    """Whether its task or handler has that option."""
+    is_hopeless: bool = False
+    """Whether it has met an error that another attempt would meet too."""
+    last_save: Ack | None = None
+    """The latest one of this run that the broker has confirmed."""
+    saving_tasks: set[asyncio.Task[Any]] | None = None
+    """The tasks that are in a save, or that one has stopped."""
+    warnings: tuple[str, ...] = ()
+    """Those that were logged about its saves."""
     bookmark: bytes | None = None
     """The JSON that this run or an earlier one has saved last."""
     is_interrupted: bool = False
@@ -130,7 +145,18 @@ class Attempt(Struct, eq=False):
     @property
     def is_last(self) -> bool:
         """Whether the job fails for good if this attempt fails."""
-        return self.number >= self.attempts_max
+        return self.is_hopeless or self.number - self.forgiven >= self.attempts_max
+
+    @property
+    def never_fails(self) -> bool:
+        """Whether its attempts have no limit, as with `never_skip`."""
+        return bool(self.handler) and self.attempts_max == JOB_ATTEMPTS_MAX
+
+    @property
+    def should_be_resumable(self) -> bool:
+        """Whether it is the last attempt at a task or a handler that saves, but lacks the option for that."""
+        has_advanced = self.bookmark is not None and self.policy is not None
+        return has_advanced and self.is_last and not (self.is_resumable or self.is_hopeless)
 
     @property
     def has_succeeded(self) -> bool:
@@ -183,6 +209,30 @@ class Attempt(Struct, eq=False):
         self.error = error or self.result_error
         self.state = CONCLUDED  # after the error, since another thread may be watching
 
+    # -- bookmarks ---------------------------------------------------------------------------------------------------
+
+    def ack_for_save(self, json: bytes, sequence: int) -> Ack:
+        """What tells the broker of a bookmark."""
+        ack = replace(self.ack_for(Outcome.SAVE), json=json, sequence=sequence)
+        if not self.counts_progress:  # a parent process of an earlier release could not read the other fields
+            return ack
+        task = str(self.log_fields().get("task", "")) if self.last_save is None else self.last_save.task
+        return replace(ack, is_resumable=self.is_resumable, task=task[:TASK_NAME_LENGTH_MAX])
+
+    def note_saved(self, ack: Ack) -> bool:
+        """Note that the broker has confirmed a save. Returns whether that is progress."""
+        if (last := self.last_save) is not None and last.sequence > ack.sequence:
+            return False
+        is_progress = ack.json != self.bookmark
+        self.last_save = ack
+        self.bookmark = ack.json
+        self.is_hopeless = False  # it has found a bookmark that is small enough
+        if is_progress and ack.is_resumable:
+            self.forgiven = forgiven_by_progress(self.number)
+            if self.policy is not None:
+                self.follow(self.policy)  # it is no longer past its limit
+        return is_progress
+
     # -- the outcome -------------------------------------------------------------------------------------------------
 
     def set_awaited(self, is_awaited: bool) -> None:
@@ -193,7 +243,7 @@ class Attempt(Struct, eq=False):
         """Let a task's policy decide what follows if this attempt fails."""
         self.policy = policy
         self.handler = handler or self.handler
-        own_max = max(policy.attempts_max, self.number)  # a job whose workers have died may be past its own limit
+        own_max = max(policy.attempts_max, self.number - self.forgiven)  # crashes may have taken it past its limit
         self.attempts_max = min(self.attempts_max, own_max)
 
     def interrupted(self) -> Attempt:
@@ -219,17 +269,22 @@ class Attempt(Struct, eq=False):
     def ack_for(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Ack:
         """What tells the broker of an outcome. The policy may give a retry its delay, or turn it into a rejection."""
         if outcome is Outcome.RETRY and (policy := self.policy) is not None:
-            retry = retry_after(self.number, policy, delay_ms, RANDOM.random())
-            if retry is None:
+            retry = retry_after(self.number - self.forgiven, policy, delay_ms, RANDOM.random())
+            if retry is None or self.is_hopeless:
                 outcome = Outcome.REJECT
                 delay_ms = None
                 reason = reason or "retry() was called, but no attempts are left"
             else:
                 delay_ms = retry.delay_ms
+            if self.should_be_resumable:
+                summary = summary_of(reason)
+                reason = f"{summary}\n{RESUMABLE_HINT}{reason.removeprefix(summary)}"
 
         result = self.result if outcome is Outcome.DONE else None
         offsets = [self.record.offset]
         ack = Ack(self.topic, self.partition, offsets, outcome, self.token, delay_ms, reason, None, result)
+        if self.last_save is not None and self.counts_progress and outcome in {Outcome.SAVE, Outcome.DONE}:
+            ack = replace(ack, builds_on=self.last_save.sequence)
         return replace(ack, is_interrupted=True) if self.is_interrupted else ack
 
     def give_up(self, outcome: Outcome, delay_ms: int | None, reason: str, because: str) -> Attempt:

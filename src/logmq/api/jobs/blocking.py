@@ -20,7 +20,7 @@ from logmq.api.jobs.workers import workers_of
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.runner import SessionThread
 from logmq.client.errors import ClientClosed
-from logmq.errors import LockLost, LogMQError
+from logmq.errors import LogMQError
 from logmq.runtime.clock import monotonic
 from logmq.runtime.turns import run_now
 from logmq.wire.jobs import Ack, Outcome
@@ -113,16 +113,13 @@ class Job(HeldJob[T_co], eq=False):
         database, so commit the work first.
 
         If `work` runs the job and is stopping, this then raises a `BaseException` that gives the job back without using
-        an attempt. `may_stop=False` prevents that. Raises `LockLost` if the job may be running elsewhere, `TypeError`,
+        an attempt. A resumable job that was cancelled ends in the same way. `may_stop=False` prevents both.
+
+        Raises `LockLost` if the job may be running elsewhere or the broker was restored during this run, `TypeError`,
         `MessageTooLarge` and `TimedOut`.
         """
-        ack = self._begin_save(value, may_stop)
-        try:
+        with self._saving(value, may_stop) as ack:
             self._handle.save(self._attempt, ack)
-        except LockLost:
-            self._note_lost_lock()
-            raise
-        self._end_save(ack, may_stop)
 
     def __enter__(self) -> Self:
         self._begin_block()

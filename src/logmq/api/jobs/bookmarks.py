@@ -3,20 +3,28 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
+from typing import Protocol
 
 from msgspec import Struct
 
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.api.kafka.retry import Retry, is_in_doubt
 from logmq.client.errors import refusal_of
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
+from logmq.runtime.loops import running_loop
 from logmq.wire.job_messages import JobsRequest
 from logmq.wire.jobs import Ack, JobId
 
+_log = logger("logmq.jobs")
+
+PARALLEL_STEPS_ADVICE = "run parallel steps in an asyncio.TaskGroup or a pool's `with` block, so that they end together"
 _SAVES_AT_ONCE = 200
 """In one request. Together they are smaller than the largest result."""
 
@@ -25,11 +33,48 @@ class StoppedAtBookmark(BaseException):
     """Ends the run of a job whose worker is stopping. Like KeyboardInterrupt, `except Exception` does not catch it."""
 
 
+class CancelledAtBookmark(StoppedAtBookmark):
+    """Ends the run of a resumable job that was cancelled."""
+
+
+class SaveHost(Protocol):
+    """What a save needs of the process in which `work` runs its job. Thread-safe."""
+
+    def is_in_transaction(self) -> bool:
+        """Whether the caller is known to have an open transaction in its own database."""
+
+    def restart_time_limit(self, attempt: Attempt) -> None:
+        """Let a job's time limit count from now."""
+
+
+def warn_once(attempt: Attempt, problem: str) -> None:
+    """Log a problem with a job's saves, unless this run has had it before."""
+    if problem not in attempt.warnings:
+        attempt.warnings += (problem,)
+        _log.warning("%s %s", attempt, problem)
+
+
 def is_stop_at_bookmark(error: BaseException | None) -> bool:
     """Whether this is `StoppedAtBookmark`, or a group of nothing else, as from a TaskGroup."""
     if isinstance(error, BaseExceptionGroup):
         return all(map(is_stop_at_bookmark, error.exceptions))
     return isinstance(error, StoppedAtBookmark)
+
+
+@contextmanager
+def as_saving_task(attempt: Attempt) -> Iterator[None]:
+    """Count the current task among the `saving_tasks` during the block, and for good once the run is stopped."""
+    task = None if running_loop() is None else asyncio.current_task()
+    if task is None:
+        yield
+        return
+    tasks = attempt.saving_tasks = attempt.saving_tasks or set()
+    tasks.add(task)
+    try:
+        yield
+    finally:
+        if attempt.stop_at_bookmark is None:
+            tasks.discard(task)
 
 
 class _Save(Struct, eq=False):

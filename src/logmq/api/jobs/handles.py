@@ -6,8 +6,8 @@ import asyncio
 import itertools
 import os
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from functools import cache, lru_cache, partial
 from typing import Any, NoReturn, TypeVar, overload
 
@@ -17,7 +17,14 @@ from logmq.api import hooks
 from logmq.api.arguments.values import Duration, ValueCodec, duration_ms, group_name, wait_seconds
 from logmq.api.jobs import observing
 from logmq.api.jobs.attempt import CONCLUDED, Attempt
-from logmq.api.jobs.bookmarks import StoppedAtBookmark, is_stop_at_bookmark
+from logmq.api.jobs.bookmarks import (
+    PARALLEL_STEPS_ADVICE,
+    CancelledAtBookmark,
+    SaveHost,
+    StoppedAtBookmark,
+    is_stop_at_bookmark,
+    warn_once,
+)
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.jobs.worker_state import UNSTORABLE, WorkPlan
@@ -26,9 +33,8 @@ from logmq.api.record import Record, UndecodableMessage
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut, too_old
 from logmq.diagnostics.log_relay import logger
-from logmq.errors import JobFinished, LockLost, LogMQError, MessageTooLarge, UnknownJob
+from logmq.errors import JobFinished, LockLost, LogMQError, MessageTooLarge, UnknownJob, WrongJobState
 from logmq.limits import (
-    JOB_ATTEMPTS_MAX,
     JOB_BOOKMARK_SIZE_MAX,
     JOB_DELAY_MAX_MS,
     JOB_LOCK_MAX_MS,
@@ -41,6 +47,7 @@ from logmq.values.arguments import check_count, checked
 from logmq.wire.job_records import identity_in
 from logmq.wire.jobs import Ack, Outcome, WorkerProfile, check_release, check_worker
 from logmq.wire.masking import masked_repr
+from logmq.wire.retries import RESUMABLE_HINT
 
 T_co = TypeVar("T_co", covariant=True)
 B = TypeVar("B")
@@ -50,6 +57,11 @@ _log = logger("logmq.jobs")
 _save_numbers = itertools.count(1)
 
 _PAST = {Outcome.DONE: "done", Outcome.RETRY: "retried", Outcome.REJECT: "rejected", Outcome.RETURN: "released"}
+_IN_TRANSACTION = (
+    "saves its bookmark inside a database transaction. If that rolls back, as it does when the worker stops,"
+    " the next run skips the work; commit first, and then save"
+)
+_OLD_BROKER = "is resumable, but all its attempts count until every broker and this worker have been upgraded"
 _DROPPED = "the program dropped the job without acknowledging it; use `with job:`, or call done(), retry() or reject()"
 
 
@@ -150,7 +162,7 @@ class JobHandle(ABC):
     """Makes the jobs that the program sees, and passes their outcomes on."""
 
     raise_errors: bool
-    host: object = None
+    host: SaveHost | None = None
     """What runs its jobs, if that is `work`. See `worker/runner.py`."""
 
     @abstractmethod
@@ -175,7 +187,7 @@ class JobHandle(ABC):
 
     def save(self, attempt: Attempt, ack: Ack) -> None:
         """Store a bookmark, and block until it is durable. Raises: as `BookmarkSender.save`."""
-        raise NotImplementedError  # a handle whose jobs are all asynchronous needs only the next method
+        raise NotImplementedError  # not every kind of worker has bookmarks
 
     async def save_async(self, attempt: Attempt, ack: Ack) -> None:
         """The same for an asynchronous job. It may block if the job has its event loop to itself."""
@@ -196,7 +208,7 @@ class JobHandle(ABC):
         fields: tuple[Any, ...] = (
             *msgspec.structs.astuple(record),
             attempt.number,
-            attempt.attempts_max,
+            attempt.attempts_max + attempt.forgiven,
             attempt,
             self,
         )
@@ -230,6 +242,12 @@ class WorkerHandle(JobHandle):
     def is_stopping(self, attempt: Attempt) -> bool:
         """See `JobHandle.is_stopping`."""
         return self.worker.state.is_stopped
+
+    def save(self, attempt: Attempt, ack: Ack) -> None:
+        """See `JobHandle.save`. This is for a thread to which an asynchronous job has passed a call."""
+        if self.worker.loop.is_closed():
+            raise ClientClosed
+        asyncio.run_coroutine_threadsafe(self.worker.bookmarks.save(ack), self.worker.loop).result()
 
     async def save_async(self, attempt: Attempt, ack: Ack) -> None:
         """See `JobHandle.save_async`. The job may be on another event loop than its worker."""
@@ -265,7 +283,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
     attempt: int = 1
     """The number of this attempt; the first is 1."""
     max_attempts: int = 1
-    """The group's limit. If the attempt with this number fails, the job fails for good."""
+    """If the attempt with this number fails, the job fails for good. It grows as a resumable job advances."""
     _attempt: Any = None
     _handle: Any = None
 
@@ -283,7 +301,8 @@ class HeldJob(Record[T_co], eq=False, gc=True):
     @property
     def is_cancelled(self) -> bool:
         """Whether the job was cancelled while it runs, which shows here within a second. It should then return."""
-        return bool(self._handle.is_cancelled(self._attempt))
+        attempt = self._attempt
+        return isinstance(attempt.stop_at_bookmark, CancelledAtBookmark) or bool(self._handle.is_cancelled(attempt))
 
     @property
     def is_stopping(self) -> bool:
@@ -338,31 +357,65 @@ class HeldJob(Record[T_co], eq=False, gc=True):
                 " deploy code that can read it, or retry the job with a fresh start (--fresh)"
             ) from None
 
-    def _begin_save(self, value: object, may_stop: bool) -> Ack:
-        """Check the arguments of `save_bookmark`, and return what the broker has to be sent."""
+    @contextmanager
+    def _saving(self, value: object, may_stop: bool) -> Iterator[Ack]:
+        """All of `save_bookmark` but the request, which the block has to make."""
         checked(may_stop, bool, "may_stop")
+        attempt: Attempt = self._attempt
+        host: SaveHost | None = self._handle.host
+        ack = self._checked_save(value)
+        if host is not None and host.is_in_transaction():
+            warn_once(attempt, _IN_TRANSACTION)
+        if attempt.is_resumable and not attempt.counts_progress:
+            warn_once(attempt, _OLD_BROKER)
+
+        is_cancelled = False
+        try:
+            yield ack
+        except WrongJobState:
+            attempt.bookmark = ack.json  # with `may_stop=False`, this run may still read it
+            is_cancelled = True
+        except LockLost:
+            if host is not None:  # the job goes on in another run, so the end of this one is not its failure
+                attempt.give_up(Outcome.RETURN, None, "", "it had lost its lock")
+            raise
+        else:
+            if attempt.note_saved(ack) and attempt.is_resumable and host is not None:
+                self.max_attempts = attempt.attempts_max + attempt.forgiven
+                host.restart_time_limit(attempt)
+
+        if may_stop and host is not None:  # if the program takes the jobs itself, nothing would catch a stop
+            self._stop_if_due(is_cancelled)
+
+    def _checked_save(self, value: object) -> Ack:
         attempt: Attempt = self._attempt
         if not attempt.keeps_bookmarks:
             raise too_old("save a bookmark")
-        json = bookmark_json(value)
+        try:
+            json = bookmark_json(value)
+        except MessageTooLarge:
+            attempt.is_hopeless |= attempt.is_resumable and not attempt.never_fails
+            raise
+
         if attempt.given_up_because:
             raise ServerError("LOCK_LOST", f"cannot save the bookmark of {attempt}, since {attempt.given_up_because}")
         if attempt.ack is not None:
+            warn_once(attempt, f"has a step that goes on after the end of its run; {PARALLEL_STEPS_ADVICE}")
             raise _already_decided(attempt)
-        return msgspec.structs.replace(attempt.ack_for(Outcome.SAVE), json=json, sequence=next(_save_numbers))
+        return attempt.ack_for_save(json, next(_save_numbers))
 
-    def _note_lost_lock(self) -> None:
-        """The job goes on in another run, so `work` must not report the end of this one as its failure."""
-        if self._handle.host is not None:
-            self._attempt.give_up(Outcome.RETURN, None, "", "it had lost its lock")
-
-    def _end_save(self, ack: Ack, may_stop: bool) -> None:
-        """Raises: StoppedAtBookmark, unless the program takes the jobs itself, and so nothing would catch that."""
-        self._attempt.bookmark = ack.json
-        if may_stop and self._handle.host is not None and self.is_stopping:
-            stop = StoppedAtBookmark(f"the worker is stopping, so {self._attempt} goes on in its next run")
-            self._attempt.note_stop(stop)
-            raise stop
+    def _stop_if_due(self, is_cancelled: bool) -> None:
+        """Raises: StoppedAtBookmark."""
+        attempt: Attempt = self._attempt
+        stop: StoppedAtBookmark
+        if is_cancelled or (attempt.is_resumable and not attempt.counts_progress and self.is_cancelled):
+            stop = CancelledAtBookmark(f"{attempt} was cancelled")
+        elif self.is_stopping:
+            stop = StoppedAtBookmark(f"the worker is stopping, so {attempt} goes on in its next run")
+        else:
+            return
+        attempt.note_stop(stop)
+        raise stop
 
     def _check_broker(self, action: str) -> None:
         if not self._attempt.result_size_max:
@@ -470,7 +523,10 @@ def log_failure(attempt: Attempt, error: BaseException) -> None:
     """Log the exception with which an attempt has failed, and report it to Sentry."""
     observing.failed(error)
     log = partial(_log.error, exc_info=error, extra=attempt.log_fields())
-    if attempt.handler and attempt.attempts_max == JOB_ATTEMPTS_MAX:  # as with `never_skip`
+    if attempt.never_fails and not attempt.is_hopeless:
         log("%s failed in attempt %d", attempt, attempt.number)
     else:
-        log("%s failed in attempt %d of %d", attempt, attempt.number, attempt.attempts_max)
+        last_number = attempt.number if attempt.is_hopeless else attempt.attempts_max + attempt.forgiven
+        log("%s failed in attempt %d of %d", attempt, attempt.number, last_number)
+    if attempt.should_be_resumable:
+        _log.warning("%s has no attempts left. %s", attempt, RESUMABLE_HINT)

@@ -161,7 +161,8 @@ def _extension(part: list[Attempt], state: WorkerState) -> Ack:
     first = part[0]
     offsets = [one.record.offset for one in part]
     deadlines_s = [one.renewed_until_s for one in part]
-    if first.state is WAITING or None in deadlines_s:  # one may have started or ended since the part was put together
+    # One may have started or ended since the part was put together, or may save and then freeze the worker.
+    if first.state is WAITING or None in deadlines_s or any(one.is_resumable for one in part):
         left_s = state.plan.time_limit_of(first)
     else:
         left_s = max([one or 0 for one in deadlines_s]) - monotonic()

@@ -370,6 +370,8 @@ def _attempt_of(taken: Taken, number: int, record: Record[Any], plan: WorkPlan) 
         is_ordered=taken.is_ordered,
         keeps_bookmarks=taken.keeps_bookmarks,
         bookmark=taken.bookmarks.get(record.offset) if taken.bookmarks else None,
+        counts_progress=taken.counts_progress,
+        forgiven=taken.forgiven.get(record.offset, 0) if taken.forgiven else 0,
     )
 
 

@@ -103,6 +103,7 @@ class TopicHandle(Generic[T]):
         time_limit: Duration | None = None,
         types: object = None,
         never_skip: bool = False,
+        resumable: bool = False,
     ) -> Callable[[F], F]:
         """Return a decorator that makes the client's workers call a function for each message of this topic.
 
@@ -118,7 +119,7 @@ class TopicHandle(Generic[T]):
         - `types` is a class, or a union or list of classes. The other types of the topic's union are passed over.
         - `never_skip=True` lets no key go past an event that fails or cannot be decoded. The event is tried again at
           least once a minute, until it succeeds or is cancelled. It replaces `max_attempts` and `retry_on`.
-        - `max_attempts`, `retry_on`, `backoff` and `time_limit` are the same as for `task`.
+        - `max_attempts`, `retry_on`, `backoff`, `time_limit` and `resumable` are the same as for `task`.
 
         This makes no request, and leaves the function as it is. Raises `TypeError` or `ValueError` for a wrong
         argument, and `ValueError` if the group already has another handler for this topic.
@@ -126,12 +127,11 @@ class TopicHandle(Generic[T]):
         if not isinstance(group, str):
             raise TypeError('a handler needs the name of a group, as in @orders.handler(group="billing")')
         given = {"name": name, "max_attempts": max_attempts, "backoff": backoff, "time_limit": time_limit}
-        options = {option: value for option, value in given.items() if value is not None}
+        options: dict[str, Any] = {option: value for option, value in given.items() if value is not None}
+        options |= {"retry_on": retry_on, "resumable": resumable}
 
         def decorate(function: F) -> F:
-            self._add_handler(
-                self._codec, group, function, {**options, "retry_on": retry_on}, types=types, never_skip=never_skip
-            )
+            self._add_handler(self._codec, group, function, options, types=types, never_skip=never_skip)
             return function
 
         return decorate

@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from datetime import timedelta
 from typing import TYPE_CHECKING, NamedTuple
 
+from logmq.api.jobs.bookmarks import CancelledAtBookmark
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.wire.jobs import Outcome
@@ -47,6 +48,7 @@ class _Attempt(NamedTuple):
     fields: dict[str, object]
     """For handlers that write JSON."""
     number: int
+    forgiven: int
     duration_s: float
 
 
@@ -70,10 +72,11 @@ class AttemptLog:
             ack.outcome,
             ack.duration_ms,
             reason,
-            attempt.is_cancelled,
+            attempt.is_cancelled or isinstance(attempt.stop_at_bookmark, CancelledAtBookmark),
             attempt.is_last,
             fields,
             attempt.number,
+            attempt.forgiven,
             duration_s,
         )
         self._pending.append(_Attempt(str(attempt), attempt.group, attempt.topic, *facts))
@@ -135,7 +138,7 @@ class AttemptLog:
         if (settings := self._queue_settings(attempt)) is None:
             return "after the queue's back-off"
         policy = RetryPolicy(attempt.number + 1, settings.backoff // _MILLISECOND, settings.max_backoff // _MILLISECOND)
-        longest = retry_after(attempt.number, policy)
+        longest = retry_after(attempt.number - attempt.forgiven, policy)
         assert longest is not None and longest.delay_ms is not None
         return f"within {_shown(longest.delay_ms / 1000)}"
 

@@ -16,6 +16,7 @@ from logmq.api.admin.queues import FoundParent
 from logmq.api.arguments.values import Duration
 from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.jobs.blocking import Job
+from logmq.runtime.loops import running_loop
 from logmq.wire.jobs import Outcome
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
@@ -60,7 +61,7 @@ def current_job() -> CurrentJob:
     """Return the job of the running task, for its `attempt`, `set_progress`, `save_bookmark` and `is_cancelled`.
 
     `done`, `retry`, `reject`, `snooze` and `release` take effect when they are called. An async task can also await
-    them, to wait until the broker has stored the outcome. It must await `save_bookmark`.
+    them, to wait until the broker has stored the outcome. It must await `save_bookmark`, except on other threads.
 
     Raises `RuntimeError` outside a task that a worker runs. To call such a task in a test, use `logmq.testing.FakeJob`.
     """
@@ -114,7 +115,14 @@ class CurrentJob(AsyncJob[bytes], eq=False):
 
     def save_bookmark(self, value: object, *, may_stop: bool = True) -> Any:
         """Store how far the job has come, and end the run if the worker is stopping. See `Job.save_bookmark`."""
-        return _save_bookmark(self, value, may_stop=may_stop)
+        if running_loop() is not None:
+            return _save_bookmark(self, value, may_stop=may_stop)
+        return self._save_now(value, may_stop)  # as within `to_thread`, where nothing can be awaited
+
+    def _save_now(self, value: object, may_stop: bool) -> Confirmation:
+        with self._saving(value, may_stop) as ack:
+            self._handle.save(self._attempt, ack)
+        return Confirmation(self, is_wanted=False)
 
     async def _confirm(self) -> None:
         await self._original._confirm()

@@ -67,6 +67,7 @@ class TaskArguments(TypedDict, total=False):
     retry_on: ExceptionTypes
     backoff: Duration | None
     time_limit: Duration | None
+    resumable: bool
     priority: int
     cron: str | None
     every: Duration | None
@@ -216,7 +217,8 @@ def _rules(function: Callable[..., Any], given: TaskArguments) -> JobRules:
             raise ValueError("time_limit must be more than 0 seconds, or None for the worker's limit")
 
     is_async = inspect.iscoroutinefunction(function)
-    return JobRules(is_async, time_limit_s, attempts_max, backoff_ms)
+    is_resumable = checked(given.get("resumable", False), bool, "resumable")
+    return JobRules(is_async, time_limit_s, attempts_max, backoff_ms, is_resumable=is_resumable)
 
 
 def _timing(function: Callable[..., Any], name: str, given: TaskArguments) -> Timing | None:

@@ -30,7 +30,6 @@ from logmq.values.arguments import check_seconds
 from logmq.wire.job_refusals import WAITED, waited_s_in
 from logmq.wire.job_state import missing_task
 from logmq.wire.jobs import Outcome
-from logmq.wire.retries import RetryPolicy
 
 if TYPE_CHECKING:
     from logmq.api.jobs.attempt import Attempt
@@ -240,7 +239,7 @@ def _in_context(job: AnyJob, task: Definition[..., Any]) -> Iterator[TaskContext
             _snooze(job, max(_delays_in(error), key=lambda delay: check_seconds(delay, "delay")))
             return
         if not _has_only(error, (Snooze, *task._options.retry_on)) and failures.interruption_of(job) is None:
-            job._attempt.follow(RetryPolicy(attempts_max=job.attempt))  # which makes this attempt the last
+            job._attempt.is_hopeless = True
         raise
     finally:
         task_context.reset(token)

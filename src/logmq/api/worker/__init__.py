@@ -25,6 +25,7 @@ slots/            start and interrupt jobs
 
 runner.py         calls the handler, and turns its end into an outcome
 contexts.py       the context variables of a job, and the program's set-up and tear-down
+steps.py          the parallel steps of a job that a save has stopped
 stacks.py         where a job is when it is interrupted
 exits.py          `sys.exit` in a job
 databases/        the program's connections, around jobs and forks

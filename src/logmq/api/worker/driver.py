@@ -163,7 +163,15 @@ class Driver(Generic[S]):
         try:
             yield
         finally:
-            self._call_soon(partial(self.on_timed, attempt, is_timed=True))
+            self.restart_time_limit(attempt)
+
+    def is_in_transaction(self) -> bool:
+        """See `SaveHost.is_in_transaction`."""
+        return databases.is_in_transaction()
+
+    def restart_time_limit(self, attempt: Attempt) -> None:
+        """Let a job's time limit count from now."""
+        self._call_soon(partial(self.on_timed, attempt, is_timed=True))
 
     def set_hooks(self, attempt: Attempt, hooks: InterruptHooks) -> None:
         """Give a job its hooks, and restart its time limit."""
@@ -182,6 +190,9 @@ class Driver(Generic[S]):
             self._notice_stop(now_s)
         for attempt in attempts:
             self._machine.on_delivered(attempt, now_s)
+            if attempt.is_suspect and self._machine.is_isolating(attempt):
+                with reporting():
+                    _log.warning("%s may have crashed its last worker, so it runs alone and other jobs wait", attempt)
         self.step()
 
     def on_ended(self, *attempts: Attempt) -> None:

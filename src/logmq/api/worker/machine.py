@@ -359,6 +359,7 @@ class Machine:
         if options.rules_of is not None:
             rules = options.rules_of(attempt)
             attempt.follow(rules.retry_policy, rules.handler)
+            attempt.is_resumable = rules.is_resumable
         if attempt.state is WAITING:
             attempt.end_wait(now_s)
 
@@ -637,6 +638,10 @@ class Machine:
     # -- suspects ----------------------------------------------------------------------------------------------------
     # A job that kills the process costs all running jobs an attempt. The broker marks those as suspects, and each
     # suspect then runs alone, so that only the culprit fails.
+
+    def is_isolating(self, suspect: Attempt) -> bool:
+        """Whether it has kept a suspect that has just arrived, to run it alone."""
+        return suspect is self._suspect or suspect in self.line.held_back.attempts
 
     def _isolate(self, attempt: Attempt, now_s: float) -> None:
         self._suspect = attempt

@@ -21,6 +21,7 @@ class JobRules(NamedTuple):
     backoff_ms: int | None = None
     handler: str = ""
     """See `Attempt.handler`."""
+    is_resumable: bool = False
 
     @property
     def retry_policy(self) -> RetryPolicy:

@@ -17,7 +17,7 @@ from logmq.api.arguments.values import ValueCodec
 from logmq.api.jobs import observing
 from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.jobs.attempt import Attempt
-from logmq.api.jobs.bookmarks import is_stop_at_bookmark
+from logmq.api.jobs.bookmarks import SaveHost, is_stop_at_bookmark
 from logmq.api.jobs.handles import HeldJob, JobHandle, log_failure
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.worker import databases
@@ -25,6 +25,7 @@ from logmq.api.worker.exits import is_from_signal_handler
 from logmq.api.worker.options import WorkOptions, WrongHandler, wrong_handler
 from logmq.api.worker.signals import is_due_to_signal
 from logmq.api.worker.stacks import Stack, drop_worker_frames
+from logmq.api.worker.steps import end_steps, starting_run
 from logmq.diagnostics.log_relay import logger
 from logmq.values.pickles import pickled_in
 from logmq.wire.follow_ups import is_in_job
@@ -65,7 +66,7 @@ class InterruptHooks(Protocol):
         """For a job in a child process: it is interrupted. This is called in a signal handler."""
 
 
-class Host(Protocol):
+class Host(SaveHost, Protocol):
     """The process in which jobs run: the worker's own, or one of its children. Thread-safe."""
 
     was_signalled: bool
@@ -245,9 +246,15 @@ def call_handler(handler: Callable[[J], object], threads: databases.JobThreads, 
 
 async def await_handler(handler: Callable[[J], Awaitable[object]], job: J) -> None:
     """Run a job with an asynchronous handler. Raises: what it raises; WrongHandler."""
+    attempt = job._attempt
     with observing.running(job):
-        async with databases.async_job(job._attempt):
-            await awaitable_of(handler, job)
+        async with databases.async_job(attempt):
+            starting_run.set((attempt.token, job.offset))
+            try:
+                await awaitable_of(handler, job)
+            finally:
+                if attempt.stop_at_bookmark is not None:
+                    await end_steps(attempt)
 
 
 def result_of(handler: Callable[[J], object], job: J) -> object:

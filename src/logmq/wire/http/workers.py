@@ -89,6 +89,9 @@ class NewBookmark(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     sequence: Annotated[
         int, Meta(ge=0, le=1 << 53, description="a save is ignored after one with this receipt and a higher number")
     ] = 0
+    resumable: Annotated[
+        bool, Meta(description="attempts count from the last changed bookmark, and a cancelled job's save is refused")
+    ] = False
 
 
 class Release(Receipts, frozen=True):

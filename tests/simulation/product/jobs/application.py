@@ -124,6 +124,7 @@ class Application:
                 max_attempts=settings.max_attempts,
                 backoff=settings.backoff_s,
                 time_limit=settings.time_limit_s,
+                resumable=settings.is_resumable,
             )(_task_function(run, is_blocking=is_blocking, is_old="new argument" in lacks))
         if settings.auto_prefetch:
             mq.task(name="ping", queue=settings.queues[0])(_ping)
@@ -210,6 +211,7 @@ class Application:
         if history.is_closed:
             raise asyncio.CancelledError
         run = Run(job, current_party().name, logmq.current_job().attempt, history.now_s())
+        run.max_attempts = logmq.current_job().max_attempts
         if (bookmark := logmq.current_job().bookmark(int)) is not None:
             run.resumed = job.runs[bookmark]
         job.runs.append(run)
@@ -242,7 +244,7 @@ class Application:
             raise
         self._end(run, "return" if behaviour == "hang" else behaviour)
 
-        if behaviour == "reject" or (behaviour == "raise" and run.attempt >= self._settings.max_attempts):
+        if behaviour == "reject" or (behaviour == "raise" and run.attempt >= run.max_attempts):
             self.on_failure(job)
         if behaviour == "raise":
             raise Crash if isinstance(slot, Child) and random.random() < 0.5 else RuntimeError("as planned")
@@ -255,9 +257,12 @@ class Application:
         return job.call.number, index
 
     async def _save(self, run: Run, index: int) -> None:
+        if self._settings.is_resumable:
+            await asyncio.sleep(run.job.call.duration_s)
         with suppress(logmq.LockLost):
             await logmq.current_job().save_bookmark(index, may_stop=False)
             run.saved_s = self._history.now_s()
+            run.max_attempts = logmq.current_job().max_attempts
             self._history.note(f"{run.job} has saved the bookmark {index}", run.job)
 
     def _end(self, run: Run, outcome: str) -> None:

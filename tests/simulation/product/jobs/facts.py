@@ -211,9 +211,19 @@ class Facts:
             return run.started_s
         return run.saved_s
 
+    def forgiven(self, run: Run) -> int:
+        """How many of the attempts before it did not count at its end. A rule checks what the job has said."""
+        return run.max_attempts - self.settings.max_attempts if self.settings.is_resumable else 0
+
+    def time_limit_s(self, run: Run) -> float:
+        """When it reaches its time limit. A save that comes just then may be too late."""
+        limit_s = self.settings.time_limit_s
+        has_advanced = self.settings.is_resumable and run.saved_s < run.ended_s - TURNS_S
+        return (run.saved_s if has_advanced else run.started_s) + limit_s
+
     def may_have_timed_out(self, run: Run) -> bool:
         """A worker may be suspended after it has started the time, and before it calls the task."""
-        is_late = run.ended_s > run.started_s + self.settings.time_limit_s - TURNS_S
+        is_late = run.ended_s > self.time_limit_s(run) - TURNS_S
         has_begun_late = self.was_suspended(run.worker, run.started_s - TURNS_S, run.started_s)
         return run.outcome == "interrupted" and (is_late or has_begun_late)
 
@@ -315,7 +325,7 @@ class Facts:
         return [run.ended_s for run in job.runs if run.ended_s >= since_s and self.is_final_failure(run)]
 
     def is_final_failure(self, run: Run) -> bool:
-        is_last = run.attempt >= self.settings.max_attempts
+        is_last = run.attempt >= self.settings.max_attempts + self.forgiven(run)
         return run.outcome == "reject" or (is_last and (run.outcome == "raise" or self.may_have_timed_out(run)))
 
     def _parent_lost_s(self, job: Job) -> float:

@@ -33,6 +33,8 @@ class Run:
     """The run whose bookmark it has found."""
     saved_s: float = inf
     """When its own save was confirmed."""
+    max_attempts: int = 0
+    """What its job has said last."""
 
     @property
     def cleaned_up_s(self) -> float:

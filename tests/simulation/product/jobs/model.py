@@ -103,7 +103,8 @@ def attempts_are_counted_and_spaced(facts: Facts) -> Findings:
                 continue
             attempt, pause_s = run.attempt, settings.snooze_s
             if run.outcome != "snooze":
-                attempt, pause_s = run.attempt + 1, 0.75 * min(settings.backoff_s * 2 ** (run.attempt - 1), 4)
+                doublings = run.attempt - facts.forgiven(run) - 1
+                attempt, pause_s = run.attempt + 1, 0.75 * min(settings.backoff_s * 2**doublings, 4)
             if following.attempt != attempt or following.started_s < run.ended_s + pause_s - 0.02:
                 yield f"{job} should have made attempt {attempt} next, after {pause_s} s", [job]
 
@@ -489,6 +490,32 @@ def a_run_finds_the_last_bookmark(facts: Facts) -> Findings:
 
 
 @rule
+def attempts_count_from_the_last_progress(facts: Facts) -> Findings:
+    """With `resumable`, and only then, whatever the faults. (jobs/long-jobs.md)"""
+    settings = facts.settings
+    for run in [run for run in facts.runs if not (run.job.operations or facts.was_held_up(run))]:
+        job = run.job
+        savers = job.runs[: job.runs.index(run) + 1] if settings.is_resumable and job.call.saves else []
+        confirmed = [one for one in savers if one.saved_s < (inf if one is run else run.started_s)]
+        least = settings.max_attempts + max([one.attempt - 1 for one in confirmed], default=0)
+        is_too_high = run.max_attempts > max(least, run.attempt) and confirmed == savers
+        if run.max_attempts < least or is_too_high:
+            yield f"{job} has the limit {run.max_attempts} in attempt {run.attempt}, instead of {least}", [job]
+
+
+@rule
+def progress_resets_the_backoff(facts: Facts) -> Findings:
+    """A resumable job that has just advanced waits only as after its first failure. (jobs/long-jobs.md)"""
+    for job in facts.jobs if facts.settings.is_resumable else ():
+        for run, following in pairwise(job.runs):
+            has_advanced = run.outcome == "raise" and run.saved_s < inf
+            if has_advanced and _is_undisturbed(facts, job, run.started_s, following.started_s):
+                ready_s = max(run.ended_s + facts.settings.backoff_s + MOMENT_S, _ready_s(facts, job))
+                for worker in _idle_workers(facts, job, ready_s, facts.arrived_s(following)):
+                    yield f"{job} has waited beyond its first back-off while {worker} was idle", [job]
+
+
+@rule
 def a_job_that_has_started_takes_no_duplicates(facts: Facts) -> Findings:
     """It has a bookmark, or was interrupted, and so may skip what the later call is about. (reference/jobs.md)"""
     for job in [job for job in facts.jobs if not job.call.dedup_id]:
@@ -585,7 +612,7 @@ def a_job_is_interrupted_only_for_a_reason(facts: Facts) -> Findings:
 def a_job_is_interrupted_in_time(facts: Facts) -> Findings:
     """At its time limit, or at the end of the grace period. That needs no broker. (reference/workers.md)"""
     for run in facts.runs:
-        end_s = min(run.started_s + facts.settings.time_limit_s, facts.grace_end_s(run.worker)) + MOMENT_S
+        end_s = min(facts.time_limit_s(run), facts.grace_end_s(run.worker)) + MOMENT_S
         is_late = min(run.ended_s, facts.history.idle_s) > end_s
         if is_late and not facts.was_suspended(run.worker, run.started_s - TURNS_S, end_s):
             yield f"{run.job} was still running at {end_s:.3f}", [run.job]

@@ -12,9 +12,10 @@ from msgspec.structs import replace
 from tests.simulation.product.jobs.program import Step
 from tests.simulation.product.jobs.scenarios import Scenario, calls, enqueue
 
-from logmq.api.jobs import locks
+from logmq.api.jobs import attempt, locks
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.worker import claims
+from logmq.api.worker.driver import Driver
 from logmq.api.worker.line import WaitingLine, size_of
 from logmq.api.worker.pace import Pace
 from logmq.api.worker.runner import JobInterrupted, Runner
@@ -347,6 +348,34 @@ def a_job_starts_beside_its_run_under_a_lost_lock(patch: Patch) -> None:
 def a_bookmark_is_not_stored(patch: Patch) -> None:
     row_of = state_log.row_of
     patch.setattr(state_log, "row_of", lambda *arguments: replace(row_of(*arguments), bookmarks=None))
+
+
+@planted(
+    "attempts_count_from_the_last_progress",
+    enqueue(1, calls(saves=True, script=("raise",) * 3)),
+    settings={"is_resumable": True},
+)
+def progress_forgives_no_failure(patch: Patch) -> None:
+    patch.setattr(attempt, "forgiven_by_progress", lambda _: 0)
+
+
+@planted(
+    "progress_resets_the_backoff",
+    enqueue(1, calls(saves=True, script=("raise",) * 4)),
+    settings={"is_resumable": True, "backoff_s": 2},
+)
+def the_backoff_grows_despite_progress(patch: Patch) -> None:
+    retry_after = attempt.retry_after
+    patch.setattr(attempt, "retry_after", lambda number, policy, *_: retry_after(number, policy, 9_000))
+
+
+@planted(
+    "a_job_is_interrupted_only_for_a_reason",
+    enqueue(1, calls(saves=True, duration_s=4)),
+    settings={"is_resumable": True},
+)
+def progress_does_not_restart_the_time_limit(patch: Patch) -> None:
+    patch.setattr(Driver, "restart_time_limit", lambda *_: None)
 
 
 @planted(

@@ -85,6 +85,7 @@ _CLUSTER_EVERY = 10
 """A cluster takes several times the processor time of a single broker."""
 _DEPLOYMENT_EVERY = 4
 _BOOKMARKS_EVERY = 3
+_RESUMABLE_EVERY = 9
 _LINK_FAULT_SEEDS = range(5, 2**63, 12)
 """None of these has a theme."""
 
@@ -150,6 +151,8 @@ class Settings:
     """`prefetch` is then 0, since the excuses for a number do not apply."""
     latency_s: float
     """How much longer the network takes in each direction."""
+    is_resumable: bool = False
+    """Whether the tasks have that option. Those that save then take their time both before and after the save."""
 
     @property
     def never_skips(self) -> bool:
@@ -207,6 +210,8 @@ def generate(seed: int) -> Program:
         features.append("handlers")
     if seed % _BOOKMARKS_EVERY == 0:
         features.append("bookmarks")
+    if seed % _RESUMABLE_EVERY in {0, 3}:
+        features.append("resumable")
     features = list(dict.fromkeys(features))
 
     faults = _BROKER_FAULTS + _WORKER_FAULTS + 2 * _CLUSTER_FAULTS
@@ -254,6 +259,7 @@ class _Generator:
             skew_s=self._choose("wrong clocks", [0, 0.3, 2]) or 0,
             auto_prefetch="auto" in features,
             latency_s=self._choose("auto", [0, 0.005, 0.02]) or 0,
+            is_resumable="resumable" in features,
         )
 
     def _choose(self, feature: str, values: list):

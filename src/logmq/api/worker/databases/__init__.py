@@ -30,6 +30,7 @@ __all__ = [
     "blocking_job",
     "cancel_queries",
     "end_thread",
+    "is_in_transaction",
     "watch_running_loop",
 ]
 
@@ -70,6 +71,12 @@ class _JobBlock:
     async def __aexit__(self, *error: object) -> None:
         self._end()
         await self._of_django.__aexit__(*error)
+
+
+def is_in_transaction() -> bool:
+    """Whether the calling job is within Django's `atomic`, or has written in an open transaction of SQLAlchemy."""
+    caller = queries.current_caller()
+    return django.is_in_atomic() or (caller is not None and any(one.is_active for one in caller.transactions.copy()))
 
 
 def after_fork() -> None:

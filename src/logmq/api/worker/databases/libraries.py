@@ -23,6 +23,7 @@ PACKAGES = ("django", "psycopg", "psycopg2", "sqlalchemy")
 imported = sys.modules.keys()
 
 _PQTRANS_ACTIVE = 1
+_WRITES = ("INSERT", "UPDATE", "DELETE")
 
 
 def _of_psycopg(connection: Any, *_: object, **__: object) -> Cancellable:
@@ -67,6 +68,18 @@ def _connect_beside(pool: Any) -> Any:
     return connection
 
 
+def _note_write(_dialect: Any, _cursor: Any, statement: str, *rest: Any, context: Any = None) -> None:
+    """SQLAlchemy begins a transaction for every read too, and a rollback of those loses nothing."""
+    if statement.lstrip()[:6].upper() not in _WRITES or (caller := current_caller()) is None:
+        return
+    owner = (context or rest[-1]).root_connection
+    level = owner.get_execution_options().get("isolation_level")
+    commits_at_once = level == "AUTOCOMMIT" or getattr(owner.connection.dbapi_connection, "autocommit", None) is True
+    if not commits_at_once and (transaction := owner.get_transaction()) is not None:
+        caller.transactions.difference_update([one for one in caller.transactions.copy() if not one.is_active])
+        caller.transactions.add(transaction)
+
+
 def _watch_driver(*_: object, **__: object) -> None:
     """Django and SQLAlchemy import a driver when they first need it, which may be in a job."""
     watch_imported()
@@ -86,6 +99,7 @@ _unwatched = {
         "CursorWrapper", {"execute": _of_django, "executemany": _of_django, "callproc": _of_django_procedure}
     ),
     "sqlalchemy.engine": _Methods("Engine", {"raw_connection": _watch_driver}),
+    "sqlalchemy.engine.default": _Methods("DefaultDialect", dict.fromkeys(_EXECUTE, _note_write)),
     "sqlalchemy.dialects.postgresql.psycopg2": _Methods("PGDialect_psycopg2", dict.fromkeys(_EXECUTE, _of_sqlalchemy)),
     "sqlalchemy.dialects.mysql.base": _Methods("MySQLDialect", dict.fromkeys(_EXECUTE, _of_sqlalchemy)),
     "sqlalchemy.dialects.mysql.mysqldb": _Methods("MySQLDialect_mysqldb", {"do_executemany": _of_sqlalchemy}),

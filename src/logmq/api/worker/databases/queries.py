@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeVar
 from weakref import WeakSet
 
@@ -53,6 +53,8 @@ class Caller:
     attempt: object
     future: asyncio.Future[Any] | None = None
     """What a coroutine awaits, if it has passed a call to this thread."""
+    transactions: set[Any] = field(default_factory=set)
+    """Those of SQLAlchemy in which the job has written, on any of its threads. Some may have ended."""
 
     def is_waiting(self) -> bool:
         """Whether a coroutine still wants the result, as under `asyncio.shield` or in a background task."""
@@ -178,7 +180,7 @@ def watch_running_loop() -> None:
         uses_threads = executor is None or type(executor).__name__ in _THREAD_EXECUTORS
         if job is None or not (uses_threads and is_in_async_job()):
             return original(executor, func, *arguments)
-        caller = Caller(job.attempt)
+        caller = Caller(job.attempt, transactions=job.transactions)
         caller.future = original(executor, _call_for, caller, func, *arguments)
         return caller.future
 

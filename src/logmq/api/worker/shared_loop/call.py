@@ -19,6 +19,7 @@ from logmq.api.worker import databases
 from logmq.api.worker.runner import JobInterrupted, Reaction, host_of, log_failed_clean_up
 from logmq.api.worker.shared_loop.loops import Caller, Router
 from logmq.api.worker.stacks import Stack, task_stack, thread_stack, with_stack
+from logmq.api.worker.steps import end_steps, starting_run
 from logmq.runtime.threads import gevent_monkey, unpatched
 
 T = TypeVar("T")
@@ -124,7 +125,13 @@ class SharedLoopCall:
             raise asyncio.CancelledError
         if self._attempt.is_unwanted:  # the slot's call of `cancel` came too early
             self.cancel()
-        return await function()
+
+        starting_run.set((self._attempt.token, self._attempt.record.offset))
+        try:
+            return await function()
+        finally:
+            if self._attempt.stop_at_bookmark is not None:
+                await end_steps(self._attempt)
 
     def _may_end(self, *, was_cancelled: bool = False) -> bool:
         with self._ending:

@@ -819,8 +819,13 @@ def _merged(alike: list[Ack]) -> Ack | None:
     are_plain_returns = outcome is Outcome.RETURN and all(map(_is_plain_return, alike))
     if len(alike) == 1 or not (outcome is Outcome.DONE or are_plain_returns):
         return None
-    offsets = [offset for ack in alike for offset in ack.offsets]
-    ran_ms = [one for ack in alike for one in ack.ran_ms]
+    offsets: list[int] = []
+    ran_ms: list[int] = []
+    for ack in alike:
+        if ack.builds_on:  # that has to be checked for each job
+            return None
+        offsets += ack.offsets
+        ran_ms += ack.ran_ms
     if len(set(offsets)) < len(offsets) or len(ran_ms) not in {0, len(offsets)}:
         return None
     return replace(alike[0], offsets=offsets, json=None, ran_ms=ran_ms)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from msgspec.structs import replace
+
 from logmq.broker.queues.core.outcomes import shortened
 from logmq.broker.queues.core.queue import TOKEN_MIN, Queue
 from logmq.broker.queues.state.job_list import NEVER
@@ -27,7 +29,8 @@ def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes
     """Apply an acknowledgement in memory. Raises: UnknownJob, LockLost, JobFinished, InvalidJobRequest.
 
     If DONE stands for several acknowledgements that all have results, `results` has those, by offset.
-    PROGRESS raises WrongJobState for a job that was cancelled. DONE, REJECT and SAVE may raise Throttled.
+    PROGRESS and a resumable SAVE raise WrongJobState for a job that was cancelled.
+    DONE, REJECT and SAVE may raise Throttled.
     """
     if ack.outcome in _REPORTS:
         _REPORTS[ack.outcome](queue, worker, ack)
@@ -35,6 +38,8 @@ def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes
     if ack.token and queue.state.endings and _is_repeated(queue, ack):
         return
     held = _held(queue, worker, ack)
+    if ack.builds_on:
+        _check_nothing_lost(queue, ack, held)
     if ack.outcome is Outcome.EXTEND and not queue.settings.may_renew:
         raise InvalidJobRequest("this group does not let workers extend locks (share.renew.acknowledge.enable)")
     if ack.json is not None and ack.outcome is Outcome.DONE:
@@ -133,10 +138,26 @@ def _was_acknowledged(queue: Queue, run: Run) -> bool:
     return is_finished and JobId(partition, offset) not in queue.cancelled
 
 
-def _note_progress(queue: Queue, worker: str, ack: Ack) -> None:
+def _check_not_cancelled(queue: Queue, ack: Ack) -> None:
     for offset in ack.offsets:
         if (id := JobId(ack.partition, offset)) in queue.cancelled:
             raise WrongJobState(f"job {id} of topic {queue.state.topic}", "cancelled", "continued")
+
+
+def _check_nothing_lost(queue: Queue, ack: Ack, held: dict[Lock, list[int]]) -> None:
+    """End a run that would build on lost work, without using an attempt. Raises: LockLost."""
+    for lock, offsets in held.items():
+        if queue.runs.may_have_lost_work(lock, ack):
+            queue.runs.count_return(lock, offsets, replace(ack, is_interrupted=True))
+            queue.outcomes.give_back(lock, offsets)
+            queue.outcomes.note_ending(lock, offsets, None)
+            queue.wake()
+            job = f"job {JobId(ack.partition, offsets[0])} of topic {queue.state.topic}"
+            raise LockLost(job, "the broker may have lost data of this run, so the job resumes at its stored bookmark")
+
+
+def _note_progress(queue: Queue, worker: str, ack: Ack) -> None:
+    _check_not_cancelled(queue, ack)
     for lock, offsets in _held(queue, worker, ack).items():
         if ack.json is not None:
             queue.progress.set(JobId(lock.partition, offsets[0]), lock.token, ack.json)
@@ -148,6 +169,9 @@ def _save_bookmark(queue: Queue, worker: str, ack: Ack) -> None:
     except (JobFinished, UnknownJob):
         job = f"job {JobId(ack.partition, ack.offsets[0])} of topic {queue.state.topic}"
         raise LockLost(job, "its bookmark was not saved") from None
+    if ack.is_resumable:
+        _check_not_cancelled(queue, ack)
+    _check_nothing_lost(queue, ack, held)
     for lock in held:
         queue.runs.save(lock, ack)
 

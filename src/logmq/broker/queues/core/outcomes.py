@@ -29,7 +29,7 @@ from logmq.limits import (
 from logmq.runtime.clock import Clock
 from logmq.runtime.sources import RANDOM
 from logmq.wire.jobs import JOB_BUCKETS_S, JobId, Outcome
-from logmq.wire.retries import RetryPolicy, retry_after
+from logmq.wire.retries import RESUMABLE_HINT, RetryPolicy, retry_after
 
 
 def shortened(reason: str, job_count: int) -> str:
@@ -105,18 +105,19 @@ class Outcomes:
             delay_ms = delay_ms and min(delay_ms, longest_ms)
             counted_max -= 2  # so that no worker takes the next attempt for the last
 
+        forgiven = self._state.partitions[lock.partition].forgiven_attempts(offsets)
         jobs = Columns()
         exhausted = []
         for offset in self._drop_cancelled(lock, sorted(offsets)):
             attempts = min(lock.attempts[offset], counted_max)
-            retry = retry_after(attempts, policy, delay_ms, RANDOM.random())
+            retry = retry_after(attempts - forgiven.get(offset, 0), policy, delay_ms, RANDOM.random())
             if retry is None:
                 exhausted.append(offset)
             else:
                 assert retry.delay_ms is not None  # a group always has a back-off
                 jobs.append(offset, failed_ms + retry.delay_ms, attempts)
         if exhausted:
-            self._fail(lock, exhausted, reason)
+            self._fail(lock, exhausted, self._with_hint(lock, exhausted, reason) if is_crash else reason)
         if jobs.offsets:
             is_delayed = max(jobs.values) > failed_ms
             error = shortened(reason, 1)
@@ -124,6 +125,11 @@ class Outcomes:
                 self.records.of_attempts(lock, jobs.offsets, "retried", shortened(reason, len(jobs.offsets)))
             )
             self._apply(Requeued(self._state.number, lock.partition, jobs.pack(), is_delayed, error, is_crash))
+
+    def _with_hint(self, lock: Lock, offsets: list[int], reason: str) -> str:
+        """Name the option that would have saved these jobs, if it would. A worker that is alive does so itself."""
+        setbacks = map(self._state.partitions[lock.partition].setbacks_of, offsets)
+        return f"{reason}\n{RESUMABLE_HINT}" if all(one.overcome and not one.forgiven for one in setbacks) else reason
 
     def _fail(self, lock: Lock, offsets: list[int], reason: str) -> None:
         """End running jobs without another attempt."""

@@ -127,7 +127,9 @@ class PrefetchRules:
         jobs = queue.state.partitions[index]
         if tried + 1 >= queue.settings.attempts_max:  # a crash would let it run once more
             return True
-        if tried and (queue.is_suspect(tried) or queue.has_lost_worker(JobId(index, offset))):
+        if tried and (queue.is_suspect(index, offset, tried) or queue.has_lost_worker(JobId(index, offset))):
+            return True
+        if tried and offset in jobs.bookmarks.by_offset:  # it is a long job, however quickly its attempts fail
             return True
         if jobs.unprefetchable.count and jobs.unprefetchable.get(offset):
             return True

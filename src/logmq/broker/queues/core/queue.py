@@ -441,6 +441,8 @@ class Queue:
             self.apply(FactsSet(self.state.number, lock.partition, {"unprefetchable": pack_run(sorted(spared), 0)}))
         self.followers.recall(lock.partition, list(lock.attempts))  # also those of cancelled jobs
 
+        if not lock.is_prefetched:
+            self.runs.count_crash(lock)
         for worker, offsets in lock.by_worker().items():
             self.counters.expired += len(offsets)
             if lock.is_prefetched:
@@ -656,6 +658,8 @@ class Queue:
             is_ordered=self.settings.is_ordered,
             keeps_bookmarks=MemberFeature.KEEPS_BOOKMARKS in features,
             bookmarks=self.runs.bookmarks_of(lock.partition, messages.found) if jobs.bookmarks.size else None,
+            counts_progress=MemberFeature.COUNTS_PROGRESS in features,
+            forgiven=jobs.forgiven_attempts(messages.found) if jobs.setbacks.count else None,
         )
 
     def has_conditions(self, taken: list[Taken]) -> bool:
@@ -666,9 +670,11 @@ class Queue:
                 return True
         return False
 
-    def is_suspect(self, attempts: int) -> bool:
+    def is_suspect(self, index: int, offset: int, attempts: int) -> bool:
         """Whether a job that has failed so often is handed out alone, as it may be what crashes its workers."""
-        return attempts >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
+        jobs = self.state.partitions[index]
+        harmless = jobs.setbacks_of(offset).harmless if jobs.setbacks.count else 0
+        return attempts - harmless >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
 
     def next_jobs(self, index: int, count: int) -> tuple[list[int], list[int]]:
         """The offsets and the used attempts of up to `count` of a partition's most urgent jobs that can start now.
@@ -698,10 +704,12 @@ class Queue:
     def lock_jobs(self, index: int, request: TakeRequest, credit: int) -> Lock | None:
         """Lock the `next_jobs`. `credit` is how many the request still lacks. If it only blocks jobs, call it again."""
         offsets, attempts = self.next_jobs(index, credit)
-        if any(attempts) and self.is_suspect(max(attempts)):
-            count = next(number for number, tried in enumerate(attempts) if self.is_suspect(tried))
-            count = count or int(credit == request.count_max)
-            del offsets[count:], attempts[count:]
+        if any(attempts):
+            for number, tried in enumerate(attempts):
+                if tried and self.is_suspect(index, offsets[number], tried):
+                    count = number or int(credit == request.count_max)
+                    del offsets[count:], attempts[count:]
+                    break
         if not offsets:
             return None
         started = dict.fromkeys(offsets, 1)

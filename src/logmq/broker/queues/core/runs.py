@@ -1,8 +1,10 @@
-"""Saves the bookmarks of a queue's jobs, counts the runs that use no attempt, and notices jobs that get nowhere."""
+"""Saves the bookmarks of a queue's jobs, counts their runs, and tells which jobs advance and which get nowhere."""
 
 from __future__ import annotations
 
 from collections import defaultdict
+from itertools import islice
+from typing import NamedTuple
 
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.owner import StateOwner
@@ -20,8 +22,18 @@ from logmq.storage.member_features import MemberFeature
 from logmq.wire.job_records import task_in
 from logmq.wire.job_state import StalledTask
 from logmq.wire.jobs import Ack, JobId, records_of
+from logmq.wire.retries import forgiven_by_progress
 
 _STALLED_TASKS_MAX = 20
+_ADVANCING_JOBS_MAX = 1_000
+"""In each partition, only so many of the jobs that have saved last count towards the health of their tasks."""
+
+
+class AdvancingJob(NamedTuple):
+    """A job that has changed its bookmark in its current attempt, or in the one before."""
+
+    release: str | None
+    has_failed: bool
 
 
 class Runs:
@@ -33,11 +45,21 @@ class Runs:
         self._context = context
         self._tasks: dict[JobId, str] = {}
         """The tasks of the jobs that were stalled, or about to be, when they were last handed out. It is not stored."""
+        loss_ms = context.logs.epochs.loss.time_ms
+        self._tokens_before_loss = {lock.token for lock in state.locks() if lock.started_ms < loss_ms}
 
     def _set(self, index: int, **facts: object) -> None:
         self._apply(FactsSet(self._state.number, index, facts))
 
     # -- bookmarks -----------------------------------------------------------------------------------------------------
+
+    def may_have_lost_work(self, lock: Lock, ack: Ack) -> bool:
+        """Whether the broker may lack a save or the output of the run that sends `ack`, as after a restore."""
+        if lock.token in self._tokens_before_loss:
+            return True
+        saved = self._state.partitions[lock.partition].bookmarks.by_offset.get(ack.offsets[0])
+        sequence = saved.sequence if saved is not None and saved.token == lock.token else 0
+        return sequence < ack.builds_on
 
     def save(self, lock: Lock, ack: Ack) -> None:
         """Replace the bookmark of a job that this lock holds. Raises: InvalidJobRequest, Throttled."""
@@ -52,14 +74,28 @@ class Runs:
             return
 
         changed_by = old.changed_by if old is not None and old.json == ack.json else lock.token
-        new = Bookmark(ack.json, lock.token, ack.sequence, changed_by)
+        new = Bookmark(ack.json, lock.token, ack.sequence, changed_by, ack.task)
         self._check_room_for(new.size - (0 if old is None else old.size))
         self._charge(lock.user, len(ack.json))
-        self._set(lock.partition, bookmarks={offset: new})
+        progress = self._facts_after_progress(lock, ack) if changed_by == lock.token else {}
+        self._set(lock.partition, bookmarks={offset: new}, **progress)
 
-        if changed_by == lock.token and jobs.returns.count and (returns := jobs.returns_of(offset)).fruitless:
-            counted = Columns.of([returns._replace(fruitless=0).entry(offset)])
-            self._set(lock.partition, returns=counted.pack())
+    def _facts_after_progress(self, lock: Lock, ack: Ack) -> dict[str, bytes]:
+        """The facts that change because a job has advanced."""
+        (offset,) = ack.offsets
+        jobs = self._state.partitions[lock.partition]
+        facts = {}
+        if jobs.returns.count and (returns := jobs.returns_of(offset)).fruitless:
+            facts["returns"] = Columns.of([returns._replace(fruitless=0).entry(offset)]).pack()
+
+        if failed_count := lock.attempts[offset] - 1:
+            old = jobs.setbacks_of(offset)
+            new = old._replace(overcome=failed_count, harmless=max(0, failed_count - old.crashes))
+            if ack.is_resumable:
+                new = new._replace(forgiven=forgiven_by_progress(lock.attempts[offset]))
+            if new != old:
+                facts["setbacks"] = Columns.of([new.entry(offset)]).pack()
+        return facts
 
     def _check_room_for(self, size: int) -> None:
         partitions = self._state.partitions.values()
@@ -84,6 +120,34 @@ class Runs:
         """Let these jobs start afresh."""
         if saved := self.bookmarks_of(index, offsets):
             self._set(index, bookmarks=dict.fromkeys(saved))
+
+    # -- failures ------------------------------------------------------------------------------------------------------
+
+    def count_crash(self, lock: Lock) -> None:
+        """Note that the jobs of a lock have lost their worker. Ordering: before they are retried."""
+        jobs = self._state.partitions[lock.partition]
+        counted = Columns()
+        for offset in sorted(lock.attempts):
+            old = jobs.setbacks_of(offset)
+            counted.append(*old._replace(crashes=old.crashes + 1).entry(offset))
+        self._set(lock.partition, setbacks=counted.pack())
+
+    def advancing_jobs(self) -> defaultdict[str | None, list[AdvancingJob]]:
+        """By task, the running and retrying jobs that have failed at most once since their last progress."""
+        summary = self._state.summary
+        by_task = defaultdict[str | None, list[AdvancingJob]](list)
+        for jobs in self._state.partitions.values():
+            for offset, bookmark in islice(reversed(jobs.bookmarks.by_offset.items()), _ADVANCING_JOBS_MAX):
+                failed_count = jobs.failed_attempts(offset)
+                if failed_count > jobs.setbacks_of(offset).overcome + 1:
+                    continue
+                if (entry := jobs.retrying_kinds.get(offset)) and (kind := summary.kinds.get(entry[2])):
+                    by_task[summary.handler or kind.cause.task].append(AdvancingJob(kind.release, has_failed=True))
+                elif (lock := jobs.running.get(offset)) is not None:
+                    by_task[summary.handler or bookmark.task].append(
+                        AdvancingJob(lock.release or None, has_failed=False)
+                    )
+        return by_task
 
     # -- returns -------------------------------------------------------------------------------------------------------
 

@@ -18,6 +18,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.runs import AdvancingJob
 from logmq.broker.queues.state.summary import Cell, Durations, Slot, SummaryUpdate
 from logmq.broker.queues.storing.stored_ends import PREFETCHED, REPORTED, StoredEnd
 from logmq.limits import BROKER_TASK_NAMES_MAX, QUEUE_ACTIVITY_CELLS_MAX, QUEUE_TASK_NAMES_MAX
@@ -223,7 +224,7 @@ class Activity:
         return failing
 
     def broken_tasks(self, failing: Sequence[FailingTask]) -> list[BrokenTask]:
-        """Those of the `failing_tasks` whose failures are not just the retries of a few jobs."""
+        """Those of the `failing_tasks` whose failures are not just the retries of a few jobs, or of advancing ones."""
         if not failing:
             return []
         by_task: dict[str, Cells] = {one.task: [] for one in failing}
@@ -232,12 +233,14 @@ class Activity:
                 if slot.task in by_task:
                     by_task[slot.task].append((start_ms, slot, cell))
 
+        advancing = self._queue.runs.advancing_jobs()
         broken = []
         for task, own in by_task.items():
             # The successes of the release before must not hide that the latest one fails.
             _, latest, _ = max(own, key=lambda entry: entry[2].last_ms)
             of_release = [entry for entry in own if entry[1].release == latest.release]
-            if found := _judge_jobs(task, own) or _judge_jobs(task, of_release):
+            in_release = [job for job in advancing[task] if job.release == latest.release]
+            if found := _judge_jobs(task, own, advancing[task]) or _judge_jobs(task, of_release, in_release):
                 broken.append(found)
         return broken
 
@@ -284,8 +287,8 @@ class Activity:
         )
 
 
-def _judge_jobs(task: str, cells: Cells) -> BrokenTask | None:
-    """Whether most of the jobs that have started last have not succeeded since. The newest cells come first."""
+def _judge_jobs(task: str, cells: Cells, advancing: list[AdvancingJob]) -> BrokenTask | None:
+    """Whether most of the jobs that have started last neither are done nor advance. The newest cells come first."""
     job_count = done_count = 0
     since_ms = 0
     for start_ms, entries in groupby(cells, key=itemgetter(0)):
@@ -297,7 +300,8 @@ def _judge_jobs(task: str, cells: Cells) -> BrokenTask | None:
         if job_count and not since_ms:
             since_ms = start_ms - _RECENT_MS
 
-    failed_count = job_count - done_count
+    job_count += sum([not job.has_failed for job in advancing])  # the cells have only attempts that have ended
+    failed_count = job_count - done_count - len(advancing)
     return BrokenTask(task, job_count, failed_count) if _mostly_fail(failed_count, job_count) else None
 
 

@@ -285,8 +285,8 @@ class ServedQueue:
         if not jobs.ready.count:
             return False
         _, ready = jobs.most_urgent()
-        _, attempts = ready.front(1)
-        return self.queue.is_suspect(attempts[0])
+        offsets, attempts = ready.front(1)
+        return self.queue.is_suspect(index, offsets[0], attempts[0])
 
     async def _take_from(self, topic: TopicMetadata, index: int, handout: Handout) -> None:
         queue = self.queue
@@ -320,7 +320,7 @@ class ServedQueue:
                 await self.unknown_tasks.park_ahead(topic, index, profile, handout.count_left)
             return
         taken = queue.taken(lock, selection, handout.request, is_plain=topic.format is Format.PLAIN)
-        is_alone = taken.attempts[0] > 1 and queue.is_suspect(taken.attempts[0] - 1)
+        is_alone = taken.attempts[0] > 1 and queue.is_suspect(index, taken.offsets[0], taken.attempts[0] - 1)
         if is_alone and queue.has_lost_worker(JobId(index, selection.found[0])):
             taken = replace(taken, is_suspect=True)
         handout.taken.append(taken)

@@ -94,6 +94,9 @@ class JobFacts:
     returns: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
     """The entries of `Returns`, which count the runs that used no attempt."""
 
+    setbacks: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
+    """The entries of `Setbacks`, for the jobs that have lost a worker, or have advanced after a failure."""
+
     bookmarks: Annotated[Bookmarks, Fact(Lifetime.UNTIL_FINISHED)]
     """What jobs have saved for their next runs."""
 

@@ -13,7 +13,7 @@ from typing import TypeAlias
 from logmq.broker.queues.state.facts import JobFacts, Lifetime
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
 from logmq.broker.queues.state.ranked_list import RankedList
-from logmq.broker.queues.state.runs import Returns
+from logmq.broker.queues.state.runs import Returns, Setbacks
 from logmq.broker.queues.state.stretches import Stretch, append_stretch, stretches_within
 from logmq.broker.queues.state.values import Anchor, Destination, Failure, Lock, ParkingKey, Range
 from logmq.wire.jobs import JobState
@@ -148,6 +148,16 @@ class PartitionState(JobFacts):
     def returns_of(self, offset: int) -> Returns:
         """The runs of a waiting or running job that have used no attempt."""
         return Returns.of(self.returns.get(offset))
+
+    def setbacks_of(self, offset: int) -> Setbacks:
+        """The failed attempts of a waiting or running job, in relation to its progress."""
+        return Setbacks.of(self.setbacks.get(offset))
+
+    def forgiven_attempts(self, offsets: list[int]) -> dict[int, int]:
+        """By offset, `Setbacks.forgiven` of those of these jobs that have any."""
+        if not self.setbacks.count:
+            return {}
+        return {offset: count for offset in offsets if (count := self.setbacks_of(offset).forgiven)}
 
     def is_retrying(self, offset: int) -> bool:
         """Whether an attempt at a job has failed, and it waits for the next one or is running that."""

@@ -1,4 +1,4 @@
-"""What a queue keeps of a job's earlier runs, apart from its attempts: how often it came back, and its bookmark."""
+"""What a queue keeps of a job's earlier runs, apart from their number: how they have ended, and its bookmark."""
 
 from __future__ import annotations
 
@@ -47,6 +47,35 @@ class Returns(NamedTuple):
         return offset, value, min(self.fruitless, _FRUITLESS_MAX)
 
 
+class Setbacks(NamedTuple):
+    """How a job's failed attempts relate to its *progress*, which is a change of its bookmark. In a `JobList`:
+
+    value      forgiven (16 bits) | harmless (16 bits) | crashes (16 bits)
+    attempts   overcome
+    """
+
+    crashes: int = 0
+    """Those whose locks expired."""
+    overcome: int = 0
+    """Those from before its last progress."""
+    harmless: int = 0
+    """Those of `overcome` that were no crashes. They do not make it a suspect."""
+    forgiven: int = 0
+    """Those of `overcome` that count towards neither its limit nor its back-off, because it is resumable."""
+
+    @classmethod
+    def of(cls, entry: Entry | None) -> Setbacks:
+        """The opposite of `entry`."""
+        if entry is None:
+            return cls()
+        _, value, overcome = entry
+        return cls(value & 0xFFFF, overcome, value >> 16 & 0xFFFF, value >> 32)
+
+    def entry(self, offset: int) -> Entry:
+        """As it is kept and stored."""
+        return offset, self.forgiven << 32 | self.harmless << 16 | min(self.crashes, 0xFFFF), self.overcome
+
+
 class Bookmark(Struct, frozen=True, array_like=True, gc=False):
     """The value that a job has saved last."""
 
@@ -56,11 +85,13 @@ class Bookmark(Struct, frozen=True, array_like=True, gc=False):
     """These two are from its `Ack`."""
     changed_by: int
     """The token of the last run that saved another value than it found."""
+    task: str = ""
+    """Empty unless the worker has named it."""
 
     @property
     def size(self) -> int:
         """About how much memory it takes."""
-        return len(self.json) + _BOOKMARK_OVERHEAD
+        return len(self.json) + len(self.task) + _BOOKMARK_OVERHEAD
 
 
 class Bookmarks:

@@ -77,6 +77,7 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     unprefetchable: bytes = b""
     returns: bytes = b""
     bookmarks: Mapping[int, Bookmark | None] | None = None
+    setbacks: bytes = b""
 
 
 _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {

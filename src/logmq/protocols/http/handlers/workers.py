@@ -84,7 +84,8 @@ async def _answer_jobs(context: HttpContext, taken: Sequence[Taken], view: Recor
             id, receipt = JobId(one.partition, offset), JobReceipt(one.partition, offset, one.token)
             saved = (one.bookmarks or {}).get(offset)
             bookmark = None if saved is None else msgspec.Raw(saved)
-            jobs.append(TakenJob(str(id), str(receipt), attempt, one.attempts_max, one.lock_ms, record, bookmark))
+            attempts_max = one.attempts_max + (one.forgiven or {}).get(offset, 0)
+            jobs.append(TakenJob(str(id), str(receipt), attempt, attempts_max, one.lock_ms, record, bookmark))
     return answer_json(TakenJobs(jobs))
 
 
@@ -156,9 +157,11 @@ async def save_bookmark(request: Request) -> Response:
     group, topic = queue_of(request)
     queues = context_of(request).broker.queues
     queues.preconditions.require_upgraded("save a bookmark", MemberFeature.KEEPS_BOOKMARKS)
+    if body.resumable:
+        queues.preconditions.require_upgraded("save a resumable job's bookmark", MemberFeature.COUNTS_PROGRESS)
 
     ack = ack_of(topic, _receipt(body.receipt, "receipt"), Outcome.SAVE)
-    ack = replace(ack, json=bytes(body.bookmark), sequence=body.sequence)
+    ack = replace(ack, json=bytes(body.bookmark), sequence=body.sequence, is_resumable=body.resumable)
     (error,) = await queues.workers.acknowledge(group, "", [ack])
     if error is not None:
         raise error

@@ -71,6 +71,11 @@ def async_job() -> AbstractAsyncContextManager[object]:
     return block
 
 
+def is_in_atomic() -> bool:
+    """Whether the caller is within `atomic`, other than that of a `TestCase`."""
+    return is_set_up() and bool(_connections().is_in_atomic())
+
+
 def end_thread() -> None:
     """Close the connections of a thread that has called the program's code outside a job."""
     if is_set_up():

@@ -107,6 +107,12 @@ def ending_its_transactions() -> Iterator[None]:
         raise TransactionManagementError("the job has left an atomic block open, so that was rolled back")
 
 
+def is_in_atomic() -> bool:
+    """Whether the caller is within `atomic`, other than that of a `TestCase`."""
+    blocks = [block for one in db.connections.all(initialized_only=True) for block in one.atomic_blocks]
+    return not all(getattr(block, "_from_testcase", False) for block in blocks)
+
+
 def _outside_transactions() -> list[Any]:
     """A transaction that lasts longer than a job belongs to a lifespan or to a test."""
     return [one for one in db.connections.all(initialized_only=True) if not one.in_atomic_block]

@@ -411,7 +411,15 @@ class Child(JobHandle):
         try:
             yield
         finally:
-            self._send(framed(Timed(is_on=True)))
+            self.restart_time_limit(attempt)
+
+    def is_in_transaction(self) -> bool:
+        """See `SaveHost.is_in_transaction`."""
+        return databases.is_in_transaction()
+
+    def restart_time_limit(self, attempt: Attempt) -> None:
+        """Let a job's time limit count from now."""
+        self._send(framed(Timed(is_on=True)))
 
     def submit(self, attempt: Attempt) -> None:
         """If the caller wants the broker's answer, this already waits for it."""

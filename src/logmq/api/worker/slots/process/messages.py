@@ -169,6 +169,7 @@ class Hold:
 _POLICY = 25
 _GROUP = 28
 _HANDLER = 29
+_PROGRESS = 30
 _BEFORE_POLICY = (False, None, None, False, None, None, False, "", False, 0, False, 0.0, False, None, None)
 _BEFORE_GROUP = (inf, False)
 
@@ -194,7 +195,8 @@ def message_for(attempt: Attempt, *, as_tuple: bool, with_bookmark: bool = False
         attempt.handler,
     )
     if with_bookmark and attempt.keeps_bookmarks:
-        return *fields, attempt.bookmark, SAVES
+        progress = (attempt.counts_progress, attempt.forgiven, attempt.is_resumable)
+        return *fields, progress, attempt.bookmark, SAVES
     return fields if as_tuple else Hold(*fields)
 
 
@@ -203,6 +205,8 @@ def attempt_in(message: tuple[Any, ...] | Hold, default_group: str) -> Attempt:
     fields: tuple[Any, ...] = (*message.fields, *[None] * _HANDLER) if isinstance(message, Hold) else message
     topic, partition, token, lock_ms, number, attempts_max, is_plain, record, is_suspect, result_size_max = fields[:10]
     keeps_bookmarks = fields[-1] == SAVES  # some earlier releases have other fields at the end
+    has_progress = keeps_bookmarks and isinstance(fields[_PROGRESS], tuple)  # release 0.10.0 has the bookmark there
+    counts_progress, forgiven, is_resumable = fields[_PROGRESS] if has_progress else (False, 0, False)
     return Attempt(
         topic,
         partition,
@@ -219,6 +223,9 @@ def attempt_in(message: tuple[Any, ...] | Hold, default_group: str) -> Attempt:
         handler=fields[_HANDLER] or "",
         keeps_bookmarks=keeps_bookmarks,
         bookmark=fields[-2] if keeps_bookmarks else None,
+        counts_progress=counts_progress,
+        forgiven=forgiven,
+        is_resumable=is_resumable,
     )
 
 

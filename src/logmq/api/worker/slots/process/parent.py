@@ -593,4 +593,5 @@ class ProcessSlots(SupervisedSlots):
         except LogMQError as error:
             child.send(error)
         else:
+            attempt.note_saved(ack)  # the parent decides what follows if the child dies
             child.send(True)  # the child reads None if its parent is gone

@@ -1,0 +1,74 @@
+"""Keeps the parallel steps of an async job from going on beside its next run, after a save has ended this one.
+
+`asyncio.gather` passes on the exception of one step, and leaves the others running. But not every task that a job has
+started is its own: it may have been the first to use a connection pool. So a task counts as a step only if it runs the
+same function as one whose save has ended the run.
+
+    that function calls `save_bookmark` itself     its tasks are cancelled, and then awaited
+    it is a wrapper, which may run anything        they are only awaited, for as long as the worker keeps the job
+    any other task of the job                      is named in a warning
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import sys
+from contextvars import Context, ContextVar
+from types import CodeType
+from typing import Any
+
+from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.bookmarks import PARALLEL_STEPS_ADVICE
+from logmq.diagnostics.log_relay import logger
+from logmq.runtime.loops import running_loop
+
+_log = logger("logmq.jobs")
+
+_WORKER_PACKAGES = ("logmq", "asgiref")
+
+starting_run: ContextVar[tuple[int, int]] = ContextVar("logmq run")
+"""The token and the offset of the attempt that has started a task. The task may outlive it by far."""
+
+
+async def end_steps(attempt: Attempt) -> None:
+    """In the job's own task, once its function has unwound: wait until its other steps have ended."""
+    own = asyncio.current_task() if running_loop() is not None else None
+    if own is None or own.cancelling():  # the worker has given the job up
+        return
+
+    stopped = attempt.saving_tasks or set()
+    step_functions = set(map(_function_of, stopped))
+    steps = []
+    uncancelled = set()
+    for task in asyncio.all_tasks() - {own}:
+        if _context_of(task).get(starting_run) != starting_run.get() or (function := _function_of(task)) is None:
+            continue
+        if is_step := function in step_functions:
+            steps.append(task)
+        if task in stopped or task.cancelling():  # it ends by itself, and may be cleaning up
+            continue
+        if is_step and "save_bookmark" in function.co_names:
+            task.cancel()
+        elif _package_of(task) not in _WORKER_PACKAGES:
+            uncancelled.add(function.co_qualname)
+
+    if uncancelled:
+        names = ", ".join(sorted(uncancelled))
+        _log.warning("%s has stopped at a save, but its tasks go on (%s); %s", attempt, names, PARALLEL_STEPS_ADVICE)
+    if steps:
+        await asyncio.wait(steps)
+
+
+def _function_of(task: asyncio.Task[Any]) -> CodeType | None:
+    return getattr(task.get_coro(), "cr_code", None)
+
+
+def _package_of(task: asyncio.Task[Any]) -> str:
+    return "".join([frame.f_globals.get("__name__", "") for frame in task.get_stack(limit=1)]).partition(".")[0]
+
+
+def _context_of(task: asyncio.Task[Any]) -> Context:
+    if sys.version_info >= (3, 12):
+        return task.get_context()
+    return next((one for one in gc.get_referents(task) if isinstance(one, Context)), Context())

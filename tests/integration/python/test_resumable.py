@@ -1,0 +1,157 @@
+"""Saves on real threads and in child processes. tests/simulation/product/test_progress.py has the rules."""
+
+import asyncio
+import os
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import sqlalchemy as sa
+from asgiref.sync import sync_to_async
+from tests.support.ports import refusing_address
+from tests.support.waiting import until
+
+import logmq
+
+mq = logmq.Client(refusing_address())
+in_both_slots = pytest.mark.parametrize("slots", [{"concurrency": 1}, {"processes": 1}], ids=["thread", "process"])
+
+
+@pytest.fixture(autouse=True)
+def attached(logmq_own_broker):
+    with logmq_own_broker.attach(mq):
+        yield
+
+
+@pytest.fixture
+def client(logmq_own_broker):
+    with logmq.Client(logmq_own_broker.address) as client:
+        yield client
+
+
+@mq.task(resumable=True, max_attempts=2, backoff=0)
+def stumble(count: int, crashes: bool) -> int:
+    job = logmq.current_job()
+    if job.bookmark(int) == count:
+        return job.attempt
+    job.save_bookmark(job.attempt)
+    if crashes:
+        os._exit(1)
+    raise OSError("503")
+
+
+@mq.task(resumable=True, max_attempts=1, time_limit=4)
+def outlast_the_limit() -> None:
+    for page in range(50):
+        time.sleep(0.1)
+        logmq.current_job().save_bookmark(page)
+
+
+@mq.task(max_attempts=1)
+async def save_on_threads() -> None:
+    job, loop = logmq.current_job(), asyncio.get_running_loop()
+
+    def advance():
+        return job.save_bookmark(job.bookmark(int, 0) + 1)
+
+    await asyncio.to_thread(advance)
+    await sync_to_async(advance, thread_sensitive=False)()
+    await asyncio.to_thread(lambda: asyncio.run_coroutine_threadsafe(advance(), loop).result())
+    raise OSError("so that the bookmark stays")
+
+
+@in_both_slots
+def test_a_job_outlasts_more_failures_than_its_limit(slots):
+    job = stumble.enqueue(12, crashes=False)
+    mq.work(timeout=0, **slots)
+    assert job.result(timeout=0) == 13
+
+
+def test_a_job_outlasts_more_dead_processes_than_its_limit():
+    job = stumble.enqueue(3, crashes=True)
+    mq.work(timeout=0, processes=1)
+    assert job.result(timeout=0) == 4
+
+
+@pytest.mark.slow
+def test_a_save_in_a_process_restarts_the_time_limit():
+    job = outlast_the_limit.enqueue()
+    mq.work(timeout=0, processes=1)
+    assert job.status().state == "done"
+
+
+@in_both_slots
+def test_an_async_job_can_save_on_a_thread(slots):
+    job = save_on_threads.enqueue()
+    mq.work(timeout=0, **slots)
+    assert job.status().bookmark == 3
+
+
+def test_a_save_on_a_thread_stops_an_async_job(client):
+    stop = threading.Event()
+
+    def read_pages():
+        stop.set()
+        until(lambda: logmq.current_job().is_stopping)
+        logmq.current_job().save_bookmark(1)
+
+    @client.task(name="read")
+    async def read() -> None:
+        await asyncio.to_thread(read_pages)
+
+    job = read.enqueue()
+    client.work(stop=stop, raise_errors=True)
+    assert (job.status().state, job.status().attempts, job.status().bookmark) == ("ready", 0, 1)
+
+
+@pytest.mark.parametrize(("resumable", "may_stop", "count"), [(True, True, 1), (True, False, 5), (False, True, 5)])
+def test_a_save_ends_a_cancelled_job_on_a_thread(client, resumable, may_stop, count):
+    paid = []
+
+    @client.task(name="read", resumable=resumable)
+    def read() -> None:
+        assert job.cancel()
+        for page in range(5):
+            paid.append(page)
+            logmq.current_job().save_bookmark(page, may_stop=may_stop)
+
+    job = read.enqueue()
+    client.work(timeout=0, raise_errors=True)
+    assert (job.status().state, len(paid)) == ("cancelled", count)
+
+
+def test_a_step_that_outlives_its_run_is_logged(client, caplog):
+    jobs = []
+    client.task(name="read")(lambda: jobs.append(logmq.current_job())).enqueue()
+    client.work(timeout=0)
+    with ThreadPoolExecutor() as pool:
+        assert isinstance(pool.submit(jobs[0].save_bookmark, 1).exception(), logmq.JobFinished)
+    assert "goes on after the end of its run" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("statement", "commits", "warning_count"),
+    [("INSERT INTO pages VALUES (1)", False, 1), ("INSERT INTO pages VALUES (1)", True, 0), ("SELECT 1", False, 0)],
+)
+def test_a_save_before_the_commit_of_a_write_is_logged(client, tmp_path, caplog, statement, commits, warning_count):
+    engine = sa.create_engine(f"sqlite:///{tmp_path}/shop.db", poolclass=sa.NullPool)
+
+    @client.task(name="read")
+    def read() -> None:
+        with engine.connect() as connection:
+            connection.execute(sa.text("CREATE TABLE pages (number)"))
+            for page in range(2):
+                connection.execute(sa.text(statement))
+                if commits:
+                    connection.commit()
+                logmq.current_job().save_bookmark(page)
+
+    read.enqueue()
+    client.work(timeout=0, raise_errors=True)
+    assert caplog.text.count("inside a database transaction") == warning_count
+
+
+def test_the_option_must_be_a_bool(client):
+    with pytest.raises(TypeError, match="resumable"):
+        client.task(resumable="yes")(lambda: None)

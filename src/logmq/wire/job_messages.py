@@ -94,7 +94,7 @@ class JobsRequest(Struct, frozen=True, array_like=True):
     follow_up_ms: int = 0
     """For StreamJobs with `take`: how soon a request follows each delivery that leaves credit. 0 promises nothing."""
     time_limits: Annotated[list[TimeLimit], Meta(max_length=JOBS_TAKEN_MAX)] = []
-    """For TakeJobs and StreamJobs without `take` and `acks`, from the user who holds the jobs."""
+    """For TakeJobs and StreamJobs without `take` and `acks`, or beside saves; from the user who holds the jobs."""
     cancellations: CancellationQuery | None = None
     """For TakeJobs without `take`."""
     report: RunReport | None = None

@@ -336,7 +336,7 @@ class Ack(Struct, frozen=True, array_like=True):
 
     For RETURN with a delay, why the job has to wait."""
     keep_ms: int | None = None
-    """For EXTEND, what `JobsRequest.keep_ms` is for new locks."""
+    """For EXTEND, what `JobsRequest.keep_ms` is for new locks. For SAVE, the time limit that starts again."""
     json: bytes | None = None
     """Of a single job: its result (DONE), progress (PROGRESS), bookmark (SAVE) or `Refusal` (RETURN with a delay)."""
     ran_ms: Sequence[int] = ()

@@ -75,9 +75,10 @@ def test_a_job_outlasts_more_dead_processes_than_its_limit():
 
 
 @pytest.mark.slow
-def test_a_save_in_a_process_restarts_the_time_limit():
+@in_both_slots
+def test_a_save_restarts_the_time_limit(slots):
     job = outlast_the_limit.enqueue()
-    mq.work(timeout=0, processes=1)
+    mq.work(timeout=0, **slots)
     assert job.status().state == "done"
 
 

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from contextvars import copy_context
 from itertools import count, pairwise
+from unittest.mock import patch
 
 import pytest
 from tests.simulation.product.log.engines import ClusterBackup, DiskBackup
 from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
 
 import logmq
+from logmq.api.jobs.locks import LockKeeper
 from logmq.storage.local.continuity import Continuity
 from logmq.storage.member_features import ALL_FEATURES
 from logmq.storage.sole_member import SoleMember
@@ -101,6 +104,26 @@ async def test_the_time_limit_counts_from_the_last_progress(simulation: Simulati
     status = await job.status()
     assert (status.state, status.runs) == (state, 1)
     assert ("`resumable`" in (status.error or "")) == (not resumable)
+
+
+@on_one_broker
+async def test_a_job_keeps_its_lock_if_each_step_freezes_its_worker(simulation: Simulation) -> None:
+    """As when they hold the GIL. No renewal gets through during a save."""
+    mq, own, worker = simulation.client(), simulation.client(), simulation.party("worker")
+    outside = copy_context()
+
+    @own.task(name="read", resumable=True, time_limit=8)
+    async def read() -> int:
+        while await advance() < 6:
+            asyncio.get_running_loop().call_later(6, worker.thaw, context=outside)
+            worker.freeze()
+            await asyncio.sleep(0)
+        return logmq.current_job().attempt
+
+    job = await mq.remote_task("read").enqueue()
+    with patch.object(LockKeeper, "keep"):
+        await worker.start(work_for(simulation, own, 40, lock_time=3))
+    assert await job.result(timeout=0) == 1
 
 
 @pytest.mark.parametrize("resumable", [False, True])
@@ -270,8 +293,8 @@ async def test_a_lost_save_is_noticed_even_if_the_broker_knows_of_no_loss(simula
     await mq.topic("pages").send(b"")
     job = await anext(mq.topic("pages").jobs("readers"))
     await job.save_bookmark(1)
-    with monkeypatch.context() as patch:
-        patch.setattr("logmq.broker.queues.core.runs.Runs.save", lambda *_: None)
+    with monkeypatch.context() as losing:
+        losing.setattr("logmq.broker.queues.core.runs.Runs.save", lambda *_: None)
         await job.save_bookmark(2)
 
     with pytest.raises(logmq.LockLost, match="resumes at its stored bookmark"):

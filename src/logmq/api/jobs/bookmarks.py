@@ -19,7 +19,7 @@ from logmq.client.errors import refusal_of
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.runtime.loops import running_loop
-from logmq.wire.job_messages import JobsRequest
+from logmq.wire.job_messages import JobsRequest, TimeLimit
 from logmq.wire.jobs import Ack, JobId
 
 _log = logger("logmq.jobs")
@@ -101,7 +101,7 @@ class BookmarkSender:
             return False
         try:
             with suppress(LogMQError):
-                return links.ask_directly(link, JobsRequest(self._group, [ack], None)).refusals == [None]
+                return links.ask_directly(link, self._request_for([ack])).refusals == [None]
             return False
         finally:
             links.direct.release()
@@ -111,6 +111,13 @@ class BookmarkSender:
         id = JobId(ack.partition, ack.offsets[0])
         retry = self._cluster.retry(f"save the bookmark of job {id} of topic {ack.topic}")
         await retry.run(partial(self._try, ack, retry))
+
+    def _request_for(self, acks: list[Ack]) -> JobsRequest:
+        """The new time limits cannot wait for a renewal, since a job's next step may freeze the worker."""
+        limits = [
+            TimeLimit(one.topic, one.partition, one.token, one.offsets[0], one.keep_ms) for one in acks if one.keep_ms
+        ]
+        return JobsRequest(self._group, acks, None, time_limits=limits)
 
     async def _try(self, ack: Ack, retry: Retry, timeout_s: float) -> None:
         save = _Save(ack)
@@ -128,7 +135,7 @@ class BookmarkSender:
     async def _send(self, saves: list[_Save], timeout_s: float) -> None:
         errors: list[LogMQError | None]
         try:
-            response = await self._links.ask(JobsRequest(self._group, [save.ack for save in saves], None), timeout_s)
+            response = await self._links.ask(self._request_for([save.ack for save in saves]), timeout_s)
             errors = [None if one is None else refusal_of(one.kinds, one.sentence) for one in response.refusals]
         except LogMQError as failure:
             errors = [failure] * len(saves)

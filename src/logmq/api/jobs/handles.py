@@ -27,7 +27,7 @@ from logmq.api.jobs.bookmarks import (
 )
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.jobs.worker import JobWorker
-from logmq.api.jobs.worker_state import UNSTORABLE, WorkPlan
+from logmq.api.jobs.worker_state import UNSTORABLE, WorkPlan, keep_ms
 from logmq.api.kafka.link import process_name
 from logmq.api.record import Record, UndecodableMessage
 from logmq.api.session.handles import JobOptions, TopicHandle
@@ -402,7 +402,11 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         if attempt.ack is not None:
             warn_once(attempt, f"has a step that goes on after the end of its run; {PARALLEL_STEPS_ADVICE}")
             raise _already_decided(attempt)
-        return attempt.ack_for_save(json, next(_save_numbers))
+
+        ack = attempt.ack_for_save(json, next(_save_numbers))
+        if ack.is_resumable and json != attempt.bookmark and isinstance(self._handle, WorkerHandle):
+            return msgspec.structs.replace(ack, keep_ms=keep_ms(self._handle.worker.plan.time_limit_of(attempt)))
+        return ack
 
     def _stop_if_due(self, is_cancelled: bool) -> None:
         """Raises: StoppedAtBookmark."""

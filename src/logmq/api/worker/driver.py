@@ -58,7 +58,7 @@ class Driver(Generic[S]):
         self._machine = Machine(options, self.slots, sources)
         self._context = copy_context()
         """That of the caller of `work`. A callback may run in the context of whichever job has caused it."""
-        self._stop_events: deque[Callable[[float], None]] = deque()
+        self._posted_events: deque[Callable[[float], None]] = deque()
         """Those from other threads and from signal handlers. Each takes the time."""
         self._is_busy = True
         """Whether a step is under way, or `run` has yet to be called. Events then only add to the commands."""
@@ -141,7 +141,7 @@ class Driver(Generic[S]):
         return self.error is error
 
     def _post(self, event: Callable[[float], None]) -> None:
-        self._stop_events.append(event)
+        self._posted_events.append(event)
         with suppress(ClientClosed):
             self._call_soon(self.step)
 
@@ -163,15 +163,16 @@ class Driver(Generic[S]):
         try:
             yield
         finally:
-            self.restart_time_limit(attempt)
+            self._call_soon(partial(self.on_timed, attempt, is_timed=True))
 
     def is_in_transaction(self) -> bool:
         """See `SaveHost.is_in_transaction`."""
         return databases.is_in_transaction()
 
     def restart_time_limit(self, attempt: Attempt) -> None:
-        """Let a job's time limit count from now."""
-        self._call_soon(partial(self.on_timed, attempt, is_timed=True))
+        """Let a job's time limit count from now. The old limit cannot overtake this, even if the job takes the GIL."""
+        now_s = SYSTEM_CLOCK.monotonic()
+        self._post(lambda _: self._machine.on_timed(attempt, now_s, is_timed=True))
 
     def set_hooks(self, attempt: Attempt, hooks: InterruptHooks) -> None:
         """Give a job its hooks, and restart its time limit."""
@@ -186,8 +187,8 @@ class Driver(Generic[S]):
     def on_delivered(self, attempts: list[Attempt]) -> None:
         """Jobs have arrived."""
         now_s = SYSTEM_CLOCK.monotonic()
-        if self._stop_events or self._options.stop is not None:
-            self._notice_stop(now_s)
+        if self._posted_events or self._options.stop is not None:
+            self._notice_events(now_s)
         for attempt in attempts:
             self._machine.on_delivered(attempt, now_s)
             if attempt.is_suspect and self._machine.is_isolating(attempt):
@@ -257,7 +258,7 @@ class Driver(Generic[S]):
         if now_s + _TIMER_RESOLUTION_S > self._timer_s:
             now_s = max(now_s, self._timer_s)
         self._timer_s = inf
-        self._notice_stop(now_s)
+        self._notice_events(now_s)
         self._machine.on_time(now_s)
         self.step()
 
@@ -271,13 +272,13 @@ class Driver(Generic[S]):
         self._is_busy = True
         now_s = SYSTEM_CLOCK.monotonic()
         try:
-            if self._stop_events or self._options.stop is not None:
-                self._notice_stop(now_s)
+            if self._posted_events or self._options.stop is not None:
+                self._notice_events(now_s)
             while True:
                 while machine.commands:
                     self._carry_out(machine.commands.popleft())
-                if self._stop_events:  # a command has failed the worker
-                    self._notice_stop(now_s)
+                if self._posted_events:  # a command has failed the worker
+                    self._notice_events(now_s)
                     continue
                 if advances:
                     machine.advance(now_s)
@@ -295,9 +296,9 @@ class Driver(Generic[S]):
         elif machine.deadlines.next_s < self._timer_s:
             self._set_timer(machine.deadlines.next_s, now_s)
 
-    def _notice_stop(self, now_s: float) -> None:
-        while self._stop_events:
-            self._stop_events.popleft()(now_s)
+    def _notice_events(self, now_s: float) -> None:
+        while self._posted_events:
+            self._posted_events.popleft()(now_s)
         if (stop := self._options.stop) is not None and stop.is_set():
             self._machine.on_stop_event(now_s)
 

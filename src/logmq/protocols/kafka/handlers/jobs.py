@@ -84,6 +84,8 @@ async def acknowledge_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
         request = _request(frame, JOBS_TAKEN_MAX)
         if (access := context.session.access).limited:
             require_work(access, request.group, {ack.topic for ack in request.acks})
+        if request.time_limits:
+            context.shared.kept_locks.limit(request.group, request.time_limits, context)
         errors = await context.broker.queues.workers.acknowledge(request.group, "", request.acks)
     except BadFrame:
         raise

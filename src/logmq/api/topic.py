@@ -19,6 +19,7 @@ from logmq.api.sending import buffer
 from logmq.api.session.handles import (
     GRACE_PERIOD_S,
     FeedReader,
+    FollowedJob,
     Headers,
     JobOptions,
     Key,
@@ -248,6 +249,7 @@ class Topic(TopicHandle[T]):
         partition: int | None = None,
         key: Key | None = None,
         after: Record[T] | Receipt | None = None,
+        job: FollowedJob | None = None,
     ) -> Subscription[T]:
         """Return an iterator over the topic's messages that waits for new ones at the end.
 
@@ -263,20 +265,21 @@ class Topic(TopicHandle[T]):
         - `key` follows one key through all partitions, without a group: its history, and then its new messages.
           `start="latest"` skips the history, and `after` skips it up to and including a message or a receipt. If a
           restore has lost a message that was returned or skipped, the iteration raises `Conflict`.
+        - `job` follows the key that is the uuid of a task's job, and ends when that job has; `job_state` then says how.
+          It can be combined with `after` and `timeout`, and starts over instead of raising `Conflict`. It raises
+          `UnknownJob` if the broker has neither the job nor a message for it.
 
         If the topic does not exist, the iterator waits for it. Raises `OffsetOutOfRange` if `start` is not in the log.
         The iteration raises `TimedOut` if the broker is unreachable for longer than the client's `timeout`.
         """
         plan = self._plan_subscription(group, start, timeout, partition, auto_commit)
-        place = self._place_of(after, key, partition)
-        if key is None:
+        if (follow := self._follower(plan, group, key, job, after)) is None:
             return self._open(plan, group, auto_commit)
 
-        raw_key = self._followed_key(key, plan, group, place)
         runner = self._runner()
 
         async def opened() -> RecordFeed:
-            return await runner.session.followed_key_feed(plan, raw_key, place).opened()
+            return await follow(runner.session).opened()
 
         return Subscription(runner.call(opened()), self._codec, runner, self)
 

@@ -68,6 +68,10 @@ class FollowedKeyFeed(RecordFeed):
     def _is_caught_up(self) -> bool:
         return self._is_idle
 
+    def _is_done_with_key(self) -> bool:
+        """Whether to read no further page. A key has no end of its own."""
+        return False
+
     def _rearrange(self) -> None:
         """There are no fetchers."""
 
@@ -84,6 +88,8 @@ class FollowedKeyFeed(RecordFeed):
                 if self.plan.idle_s is not None:  # only a new and empty page shows that the key is idle
                     has_more = bool(self._page) or turn == 0
                 await self._pass_on_page()
+                if self._is_done_with_key():
+                    return
                 if not has_more and retry.error is None:
                     await self._wait_for_news(alarm)
 

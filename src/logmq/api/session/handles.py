@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from operator import call
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeAlias, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeAlias, TypedDict, TypeVar, runtime_checkable
 
 from logmq.api import hooks
 from logmq.api.arguments import positions
@@ -26,6 +26,9 @@ from logmq.wire.conditions import LastIs
 
 if TYPE_CHECKING:
     from logmq.api.admin.schedules import ScheduleAdmin
+    from logmq.api.admin.topics import Admin
+    from logmq.api.reading.job_output import Sighting
+    from logmq.wire.job_state import TaskState
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -36,6 +39,13 @@ Headers: TypeAlias = Mapping[str, str | bytes | None] | Sequence[tuple[str, str 
 
 GRACE_PERIOD_S = 25
 """The default of `work`. It leaves time to release jobs before Kubernetes kills the process, after 30 seconds."""
+
+
+@runtime_checkable
+class FollowedJob(Protocol):
+    """A `TaskJob` or an `AsyncTaskJob`."""
+
+    async def _sight(self, admin: Admin) -> Sighting: ...
 
 
 class StopEvent(Protocol):
@@ -164,6 +174,24 @@ class TopicHandle(Generic[T]):
             raise ValueError("a group assigns the partitions: use either group= or partition=")
         return self._plan(start, partition)._replace(idle_s=wait_seconds(timeout))
 
+    def _follower(
+        self, plan: ReadPlan, group: str | None, key: Any, job: object, after: object
+    ) -> Callable[[ClientSession], RecordFeed] | None:
+        """What opens the feed for `key` or `job` of `subscribe`; None without either. Raises: TypeError, ValueError."""
+        if job is None:
+            place = self._place_of(after, key, plan.partition)
+            if key is None:
+                return None
+            raw_key = self._followed_key(key, plan, group, place)
+            return lambda session: session.followed_key_feed(plan, raw_key, place)
+
+        if not isinstance(job, FollowedJob):
+            raise TypeError(f"job must be the job of a task, as from mq.job(uuid), not {type(job).__name__}")
+        if (group, key, plan.partition, plan.start) != (None, None, None, "earliest"):
+            raise ValueError("job= follows the key that is its uuid: it takes no group=, key=, partition= or start=")
+        place = self._place_of(after, after.raw_key if isinstance(after, Record) else b"", None)
+        return lambda session: session.job_output_feed(plan, job._sight, place)
+
     def _followed_key(self, key: Any, plan: ReadPlan, group: str | None, after: LastIs | None) -> bytes:
         """Check the argument `key` of `subscribe`. Raises: TypeError, ValueError."""
         if group is not None or plan.partition is not None:
@@ -218,6 +246,11 @@ class FeedReader(ABC, Generic[T]):
         self._group = feed.group if isinstance(feed, GroupFeed) else None
         self._is_observed = feed.plan.until is None and not topic._is_internal
         """Hooks do not see `read`: a scan of a topic would add spans to all the traces of its history."""
+
+    @property
+    def job_state(self) -> TaskState | None:
+        """After the last message of `subscribe(job=...)`, how the job has ended, such as `"done"`; otherwise `None`."""
+        return getattr(self._feed, "job_state", None)
 
     def _for_loop(self, iterator: R) -> R:
         """Count a loop as running for as long as `iterator` exists, to which only that loop refers."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from operator import call
@@ -37,6 +37,7 @@ from logmq.wire.conditions import LastIs
 
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
+    from logmq.api.reading.job_output import Sighting
     from logmq.api.sending.conditional import ConditionalSender
     from logmq.api.sending.fencing import FencedSenders
     from logmq.wire.conditions import Condition
@@ -256,6 +257,15 @@ class ClientSession:
         from logmq.api.reading.followed_key import FollowedKeyFeed  # noqa: PLC0415 - most programs only send and read
 
         return FollowedKeyFeed(self._cluster, plan, self._opening, self._feeds, self.key_watches, key, after)
+
+    def job_output_feed(
+        self, plan: ReadPlan, find_job: Callable[[Admin], Awaitable[Sighting]], after: LastIs | None
+    ) -> RecordFeed:
+        """As `followed_key_feed`, for the uuid of a job and until that has ended."""
+        from logmq.api.reading.job_output import JobOutputFeed  # noqa: PLC0415 - most programs only send and read
+
+        find = partial(find_job, self.admin)
+        return JobOutputFeed(self._cluster, plan, self._opening, self._feeds, self.key_watches, find, after)
 
     def source_of(self, record: Record[Any]) -> tuple[GroupFeed, PartitionCursor]:
         """The feed and cursor that delivered a message. Thread-safe. Raises: TypeError, ValueError, PartitionLost."""

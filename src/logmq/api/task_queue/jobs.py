@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass, fields, replace
-from functools import cache
+from functools import cache, partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, cast
 from uuid import UUID
@@ -19,6 +19,7 @@ from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.job_reports import JobInfo, JobRecord
 from logmq.api.jobs.blocking_waits import blocking_wait
 from logmq.api.kafka.retry import OVERTIME_S, in_time
+from logmq.api.reading.job_output import Sighting
 from logmq.api.task_queue.applications import group_of, queue_of
 from logmq.api.task_queue.current import must_be_awaited, task_context
 from logmq.api.task_queue.merging import Original, merged_into
@@ -246,7 +247,9 @@ class _JobOfTask(Generic[R_co]):
         if job.state in {"finished", "dead"}:
             self._ended = job
 
-    async def _merged_into(self, admin: Admin, job: JobInfo[bytes]) -> Original[JobInfo[bytes]] | None:
+    async def _merged_into(
+        self, admin: Admin, job: JobInfo[bytes], *, also_by_dedup_id: bool = False
+    ) -> Original[JobInfo[bytes]] | None:
         """The job that does the work of this one, if that is another."""
 
         async def find(reference: str) -> Original[JobInfo[bytes]]:
@@ -256,7 +259,7 @@ class _JobOfTask(Generic[R_co]):
             return Original(*await queue.search(reference))
 
         is_unique = bool(self._task._conditions.unique) if job.message is None else UNIQUE in job.message.headers
-        return await merged_into(job, self._uuid or job.uuid, find, is_unique=is_unique)
+        return await merged_into(job, self._uuid or job.uuid, find, is_unique=is_unique or also_by_dedup_id)
 
     def _handle_of(self, original: Original[JobInfo[bytes]]) -> _JobOfTask[R_co]:
         """Raises: UnknownJob."""
@@ -272,6 +275,36 @@ class _JobOfTask(Generic[R_co]):
             handle = self._handle_of(original)
             job = original.job
         return job
+
+    async def _sight(self, admin: Admin) -> Sighting:
+        """Find the job for `subscribe`. Raises: UnknownJob, unless the broker may just have forgotten it."""
+        try:
+            job = await self._find(admin)
+        except UnknownJob as unknown:
+            if self._uuid is None:
+                raise
+            try:
+                await self._queue(admin).search(self._uuid)
+            except UnknownJob:
+                return Sighting(self._uuid, "finished", unknown=unknown)
+            raise  # it belongs to another task
+        return await self._sighting_of(admin, job)
+
+    async def _sighting_of(self, admin: Admin, job: JobInfo[bytes]) -> Sighting:
+        if (original := await self._merged_into(admin, job, also_by_dedup_id=True)) is not None:
+            return await self._handle_of(original)._sighting_of(admin, original.job)
+        if (uuid := self._uuid or job.uuid) is None:
+            raise self._unknown()
+        has_ended = job.state in {"finished", "dead"}
+        return Sighting(uuid, task_state(job), None if has_ended else partial(self._sight_at_end, admin))
+
+    async def _sight_at_end(self, admin: Admin) -> Sighting:
+        if self._place is None:
+            await self._find_in_queue(admin, inf)
+        assert self._place is not None
+        job = await self._queue(admin).wait(self._place[1], None)
+        self._check(job)
+        return await self._sighting_of(admin, job)
 
     def _queue(self, admin: Admin) -> QueueAdmin:
         topic = self._task._topic if self._place is None else self._place[0]

@@ -42,6 +42,10 @@ def test_the_backend_and_its_worker(python: str, tmp_path: Path) -> None:
     assert run_django_tests(python, PROJECT, "cases --exclude-tag=slow", tmp_path) > 0
 
 
+def test_resumable_tasks(python: str, tmp_path: Path) -> None:
+    assert run_django_tests(python, PROJECT, "resumable_cases", tmp_path) == 2
+
+
 @pytest.mark.slow
 def test_the_worker_as_a_process(python: str, tmp_path: Path) -> None:
     for package in ("sentry_sdk", "urllib3"):  # Django's environment lacks these, and they are pure Python

@@ -669,17 +669,7 @@ class Databases(WithBroker, TransactionTestCase):
         self.assertIsNone(jobs.seen[0].connection)
 
 
-class Bookmarks(WithBroker, TransactionTestCase):
-    def test_the_attempts_of_a_resumable_task_count_from_its_last_progress(self):
-        self.configure(MAX_ATTEMPTS=2, RESUMABLE=["jobs.stumble"])
-        self.queue.configure(backoff=0)
-        self.assertEqual(finished(jobs.stumble.enqueue(12)).status, "SUCCESSFUL")
-
-    def test_a_save_within_atomic_is_logged(self):
-        with self.assertLogs("logmq.jobs", "WARNING") as logs:
-            self.assertEqual(finished(jobs.save_in_transaction.enqueue()).return_value, 7)
-        self.assertIn("inside a database transaction", logs.output[0])
-
+class Bookmarks(WithBroker, SimpleTestCase):
     def test_a_task_stops_at_its_bookmark_and_resumes_there(self):
         for task in (jobs.resume, jobs.resume_async, jobs.resume_swallowing):
             result = finished(task.enqueue())

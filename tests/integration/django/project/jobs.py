@@ -8,7 +8,7 @@ import threading
 from contextlib import suppress
 
 from asgiref.sync import sync_to_async
-from django.db import connections, transaction
+from django.db import connections
 from django.tasks import task
 from django.utils import timezone, translation
 
@@ -157,19 +157,4 @@ async def resume_async():
         os.kill(os.getpid(), signal.SIGTERM)
         while True:
             await job.save_bookmark(7)
-    return job.bookmark(int)
-
-
-@task
-def stumble(count):
-    job = logmq.current_job()
-    job.save_bookmark(job.attempt)
-    if job.attempt < count:
-        raise OSError("503")
-
-
-@task
-async def save_in_transaction():
-    job = logmq.current_job()
-    await sync_to_async(transaction.atomic(job.save_bookmark))(7)
     return job.bookmark(int)

@@ -25,6 +25,7 @@ from django.test import SimpleTestCase, TransactionTestCase, tag
 from django.utils import timezone
 
 import logmq.testing
+from logmq.api.task_queue.declared import check_all
 from logmq.api.worker.machine import Machine
 from logmq.django.declared import Declarations
 from logmq.django.job_keys import JobKeys
@@ -493,7 +494,7 @@ class Deployments(WithBroker, SimpleTestCase):
     def rate_limits_while_running(self, *workers):
         seen = []
         for worker in workers * 8:
-            worker.check()
+            check_all([worker], threading.Event())
             seen.append(self.queue.settings().rate_limit)
         return [limit for limit, _ in itertools.groupby(seen)]
 

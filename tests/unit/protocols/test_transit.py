@@ -18,6 +18,7 @@ from logmq.limits import KIB, MIB, READ_SIZE, TRANSIT_PATIENCE_S
 from logmq.model import Format
 from logmq.protocols.kafka.intake import Intake
 from logmq.runtime.transit import Share, Transit, Unread
+from logmq.wire.jobs import TakeRequest
 from logmq.wire.key_messages import NewJobWatch
 
 SIZE = 8 * MIB
@@ -179,6 +180,23 @@ async def test_large_results_take_turns_with_each_other_but_other_outcomes_do_no
         await eventually(lambda: transit.outcomes.waiting)
         assert (await worker.ask(worker.done(0), limit=1)).refusals == [None]
     assert (await finishing).is_success
+
+
+async def test_a_stream_starts_at_once_and_gets_its_jobs_in_turn(staged, transit):
+    await send(staged, b"a")
+    worker = Worker(staged.session())
+    take = TakeRequest({"t": None}, "w", 1, 3_600_000, id=1)
+    with filling(transit.answers):
+        worker.send(take=replace(take, profile=replace(take.profile, slots=1)))
+        await worker.until(lambda: worker.answers and transit.answers.waiting)
+    assert await worker.values(1) == [b"a"]
+
+
+async def test_an_idle_producer_keeps_none_of_its_requests(staged):
+    session = staged.session()
+    for _ in range(2):
+        await session.ask("produce", 9, **produce_fields("t", batch(LARGE)))
+    assert session.connection._context.repeats.append.__self__._topic.partitions[0].records is None
 
 
 async def test_a_client_gets_large_results_a_few_at_a_time(staged, transit):

@@ -99,7 +99,14 @@ class JobStream(Demand):
         """Take the jobs that are ready, for the first response, and go on in the background. Raises: as `take`."""
         try:
             # A busy worker gets no jobs, but its rights are checked, and its queues are opened.
-            taken = await (self._take_ready() if self.credit else self._take(replace(self.request, wait_ms=0)))
+            # The same goes for one whose jobs would wait for memory, and hold up its next requests meanwhile.
+            may_take_none = self.request.profile.slots is not None
+            if not self.credit:
+                taken = await self._take(replace(self.request, wait_ms=0))
+            elif may_take_none and self._context.broker.transit.answers.is_full:
+                taken = await self._take(replace(self.request, count_max=0, wait_ms=0))
+            else:
+                taken = await self._take_ready()
         except BaseException:
             self.end()
             raise

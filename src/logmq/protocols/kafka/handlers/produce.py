@@ -84,7 +84,9 @@ class _SamePartition:
     __slots__ = ("_after", "_before", "_context", "_partition", "_topic", "_topics_version")
 
     def __init__(self, frame: Frame, request: ProduceRequest, context: KafkaContext) -> None:
-        (self._topic,) = request.topics
+        (topic,) = request.topics
+        self._topic = replace(topic, partitions=[replace(topic.partitions[0], records=None)])
+        """Without its records, which would stay in memory for as long as the connection."""
         self._partition = TopicPartition(self._topic.name, self._topic.partitions[0].partition)
         self._before, self._after = around_stored(frame, context, self._topic)
         self._context = context

@@ -15,8 +15,11 @@ The broker starts with the first test that uses one. When a test fails, pytest s
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterator, Sequence
+from importlib.machinery import ModuleSpec, PathFinder
 from itertools import count
+from types import ModuleType
 from typing import TYPE_CHECKING
 
 import pytest
@@ -25,6 +28,20 @@ if TYPE_CHECKING:
     from logmq.testing import Broker
 
 _NUMBERS = count(1)
+
+
+class _UsualImports:
+    """Imports LogMQ's modules from their compiled files.
+
+    pytest would rewrite the assertions in all modules of a package that has a plugin, which takes seconds in each new
+    environment. None of ours is a test.
+    """
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
+        return PathFinder.find_spec(name, path, target) if name.startswith("logmq.") else None
+
+
+sys.meta_path.insert(0, _UsualImports())  # before pytest's own finder
 
 
 def _broker() -> Iterator[Broker]:

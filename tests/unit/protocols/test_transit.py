@@ -196,7 +196,7 @@ async def test_an_idle_producer_keeps_none_of_its_requests(staged):
     session = staged.session()
     for _ in range(2):
         await session.ask("produce", 9, **produce_fields("t", batch(LARGE)))
-    assert session.connection._context.repeats.append.__self__._topic.partitions[0].records is None
+    assert session.connection._context.repeats.append.__self__._topic.partitions[0].records == b""
 
 
 async def test_a_client_gets_large_results_a_few_at_a_time(staged, transit):

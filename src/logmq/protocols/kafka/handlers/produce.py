@@ -85,7 +85,7 @@ class _SamePartition:
 
     def __init__(self, frame: Frame, request: ProduceRequest, context: KafkaContext) -> None:
         (topic,) = request.topics
-        self._topic = replace(topic, partitions=[replace(topic.partitions[0], records=None)])
+        self._topic = replace(topic, partitions=[replace(topic.partitions[0], records=b"")])
         """Without its records, which would stay in memory for as long as the connection."""
         self._partition = TopicPartition(self._topic.name, self._topic.partitions[0].partition)
         self._before, self._after = around_stored(frame, context, self._topic)

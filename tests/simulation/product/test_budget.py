@@ -110,12 +110,9 @@ async def test_a_job_of_a_backlog_stays_within_its_budget(simulation: Simulation
         await simulation.party("worker").start(work_until(simulation, count - 1, concurrency))
 
     await drain(JOB_COUNT)  # this opens the queue and its results, and fills caches
-    assert await jobs[-1].result(0) == JOB_COUNT - 1
     await asyncio.sleep(1)
 
     check_budget(await steps_per_job(drain(JOB_COUNT)), BACKLOG_BUDGETS[concurrency])
-    # This is not counted, since it decodes a whole batch of records if the last move happens to come first.
-    assert await jobs[-1].result(0) == JOB_COUNT - 1
     assert await jobs[-1].result(0) == JOB_COUNT - 1  # not counted, since it may or may not read a whole batch
 
 

@@ -92,6 +92,7 @@ def large_jobs(run: Run, broker: LogMQServer, client_count: int) -> None:
     """Each client enqueues four jobs at a time, and waits for their results. There is a worker for every four."""
     text = os.urandom(400_000).hex()
     stop = asyncio.Event()
+    connected = asyncio.Barrier(client_count)
 
     async def echo(text: str) -> str:
         return text
@@ -104,6 +105,8 @@ def large_jobs(run: Run, broker: LogMQServer, client_count: int) -> None:
     async def call() -> None:
         async with logmq.AsyncClient(addresses([broker]), timeout=120) as mq:
             task = mq.task(name="echo")(echo)
+            await task.aenqueue("")
+            await connected.wait()
             for _ in range(run.count(160 // client_count)):
                 for job in [await task.aenqueue(text) for _ in range(4)]:
                     assert await job.result(timeout=300) == text

@@ -14,6 +14,9 @@ from logmq.records.records import BatchRecord
 from logmq.runtime.transit import Share
 from logmq.wire.jobs import JobId, JobReport
 
+_REPORT_BYTES = 2 * JOB_RESULT_SIZE_MAX
+"""The estimate for a message and its result."""
+
 
 async def wait_for_job(served: ServedQueue, id: JobId, wait_ms: int, share: Share, *, with_history: bool) -> JobReport:
     """One job with its result, once it is finished or dead, or `wait_ms` have passed. Raises: as `find_job`.
@@ -23,7 +26,8 @@ async def wait_for_job(served: ServedQueue, id: JobId, wait_ms: int, share: Shar
     with served.queue.job_waiters.waiting([id]) as ended:
         if wait_ms and is_running(served, id):
             # It is read while the worker is busy, so that the result does not wait for it.
-            message = None if share.line.is_full else await message_of(served, id)
+            transit = share.line.transit
+            message = None if transit.size > transit.size_max // 4 else await message_of(served, id)
         else:
             job = await _current_report(served, id, None, share, with_history=with_history)
             if job.has_ended or not wait_ms:
@@ -40,13 +44,16 @@ async def wait_for_job(served: ServedQueue, id: JobId, wait_ms: int, share: Shar
 async def _current_report(
     served: ServedQueue, id: JobId, message: BatchRecord | None, share: Share, *, with_history: bool
 ) -> JobReport:
-    if message is None or share.line.is_full:
-        await share.wait(2 * JOB_RESULT_SIZE_MAX)  # for its message and its result
-    if has_unmoved_result(served, id) and not with_history:  # no background work changes a job that is done
-        job = await find_done_job(served, id, message)
-    else:
-        await bring_up_to_date(served)
+    if with_history or not has_unmoved_result(served, id):  # no background work changes a job that is done
+        await bring_up_to_date(served)  # first, since this may take so long that the share would be overdue
+        await share.wait(_REPORT_BYTES)
         job = await find_job(served, id, with_history=with_history)
+    else:
+        if message is None or share.line.is_full:
+            await share.wait(_REPORT_BYTES)
+            if not has_unmoved_result(served, id):
+                return await _current_report(served, id, message, share, with_history=False)
+        job = await find_done_job(served, id, message)
     value = None if job.record is None else job.record.value
     share.hold(len(value or b"") + len(job.result or b""))
     return job

@@ -11,7 +11,10 @@ from tests.simulation.product.simulation import Simulation, on_both_engines, on_
 
 from logmq.broker.registry.contents import Content
 from logmq.broker.registry.table import Deleted, Schema, Version
+from logmq.broker.tables.table import NO_ROWS
 from logmq.model import INTERNAL_TOPICS, QUEUES_TOPIC
+from logmq.records import frames
+from logmq.storage.engine import Append
 
 SETTINGS = {"cluster_lease_ms": 600_000, "journal_file_size_bytes": 8 << 20}
 """Leases outlast the skipped time, and there are fewer zeros to search."""
@@ -190,6 +193,16 @@ async def test_erasure_keeps_its_time_although_the_broker_restarts_every_two_min
     assert secrets(simulation) <= {b"secret-dedup"}
 
 
+async def restart_on(host, copied):
+    restarting = asyncio.create_task(host.kill(down_s=2))
+    await asyncio.sleep(1)
+    for name in host.disk.names():
+        host.disk.unlink(name)
+    for name, content in copied.items():
+        host.disk.create(name).write_at(0, [content])
+    await restarting
+
+
 @pytest.mark.parametrize("has_been_erased", [False, True], ids=["first erasure", "later erasure"])
 @pytest.mark.parametrize("early", ["none", "checkpoint", "journal", "checkpoint|journal", r"\.index", r"__.*\.log"])
 @on_one_broker(**SETTINGS)
@@ -211,14 +224,7 @@ async def test_a_copy_that_gets_to_the_tables_minutes_after_listing_them(simulat
     await pass_minutes(simulation, 7)
     assert any(name.startswith(QUEUES_TOPIC) for name in listed - host.disk.names())
     copied = {name: host.disk.content(name) for name in listed & host.disk.names()} | copied
-
-    restarting = asyncio.create_task(host.kill(down_s=2))
-    await asyncio.sleep(1)
-    for name in host.disk.names():
-        host.disk.unlink(name)
-    for name, content in copied.items():
-        host.disk.create(name).write_at(0, [content])
-    await restarting
+    await restart_on(host, copied)
 
     for _ in range(2):
         assert (await succeed(simulation, "POST", "/groups/g/queues/kept/take"))["jobs"] == []
@@ -227,3 +233,25 @@ async def test_a_copy_that_gets_to_the_tables_minutes_after_listing_them(simulat
         await host.restart()
     assert "--accept-lost-rows" not in caplog.text
     assert not [name for name in table_files(simulation) if ".torn" in name]
+
+
+@on_one_broker(**SETTINGS, segment_size_bytes=1 << 16)
+async def test_a_later_mirror_does_not_discard_rows_whose_snapshot_the_copy_lacks(simulation):
+    """The snapshot is appended to a segment that has been copied already."""
+    host = simulation.hosts[0]
+    async with simulation.client() as mq:
+        await mq.topic("kept").send(b"read")
+        assert len([one async for one in mq.topic("kept").subscribe(group="early", timeout=5)]) == 1
+
+    table = host.broker.groups.offsets_in(0)
+    data, starts = frames.encode([NO_ROWS] * 6_250)
+    for _ in range(3):  # fill the first segment
+        await table.store.append([Append(table.partition, data, starts, starts, len(data))])
+
+    copied = {name: host.disk.content(name) for name in host.disk.names()}
+    await table.accept_loss()  # writes a snapshot
+    await asyncio.sleep(3)
+    await restart_on(host, copied | {name: host.disk.content(name) for name in copied if name.endswith(".mirror")})
+
+    async with simulation.client() as mq:
+        assert [one async for one in mq.topic("kept").subscribe(group="early", timeout=5)] == []

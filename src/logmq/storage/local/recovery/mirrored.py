@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from contextlib import closing
 from itertools import groupby
 from operator import itemgetter
@@ -13,7 +14,7 @@ from logmq.storage.local.recovery.inventory import Inventory
 
 
 def restore_segments(inventory: Inventory, partition: TopicPartition, start_offset: int) -> int:
-    """Restore what is missing, and return where the mirror begins; 0 if there is none, or it is outdated.
+    """Restore what is missing, and return the offset before which the mirror shows that no rows are needed, or 0.
 
     `start_offset` is the log's start by the checkpoint and the journal. No existing segment is changed.
     Durability: when it returns. Raises: OSError, SyncFailed.
@@ -23,8 +24,10 @@ def restore_segments(inventory: Inventory, partition: TopicPartition, start_offs
     files = inventory.files
     existing = inventory.bases(partition)
     with closing(files.open(mirror_name(partition))) as mirror:
-        mirrored = {base for base, _ in read_chunks(mirror)}
-        if not mirrored or _is_outdated(inventory, partition, mirrored, start_offset):
+        sizes = Counter[int]()
+        for base, data in read_chunks(mirror):
+            sizes[base] += len(data)
+        if not sizes or _is_outdated(inventory, partition, set(sizes), start_offset):
             return 0
 
         for base, chunks in groupby(read_chunks(mirror), key=itemgetter(0)):
@@ -39,7 +42,10 @@ def restore_segments(inventory: Inventory, partition: TopicPartition, start_offs
             files.rename(MIRROR_NEW, log_name(partition, base))
             files.sync_names()
             inventory.add_restored(partition, base, size)
-    return min(mirrored)
+
+    # The first segment has the snapshot that replaces all earlier rows, unless it was copied before that was written.
+    first = min(sizes)
+    return first if inventory.sizes[log_name(partition, first)] >= sizes[first] else 0
 
 
 def _is_outdated(inventory: Inventory, partition: TopicPartition, mirrored: set[int], start_offset: int) -> bool:

@@ -86,7 +86,7 @@ async def problems_of(keys: Keys, found: Overview, etcd: EtcdStatus | UnsetType)
 
     problems = list(shared.values())
     reports = await read_problems(keys, [broker.incarnation for broker in found.brokers])
-    left_out = {*shared, ProblemKind.SATURATED}  # a busy cluster must not fail a health check
+    left_out = {*shared, ProblemKind.SATURATED, ProblemKind.LIMIT}  # heavy use must not fail a health check
     stalled = await keys.under(STALLED)
     for broker in found.brokers:
         own = [problem for problem in reports.get(broker.incarnation, []) if problem.kind not in left_out]

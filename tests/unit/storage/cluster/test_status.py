@@ -55,7 +55,7 @@ def test_what_etcd_shows_is_listed_once_whether_or_not_brokers_report_it() -> No
             assert "logmq cluster confirm (it was a copy)" in unconfirmed
 
             report = b'[["etcd_space", "1"], ["unconfirmed_recovery", "2"], ["object_store", "3"], ["future", "4"]'
-            report += b', ["saturated", "5"]]'
+            report += b', ["saturated", "5"], ["limit", "6"]]'
             a.world.commit({}, {PROBLEMS + a.name: report, STALLED + a.name: b"", STALLED + b.name: b""}, ())
             assert await problems() == [
                 filling,

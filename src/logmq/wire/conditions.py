@@ -70,6 +70,14 @@ class Stored(Struct, frozen=True, array_like=True):
     offsets: list[int]
     timestamp_ms: int | None
     """That of the last one; None in a plain topic."""
+    seen: SeenOffsets | None = None
+    """Where the key ended in other partitions when the condition held; None if it was in none, or that is unknown."""
+
+    def seen_after(self, condition: Condition) -> SeenOffsets | None:
+        """The `seen` of the next condition. If this one says nothing of what was read, only later writes matter."""
+        if not isinstance(condition, LastIs):
+            return self.seen or ()
+        return self.seen if condition.seen is None else condition.seen
 
 
 class AppendIfRequest(Struct, frozen=True, array_like=True):

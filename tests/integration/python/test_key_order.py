@@ -138,3 +138,8 @@ def test_an_etag_does_not_overlook_a_write_that_has_lingered_through_a_growth(br
         assert producer.flush(60) == 0
         assert send_if(outdated).status_code == 412
         assert send_if(send_if(http.get(f"/keys/{key}{path}"))).status_code == 200
+
+        following = {"position": "earliest", "after": outdated.headers["ETag"].strip('"')}
+        assert http.get(f"/keys/{key}/records", params=following).status_code == 412
+        unread = http.post("/records", json={"key": key, "value": "4"}, headers={"If-Match": "*"})
+        assert send_if(unread).status_code == 200

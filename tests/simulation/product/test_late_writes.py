@@ -64,6 +64,30 @@ async def test_no_way_of_reading_the_last_message_is_blocked(simulation):
     await topic.send(2, key=MOVING, if_last=[one async for one in topic.subscribe(key=MOVING, timeout=0)][-1])
 
 
+@on_both_engines
+async def test_a_receipt_conflicts_only_with_later_writes_if_its_condition_had_no_history(simulation):
+    topic, _, write_late = await grown(simulation)
+    await write_late()
+    deleted = await topic.send(None, key=MOVING, if_last=await topic.get(MOVING))
+    assert await history(topic, MOVING, after=deleted) == []
+    receipt = await topic.send(2, key=MOVING, if_last=None)
+    receipt = await topic.send(3, key=MOVING, if_last=receipt)
+
+    await write_late()
+    with pytest.raises(logmq.Conflict, match="may have arrived after"):
+        await topic.send(4, key=MOVING, if_last=receipt)
+
+
+@on_one_broker
+async def test_a_follower_that_cannot_say_what_it_has_seen_is_not_blocked(simulation):
+    """Clients before 0.11 send the same request for any message."""
+    topic, _, write_late = await grown(simulation)
+    await write_late()
+    newest = await topic.get(MOVING)
+    await topic.send(2, key=MOVING, if_last=newest)
+    assert [one.value async for one in topic.subscribe(key=MOVING, after=newest, timeout=0)] == [2]
+
+
 @on_one_broker
 async def test_it_is_noticed_if_it_arrives_between_two_pages(simulation, monkeypatch):
     monkeypatch.setattr(history_feed, "HTTP_READ_COUNT_MAX", 2)

@@ -32,7 +32,7 @@ class DatedReceipt(Receipt):
 
     timestamp_ms: int | None = None
     seen: SeenOffsets | None = ()
-    """That of its condition."""
+    """The `LastIs.seen` of a condition or a read that continues from it."""
 
     def __repr__(self) -> str:
         return repr(Receipt(*self))

@@ -23,7 +23,7 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, UnknownTopic
 from logmq.runtime.background import Tasks
 from logmq.wire.conditions import LastIs
-from logmq.wire.http.records import KeyRecordsQuery, tag_of
+from logmq.wire.http.records import KeyRecordsQuery, seen_suffix, tag_of
 from logmq.wire.key_layouts import broken_history
 
 _log = logger("logmq.client")
@@ -51,7 +51,7 @@ class FollowedKeyFeed(RecordFeed):
     ) -> None:
         self._watches = watches
         self._key = key
-        self._query = KeyRecordsQuery(position=str(plan.start), after=None if after is None else tag_of(after))
+        self._query = KeyRecordsQuery(position=str(plan.start), after=None if after is None else _start_tag(after))
         self._page: list[Record[Any]] = []
         self._has_topic = False
         self._is_at_end = False
@@ -142,3 +142,10 @@ class FollowedKeyFeed(RecordFeed):
         else:
             await asyncio.sleep(jittered(_POLL_S))
         self._is_idle = False
+
+
+def _start_tag(last: LastIs) -> str:
+    """The broker looks for missed late writes only if this has a suffix, so that includes the record's own place."""
+    if last.seen is None or last.timestamp_ms is None:
+        return tag_of(last)
+    return tag_of(last) + seen_suffix(((last.partition, last.offset),))

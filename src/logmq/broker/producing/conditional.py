@@ -53,7 +53,7 @@ from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.engine import Append, Appended, Guard, Node, ProducerBatch
 from logmq.storage.guards import Overtaken, refusing
 from logmq.storage.member_features import MemberFeature
-from logmq.wire.conditions import ConditionalAppend, EndsAt, HasValue, KeyCondition, LastIs, Stored
+from logmq.wire.conditions import Condition, ConditionalAppend, EndsAt, HasValue, KeyCondition, LastIs, Stored
 from logmq.wire.key_layouts import unseen_write
 
 K = TypeVar("K")
@@ -292,7 +292,9 @@ class ConditionalAppends:
 
         deadline_s: float | None = None
         while True:
-            guard = await self._guard(judge, topic, partition, request)
+            # Other partitions come first, so that little time passes between the guard and its append.
+            elsewhere = await self._lasts_elsewhere(topic, partition, request)
+            guard = await self._guard(judge, topic, partition, request.condition, elsewhere)
             if append.producer is not None and append.producer in self._conflicts:
                 guard = replace(guard, refusal=copy(self._conflicts[append.producer]))
             if version and self._logs.key_layouts.refusal(topic.name, version):
@@ -313,7 +315,8 @@ class ConditionalAppends:
             stored = await self._stored(topic, append, result.first_offset, is_as_sent=True)
             if stored.timestamp_ms is not None:
                 _keep(self._times, (guard.log_id, stored.offsets[-1]), (stored.timestamp_ms, topic.settings))
-            return stored
+            seen = tuple([(index, record.offset) for index, record in elsewhere.items()])
+            return replace(stored, seen=seen) if seen else stored
         if isinstance(result, Conflict):
             if earlier := await self._with_dedup_id(topic, request, append):
                 return earlier
@@ -338,19 +341,23 @@ class ConditionalAppends:
         (append,) = await self._logs.compressor.compress([encoded.append])
         return append
 
-    async def _guard(
-        self, judge: Judge, topic: TopicMetadata, partition: TopicPartition, request: ConditionalAppend
-    ) -> Guard:
+    async def _lasts_elsewhere(
+        self, topic: TopicMetadata, partition: TopicPartition, request: ConditionalAppend
+    ) -> Lasts:
+        """The key's last records in the other partitions that count for a request. Raises: Undecided."""
         condition = request.condition
+        if isinstance(condition, EndsAt) or request.partition is not None or topic.partition_count == 1:
+            return {}
+        return await self._find(self._lookup(topic, condition.key), _others(topic, partition), is_final=True)
+
+    async def _guard(
+        self, judge: Judge, topic: TopicMetadata, partition: TopicPartition, condition: Condition, elsewhere: Lasts
+    ) -> Guard:
         if isinstance(condition, EndsAt):
             return judge.of_end(condition)
 
-        # Other partitions come first, so that little time passes between the guard and its append.
         lookup = self._lookup(topic, condition.key)
-        lasts: Lasts = {}
-        if request.partition is None and topic.partition_count > 1:
-            lasts = await self._find(lookup, _others(topic, partition), is_final=True)
-
+        lasts = dict(elsewhere)
         guard = await judge.of_key(condition, lookup)
         expects_other = isinstance(condition, LastIs) and condition.partition != partition.index
         if isinstance(guard.refusal, Undecided) or not (lasts or expects_other):

@@ -128,7 +128,7 @@ async def _store(
     placed = [Placed(stored.partition, offset) for offset in stored.offsets]
     headers = {}
     if not isinstance(condition, EndsAt):
-        seen = condition.seen if isinstance(condition, LastIs) else None
+        seen = stored.seen_after(condition)
         last = LastIs(condition.key, stored.partition, stored.offsets[-1], stored.timestamp_ms, seen)
         headers = etag_header(context.broker, topic, last)
     return answer_json(ProducedAnswer(placed, hint), headers=headers)

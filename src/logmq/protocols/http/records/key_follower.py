@@ -109,7 +109,8 @@ class KeyFollower:
     async def seek_after(self, last: LastIs) -> None:
         """Skip the history up to and including a record. Raises also Conflict, if that would skip a late write."""
         await self._skip(lambda path: path.lasts_before(last))
-        if last.timestamp_ms is not None:  # a bare place is all that some followers keep, such as a browser
+        # A bare place is all that some followers keep, such as a browser.
+        if last.timestamp_ms is not None and last.seen is not None:
             await read_path(self._broker, self.topic, self._key, lambda path: path.check_seen(last))
         self._seen[last.partition] = replace(last, seen=None)
 

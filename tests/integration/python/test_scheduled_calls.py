@@ -202,9 +202,8 @@ def test_a_tick_takes_duplicates_only_from_its_own_queue(mq):
     sync = mq.task(name="sync", unique=True)(lambda: ran.append(logmq.current_job().topic))
     for site in sites:
         mq.schedule(site, sync.using(queue=site).bind(), every=DAY_S)
-    for site in sites:
-        for _ in range(2):
-            mq.topic(f"shop.queue.{site}").run_schedule(site)
+    for site in sites * 3:
+        mq.topic(f"shop.queue.{site}").run_schedule(site)
 
     mq.work(queues=sites, timeout=0)
     assert sorted(ran) == [f"shop.queue.{site}" for site in sites]

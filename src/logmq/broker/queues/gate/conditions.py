@@ -24,7 +24,7 @@ from logmq.broker.queues.gate.deadlocks import Deadlocks
 from logmq.broker.queues.gate.dependencies import Dependencies
 from logmq.broker.queues.gate.exclusion import Exclusion
 from logmq.broker.queues.gate.jobs import NO_KEY, Job, Source, short_hash
-from logmq.broker.queues.gate.uniqueness import Uniqueness
+from logmq.broker.queues.gate.uniqueness import Scope, Uniqueness
 from logmq.broker.queues.messages.scanning import Message
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import FactsSet, Requeued
@@ -203,7 +203,7 @@ class Conditions:
             if dependencies.passed:
                 await self._end_step()
 
-    def _clear(self, jobs: list[Job], originals: dict[bytes | None, Job]) -> None:
+    def _clear(self, jobs: list[Job], originals: dict[Scope, Job]) -> None:
         """Merge jobs that wait for no parents, and store that the others have come this far."""
         mergeable = self.uniqueness.merge(jobs, originals)
         by_source = defaultdict[Source, dict[int, Job]](dict)

@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator
 from functools import cache, partial
 
+from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate.dependencies import Dependencies
 from logmq.broker.queues.gate.jobs import Job, Source, short_hash
 from logmq.broker.queues.state.job_list import NEVER, Columns
@@ -24,6 +25,9 @@ _ROW = struct.Struct("<qqq")
 """The hash of a call, the number of its source, and its offset."""
 _HASH_SIZE = 8
 _BUCKET_COUNT = 1 << 13
+
+Scope = tuple[bytes | None, Queue | None]
+"""Which jobs can be merged into one: those with its call, in its own queue or with None in any."""
 
 
 class Uniqueness:
@@ -71,8 +75,8 @@ class Uniqueness:
         rows = [_ROW.unpack_from(bucket, at) for at in _positions(bucket, key.to_bytes(_HASH_SIZE, "little"))]
         return [(self._sources[number], offset) for _, number, offset in rows]
 
-    async def originals_for(self, jobs: list[Job]) -> dict[bytes | None, Job]:
-        """The jobs into which these might be merged, by their calls. Raises: Unavailable."""
+    async def originals_for(self, jobs: list[Job]) -> dict[Scope, Job]:
+        """The jobs into which these might be merged. Raises: Unavailable."""
         now_ms = self._clock.now_ms()
         wanted = defaultdict[Source, list[int]](list)
         for key in dict.fromkeys([short_hash(job.call) for job in jobs if job.call is not None]):
@@ -80,10 +84,12 @@ class Uniqueness:
                 if source.can_start(offset, now_ms):
                     wanted[source].append(offset)
         return {
-            job.call: job for source, offsets in wanted.items() for job in await self._read(source, sorted(offsets))
+            _scope_of(job): job
+            for source, offsets in wanted.items()
+            for job in await self._read(source, sorted(offsets))
         }
 
-    def merge(self, jobs: list[Job], originals: dict[bytes | None, Job]) -> set[Job]:
+    def merge(self, jobs: list[Job], originals: dict[Scope, Job]) -> set[Job]:
         """End the duplicates among these jobs and their `originals_for`. Returns those of them that take later calls.
 
         Of two jobs, the one that is due first stays.
@@ -93,18 +99,22 @@ class Uniqueness:
         for job in jobs:
             if job.call is None or not job.source.can_start(job.offset, now_ms):
                 continue
-            other = originals.get(job.call)
-            if other is None or not other.source.can_start(other.offset, now_ms):
-                originals[job.call] = job
-            elif other.source.due_ms(other.offset) > max(job.source.due_ms(job.offset), now_ms):
-                originals[job.call] = job
-                _merge(other, job, may_deadlock)
-            elif not _merge(job, other, may_deadlock):
-                originals[job.call] = job
+            other = originals.get((job.call, job.source.queue)) or originals.get((job.call, None))
+            if other is not None and other.source.can_start(other.offset, now_ms):
+                if other.source.due_ms(other.offset) > max(job.source.due_ms(job.offset), now_ms):
+                    _merge(other, job, may_deadlock)
+                elif _merge(job, other, may_deadlock):
+                    continue
 
-            if other is not None and originals[job.call] is job:
+            if other is not None:
+                del originals[_scope_of(other)]
                 self._discard(short_hash(job.call), other.source, other.offset)
+            originals[_scope_of(job)] = job
         return set(originals.values())
+
+
+def _scope_of(job: Job) -> Scope:
+    return job.call, None if job.serves_other_queues else job.source.queue
 
 
 def _may_deadlock(

@@ -19,7 +19,7 @@ from msgspec import Struct
 from logmq.config.ignored_settings import parse_overrides
 from logmq.config.settings import SETTINGS
 from logmq.errors import InternalTopic, InvalidConfig, LogMQError
-from logmq.model import INTERNAL_TOPICS, check_topic_name
+from logmq.model import INTERNAL_TOPICS, Format, check_topic_name
 
 
 class DeclaredTopic(Struct, frozen=True):
@@ -27,6 +27,7 @@ class DeclaredTopic(Struct, frozen=True):
 
     name: str
     partition_count: int | None
+    format: Format | None
     overrides: dict[str, str]
 
 
@@ -60,8 +61,12 @@ def _parse(text: str) -> DeclaredTopic:
         overrides[key] = value
 
     count = overrides.pop("partitions", None)
+    format = overrides.pop("format", None)
+    if format not in {None, *Format}:
+        raise ValueError("format must be plain or batch")
     parse_overrides(overrides)
-    return DeclaredTopic(name, None if count is None else _parse_count(count), overrides)
+    partition_count = None if count is None else _parse_count(count)
+    return DeclaredTopic(name, partition_count, None if format is None else Format(format), overrides)
 
 
 def _parse_count(text: str) -> int:

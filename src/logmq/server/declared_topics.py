@@ -23,7 +23,10 @@ async def create_declared_topics(broker: BrokerCore) -> None:
         try:
             with suppress(TopicExists):  # perhaps another broker has just created it
                 await broker.topics.create(
-                    declared.name, format=None, partition_count=declared.partition_count, overrides=declared.overrides
+                    declared.name,
+                    format=declared.format,
+                    partition_count=declared.partition_count,
+                    overrides=declared.overrides,
                 )
         except RequestError as error:
             raise InvalidConfig(f"topics: cannot create {declared.name}: {error}") from error
@@ -51,6 +54,8 @@ def _differences(topic: TopicMetadata, declared: DeclaredTopic) -> list[str]:
     found = []
     if declared.partition_count not in {None, topic.partition_count}:
         found.append(f"partitions={topic.partition_count} instead of {declared.partition_count}")
+    if declared.format not in {None, topic.format}:
+        found.append(f"format={topic.format} instead of {declared.format}")
     for name, wanted in parse_overrides(declared.overrides).items():
         setting = TOPIC_SETTINGS.get(name)
         if setting is not None and (actual := getattr(topic.settings, setting.default)) != wanted:

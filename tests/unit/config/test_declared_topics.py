@@ -28,6 +28,7 @@ def test_the_two_examples_of_the_manual_say_the_same(tmp_path):
         ("topics = ['a', 'a']", "declared twice"),
         ("topics = 'a partitions=0'", "partitions must be"),
         ("topics = 'a retention.ms=soon'", "'soon' is not allowed"),
+        ("topics = 'a format=json'", "plain or batch"),
         ("topics = 'a/b'", "a/b"),
         ("topics = '__consumer_offsets'", "__consumer_offsets"),
         ("[topics.a]", r"\[\[topics\]\]"),
@@ -46,7 +47,8 @@ def test_missing_topics_are_created_and_differences_are_only_reported(tmp_path):
         with urlopen(f"http://{broker.address}/broker") as response:
             return json.dumps(json.load(response)["problems"])
 
-    with logmq.Broker(tmp_path, topics="a partitions=2 retention.ms=7d; b") as broker:
+    with logmq.Broker(tmp_path, topics="a partitions=2 retention.ms=7d; b format=batch") as broker:
+        assert broker.describe_topic("b").format == "batch"
         assert problems() == "[]"
     with logmq.Broker(tmp_path, topics=["a partitions=3 retention.ms=1d", "c"]) as broker:
         assert sorted(broker.topics()) == ["a", "b", "c"]

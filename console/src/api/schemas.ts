@@ -704,6 +704,7 @@ export interface components {
             error: string | null;
             refused: number;
             refused_rows: components["schemas"]["RefusedRow"][];
+            unrelayed_topic?: string | null;
         };
         RefusedRow: {
             id: string;
@@ -719,6 +720,7 @@ export interface components {
             foreign?: components["schemas"]["ForeignRows"][];
             cancelled?: string[];
             error?: string | null;
+            unrelayed_topic?: string | null;
         };
         ForeignRows: {
             group: string;
@@ -727,6 +729,7 @@ export interface components {
         RelayOrders: {
             cancel: components["schemas"]["RefusedRow"][];
             adopt: components["schemas"]["ForeignRows"][];
+            known?: components["schemas"]["ForeignRows"][];
         };
         RowsToCancel: {
             ids: string[];
@@ -1054,6 +1057,60 @@ export interface components {
             address: string;
             version: string;
             reason: string;
+        };
+        ClusterStatus: {
+            brokers: components["schemas"]["BrokerOverview"][];
+            lanes: components["schemas"]["LaneOverview"][];
+            standbys: components["schemas"]["StandbyOverview"][];
+            etcd?: components["schemas"]["EtcdStatus"];
+            requests?: components["schemas"]["RequestRates"];
+            problems?: string[];
+            warnings?: string[];
+            database?: components["schemas"]["DatabaseStatus"];
+        };
+        BrokerOverview: {
+            incarnation: string;
+            address: string;
+            version: string;
+            node_id: number;
+            lanes: number;
+            leads: boolean;
+            drained: boolean;
+            problems?: string[];
+        };
+        LaneOverview: {
+            lane: number;
+            leader: string | null;
+            owner: string;
+            term: number;
+            commits: number;
+            object: string | null;
+            checkpoint: string | null;
+            logs?: number | null;
+            size_bytes?: number | null;
+        };
+        StandbyOverview: {
+            address: string;
+            version: string;
+            reason: string;
+        };
+        EtcdStatus: {
+            used_bytes?: number;
+            quota_bytes?: number;
+            is_full?: boolean;
+        };
+        RequestRates: {
+            puts_per_s: number;
+            gets_per_s: number;
+            lists_per_s: number;
+            dollars_per_month: number;
+            broker_count: number;
+        };
+        DatabaseStatus: {
+            used_bytes: number;
+        };
+        ConfirmedRecovery: {
+            doubts: string[];
         };
         StatusAnswer: {
             status: string;

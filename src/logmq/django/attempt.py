@@ -240,6 +240,7 @@ class _Adapter:
             return
         job = self._job
         result = self._result
+        job._attempt.note_raised(error)
         is_last = job._attempt.is_hopeless or retry_after(job.attempt - job._attempt.forgiven, self._policy) is None
         if is_last and may_release and is_due_to_signal(error, lambda: host_of(job).was_signalled):
             self._release(error)

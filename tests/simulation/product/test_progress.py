@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from contextvars import copy_context
+from functools import wraps
 from itertools import count, pairwise
 from unittest.mock import patch
 
@@ -344,3 +345,87 @@ async def test_parallel_steps_do_not_go_on_beside_the_next_run(simulation: Simul
     assert paid == sorted(paid) and len(paid) <= 124
     assert all(task.cancel() for task in shared)
     assert "keep_pool" in caplog.text and ("<locals>.wrapped" in caplog.text) == is_wrapped
+
+
+@pytest.mark.parametrize(("is_shielded", "expected"), [(False, [2]), (True, [2, 4])])
+@on_one_broker
+async def test_a_save_cancels_no_shielded_step(simulation: Simulation, is_shielded, expected) -> None:
+    mq, finished = simulation.client(), []
+
+    async def step(seconds: int) -> None:
+        await asyncio.sleep(seconds)
+        finished.append(seconds)
+        await logmq.current_job().save_bookmark(finished)
+
+    @mq.task(name="pay")
+    async def pay() -> None:
+        await asyncio.gather(step(2), asyncio.shield(step(4)) if is_shielded else step(4))
+
+    job = await pay.enqueue()
+    await work_for(simulation, mq, 1, grace_period=25)
+    assert (await job.status()).bookmark == expected
+
+
+@pytest.mark.parametrize("has_steps", [False, True])
+@on_one_broker
+async def test_a_stopped_job_does_not_wait_for_a_pool_if_all_tasks_are_wrapped(
+    simulation: Simulation, has_steps
+) -> None:
+    """As by Sentry's integration for asyncio."""
+    mq, shared = simulation.client(), []
+    factory = asyncio.get_running_loop().get_task_factory()
+
+    def new_task(loop, coroutine, **options):
+        @wraps(coroutine)
+        async def traced():
+            return await coroutine
+
+        task = factory(loop, traced(), **options)
+        task.add_done_callback(lambda _: coroutine.close())
+        return task
+
+    @mq.task(name="read")
+    async def read() -> None:
+        shared.append(asyncio.create_task(asyncio.sleep(999)))
+        await asyncio.sleep(2)
+        await (asyncio.gather(advance(), advance()) if has_steps else advance())
+
+    await read.enqueue()
+    began_s = simulation.now_s
+    asyncio.get_running_loop().set_task_factory(new_task)
+    await work_for(simulation, mq, 1, grace_period=25)
+    assert shared[0].cancel()
+    assert simulation.now_s - began_s < 5
+
+
+@on_one_broker
+async def test_a_job_that_catches_the_error_for_a_large_bookmark_keeps_its_attempts(simulation: Simulation) -> None:
+    mq = simulation.client()
+
+    @mq.task(name="draft", resumable=True, max_attempts=3, backoff=0)
+    async def draft() -> None:
+        with suppress(logmq.MessageTooLarge):
+            await logmq.current_job().save_bookmark("word " * 900)
+        raise OSError("503")
+
+    job = await draft.enqueue()
+    await work_for(simulation, mq, 3)
+    assert (await job.status()).attempts == 3
+
+
+@on_one_broker
+async def test_a_later_save_does_not_make_a_final_error_retriable(simulation: Simulation) -> None:
+    mq = simulation.client()
+
+    @mq.task(name="draft", resumable=True, max_attempts=3, backoff=0)
+    async def draft() -> None:
+        job = logmq.current_job()
+        try:
+            async with asyncio.TaskGroup() as steps:
+                steps.create_task(job.save_bookmark("word " * 900))
+        finally:
+            await job.save_bookmark("")
+
+    job = await draft.enqueue()
+    await work_for(simulation, mq, 3)
+    assert ((await job.status()).state, (await job.status()).attempts) == ("failed", 1)

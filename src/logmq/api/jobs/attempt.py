@@ -20,7 +20,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from logmq.api.record import Record
-from logmq.errors import LogMQError
+from logmq.errors import LogMQError, MessageTooLarge
 from logmq.limits import JOB_ATTEMPTS_MAX
 from logmq.runtime.clock import monotonic
 from logmq.runtime.sources import RANDOM
@@ -92,6 +92,8 @@ class Attempt(Struct, eq=False):
     """Whether its task or handler has that option."""
     is_hopeless: bool = False
     """Whether it has met an error that another attempt would meet too."""
+    has_oversized_bookmark: bool = False
+    """Whether a save of this run was too large."""
     last_save: Ack | None = None
     """The latest one of this run that the broker has confirmed."""
     saving_tasks: set[asyncio.Task[Any]] | None = None
@@ -226,12 +228,16 @@ class Attempt(Struct, eq=False):
         is_progress = ack.json != self.bookmark
         self.last_save = ack
         self.bookmark = ack.json
-        self.is_hopeless = False  # it has found a bookmark that is small enough
         if is_progress and ack.is_resumable:
             self.forgiven = forgiven_by_progress(self.number)
             if self.policy is not None:
                 self.follow(self.policy)  # it is no longer past its limit
         return is_progress
+
+    def note_raised(self, error: BaseException) -> None:
+        """Make this the last attempt of a resumable job, if it has not caught the error for an oversized bookmark."""
+        if self.has_oversized_bookmark and self.is_resumable and not self.never_fails:
+            self.is_hopeless |= BaseExceptionGroup("", [error]).subgroup(MessageTooLarge) is not None
 
     # -- the outcome -------------------------------------------------------------------------------------------------
 

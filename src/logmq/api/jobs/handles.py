@@ -394,7 +394,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         try:
             json = bookmark_json(value)
         except MessageTooLarge:
-            attempt.is_hopeless |= attempt.is_resumable and not attempt.never_fails
+            attempt.has_oversized_bookmark = True
             raise
 
         if attempt.given_up_because:

@@ -240,6 +240,7 @@ def _in_context(job: AnyJob, task: Definition[..., Any]) -> Iterator[TaskContext
             return
         if not _has_only(error, (Snooze, *task._options.retry_on)) and failures.interruption_of(job) is None:
             job._attempt.is_hopeless = True
+        job._attempt.note_raised(error)
         raise
     finally:
         task_context.reset(token)

@@ -134,6 +134,18 @@ async def test_the_readers_of_all_protocols_wait_in_one_line(http, staged, trans
     assert transit.size == 0
 
 
+async def test_the_history_of_a_key_gets_smaller_pages_in_turn(http, transit):
+    for _ in range(4):
+        await http.post("t", b'{"key": "k", "value": %b}' % RESULT, headers={"content-type": "application/jsonl"})
+    with filling(transit.answers):
+        reading = asyncio.create_task(http.client.get("/topics/t/keys/k/records"))
+        await eventually(lambda: transit.answers.waiting or reading.done())
+        assert not reading.done()
+
+    assert 0 < len((await reading).json()["records"]) < 4
+    assert transit.size == 0
+
+
 async def test_the_large_requests_of_all_protocols_wait_in_one_line(http, staged, transit):
     kafka = staged.session()
     request = encode_request("produce", 9, produce_fields("t", batch(LARGE)))

@@ -23,6 +23,7 @@ from logmq.protocols.http.records.key_follower import KeyFollower, key_of, read_
 from logmq.protocols.http.records.stored_records import answers_of, view_of
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.http.requests.long_poll import cancel_on_disconnect, wait_for_client
+from logmq.runtime.transit import Share
 from logmq.wire.acl import Operation, ResourceType
 from logmq.wire.conditions import LastIs, SeenOffsets
 from logmq.wire.http.records import (
@@ -129,9 +130,11 @@ async def key_history(request: Request) -> Response:
     records: list[RecordAnswer] = []
     async with cancel_on_disconnect(context, request.receive):
         seen = await _seen_at_start(broker, topic, key, query)
-        page = await _history_page(broker, topic.name, key, query)
-        for index, found in page.runs:
-            records += await answers_of(context, topic, index, found, view)
+        with Share(broker.transit.answers) as share:
+            query = replace(query, bytes_max=await share.wait_for_answer(query.bytes_max))
+            page = await _history_page(broker, topic.name, key, query)
+            for index, found in page.runs:
+                records += await answers_of(context, topic, index, found, view)
 
     if page.next is not None:
         return answer_json(KeyRecordsAnswer(records, cursor_at(*page.next) + seen_suffix(seen)))

@@ -60,6 +60,7 @@ class ClusterErasure:
         self._clock = clock
         self._interval_s = checkpoint_interval_ms / 1000
         self._due_s = clock.monotonic() + min(_FIRST_DELAY_MAX_S, INTERVALS * self._interval_s)
+        self._started_ms = clock.now_ms()
         self._lanes: set[int] = set()
         """Those that this broker led at the last look."""
         self._is_closed = False
@@ -78,8 +79,9 @@ class ClusterErasure:
         lanes = self._partitions.lanes
         logs = [log for id in lanes.keys() - self._lanes for log in lanes[id].logs.values()]
         self._lanes = set(lanes)
-        if times_ms := [extent.timestamp_ms for log in logs for extent in _unerased(log)]:
-            age_s = (self._clock.now_ms() - min(times_ms)) / 1000
+        oldest_ms = min([extent.timestamp_ms for log in logs for extent in _unerased(log)], default=self._started_ms)
+        if oldest_ms < self._started_ms:  # this broker's own passes are in time for later ones
+            age_s = (self._clock.now_ms() - oldest_ms) / 1000
             left_s = INTERVALS * self._interval_s / 2 - age_s  # half, since the next restart may cut the pass short
             self._due_s = min(self._due_s, self._clock.monotonic() + max(left_s, _TAKEOVER_DELAY_S))
 

@@ -297,6 +297,14 @@ groups:
           summary: "{{ $labels.instance }} has a lasting problem: {{ $labels.kind }}"
           description: The console and `logmq cluster status` say what is wrong and what to do.
 
+      - alert: LogMQLimitAlmostReached
+        expr: logmq_limit_usage_ratio > 0.95
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has used {{ $value | humanizePercentage }} of its limit {{ $labels.limit }}"
+          description: It refuses new ones once the limit is reached. The console and its log say what to do.
+
       - alert: LogMQIncompleteTable
         expr: logmq_incomplete_tables > 0
         for: 1m

@@ -34,8 +34,8 @@ ALLOWED = {
         "nothing else tells for certain that Django is running tests",
     ),
     "api/worker/databases/django/connections.py": (
-        {"_connection_pools"},
-        "`close_pool` would end the parent's sessions",
+        {"_connection_pools", "_from_testcase"},
+        "`close_pool` would end the parent's sessions, and nothing else tells a test's transaction from a job's",
     ),
     "api/worker/databases/engines.py": (
         {"_ConnectionRecord__pool", "_creator"},

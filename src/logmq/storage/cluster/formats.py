@@ -7,7 +7,7 @@ In the key store, under the cluster's prefix:
     drains/<incarnation>      marks a broker that is to lead nothing; empty, or `stopping`
     suspects/<incarnation>    marks a broker that seems to have crashed, see membership/eviction.py
     stalled/<incarnation>     marks a broker that cannot reach the object store, see membership/store_outage.py
-    problems/<incarnation>, requests/<incarnation>   what a broker reports about itself, see monitoring/reports.py
+    problems/, load/ and requests/<incarnation>      what a broker reports about itself, see monitoring/reports.py
     moved                     empty; written whenever lanes change hands, so that brokers can watch for that
     lanes/<lane>              the lane's head (`Head`), which only transactions change
     changes/<incarnation>     identifies that broker's last change of topics or entries, see metadata/meta.py

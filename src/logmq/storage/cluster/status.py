@@ -15,7 +15,7 @@ from logmq.storage.cluster.inspection import confirm, connected, has_bucket, no_
 from logmq.storage.cluster.metadata.doubts import read_doubts
 from logmq.storage.cluster.monitoring.etcd_space import space_problem, space_warning
 from logmq.storage.cluster.monitoring.overview import overview
-from logmq.storage.cluster.monitoring.reports import read_problems, request_rates
+from logmq.storage.cluster.monitoring.reports import LOAD_KINDS, read_problems, request_rates
 from logmq.storage.cluster.recovery.database_rollback import Continuity
 from logmq.storage.cluster.services.services import DatabaseKeys, Keys
 from logmq.wire.cluster_status import ClusterStatus, DatabaseStatus, EtcdStatus, Overview
@@ -86,7 +86,7 @@ async def problems_of(keys: Keys, found: Overview, etcd: EtcdStatus | UnsetType)
 
     problems = list(shared.values())
     reports = await read_problems(keys, [broker.incarnation for broker in found.brokers])
-    left_out = {*shared, ProblemKind.SATURATED, ProblemKind.LIMIT}  # heavy use must not fail a health check
+    left_out = {*shared, *LOAD_KINDS}
     stalled = await keys.under(STALLED)
     for broker in found.brokers:
         own = [problem for problem in reports.get(broker.incarnation, []) if problem.kind not in left_out]

@@ -3,6 +3,7 @@
     requests/<incarnation>    its requests to the object store per second of the last minute, which say what it costs:
                               {"put": 4.3, "get": 0.1, "list": 0.3}
     problems/<incarnation>    its lasting problems, as a JSON list of kinds and messages
+    load/<incarnation>        the same for those of heavy use, at which earlier releases' `cluster status` would fail
 
 The reports of dead brokers are ignored, and deleted by the next broker that makes its first report.
 """
@@ -16,7 +17,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Any
 
-from logmq.diagnostics.problems import Problem, Problems
+from logmq.diagnostics.problems import Problem, ProblemKind, Problems
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.metadata.leadership import Leadership
 from logmq.storage.cluster.services.services import TRANSACTION_SIZE_MAX, Keys, ServiceTimeout
@@ -24,6 +25,10 @@ from logmq.wire.cluster_status import RequestRates
 
 PROBLEMS = "problems/"
 REQUESTS = "requests/"
+_LOAD = "load/"
+
+LOAD_KINDS = frozenset({ProblemKind.SATURATED, ProblemKind.LIMIT})
+"""The problems that come from heavy use, which must not fail a health check."""
 
 _PROBLEMS_INTERVAL_S = 1.0
 
@@ -75,15 +80,24 @@ async def read_reports(keys: Keys, prefix: str, incarnations: Collection[str]) -
 async def read_problems(keys: Keys, incarnations: Collection[str]) -> dict[str, list[Problem]]:
     """The problems that these brokers have published, by incarnation. Raises: ServiceTimeout."""
     reports = await read_reports(keys, PROBLEMS, incarnations)
+    for name, load in (await read_reports(keys, _LOAD, incarnations)).items():
+        reports.setdefault(name, []).extend(load)
     return {name: [Problem(kind, message) for kind, message in report] for name, report in reports.items()}
 
 
 async def publish_problems(leadership: Leadership, problems: Problems) -> None:
     """Keep this broker's key up to date with its problems, until cancelled."""
     report = Report(leadership, PROBLEMS)
+    load_report = None  # most brokers never need that key
     while True:
         await asyncio.sleep(_PROBLEMS_INTERVAL_S)
-        await report.publish(problems.current())
+        current = problems.current()
+        await report.publish([one for one in current if one.kind not in LOAD_KINDS])
+
+        load = [one for one in current if one.kind in LOAD_KINDS]
+        if load or load_report is not None:
+            load_report = load_report or Report(leadership, _LOAD)
+            await load_report.publish(load)
 
 
 async def publish_rates(leadership: Leadership, counts: Mapping[str, int]) -> None:

@@ -119,3 +119,5 @@ class JobsResponse(Struct, array_like=True):
     """None if the broker is not the group's coordinator, or is too old for the query."""
     wants_outcomes_early: bool = False
     """In a stream's first response: outcomes that wait for the answer to earlier ones would miss a long commit."""
+    has_missed_turn: bool = False
+    """In the response to a lower `limit`: it left no credit for the jobs that the broker was about to send."""

@@ -124,8 +124,6 @@ async def test_a_handler_waits_out_a_long_outage(simulation: Simulation) -> None
 async def test_groups_with_backlogs_take_turns_in_one_slot(simulation: Simulation, duration_s: float) -> None:
     """The events of the last group are large, so they always arrive after those of the others."""
     mq, starts, running = simulation.client(), [], set()
-    if duration_s > 1:  # so they do arrive: the broker has to send them before it hears that the slot is taken
-        simulation.network.latency_s = 0.015
 
     def declare(group: str) -> None:
         @mq.topic(group).handler(group)

@@ -257,6 +257,18 @@ def test_a_group_whose_job_got_no_slot_has_a_head_start_for_the_next():
     assert [play.machine.credit(group) for group in "gh"] == [1, 1]
 
 
+@pytest.mark.parametrize(("since_s", "offered"), [(0.01, [1, 1]), (1, [0, 1])])
+def test_a_group_that_missed_its_turn_has_a_head_start_unless_it_was_just_served(since_s, offered):
+    play = Play(other_groups=[("h", ["t"])])
+    play.deliver("a", group="h")
+    play.end("a")
+    play.deliver("b")
+    play.wait(since_s)
+    play.machine.on_missed_turn("h", play.now_s)
+    play.end("b")
+    assert [play.machine.credit(group) for group in "gh"] == offered
+
+
 # -- any order of events -----------------------------------------------------------------------------------------------
 
 

@@ -249,6 +249,10 @@ class Driver(Generic[S]):
             "too many of its jobs are stuck past their time limit" if self._machine.is_stuck() else self.slots.problem()
         )
 
+    def on_missed_turn(self, group: str) -> None:
+        """A group's credit was withdrawn while the broker was reading jobs for it."""
+        self._post(partial(self._machine.on_missed_turn, group))
+
     def on_round_trip(self, duration_s: float) -> None:
         """The broker has taken so long to confirm an outcome."""
         self._machine.prefetch.note_round_trip(duration_s)

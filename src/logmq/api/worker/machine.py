@@ -182,6 +182,8 @@ class Machine:
         self._results = UnconfirmedResults()
         self._passed_over: dict[str, None] = {}
         """The groups whose jobs got no slot, in the order of their turns."""
+        self._served_s: dict[str, float] = {}
+        """When each group last got a slot."""
         self._started_count = 0
         self._was_last_job_quick = False
 
@@ -518,6 +520,7 @@ class Machine:
             by_group.setdefault(attempt.group, []).append(attempt)
         for group, own in by_group.items():
             self.commands.append(SendTimeLimits(group, own))  # first, since a job may freeze the worker
+            self._served_s[group] = now_s
             if self._passed_over:
                 self._end_turn(group)
         for attempt in attempts:
@@ -611,6 +614,12 @@ class Machine:
     # -- several groups ----------------------------------------------------------------------------------------------
     # Each group is offered all free slots, so more jobs may arrive than can start. Those that get no slot within a
     # moment are released, and their group is offered the next free slot before the others.
+
+    def on_missed_turn(self, group: str, now_s: float) -> None:
+        """A group's credit was withdrawn while the broker was reading jobs for it."""
+        was_just_served = now_s - self._served_s.get(group, -inf) < _HEAD_START_S  # turns would slow quick jobs down
+        if self._options.other_groups and not was_just_served:
+            self._passed_over[group] = None
 
     def _watch_surplus(self, now_s: float, *, has_line_moved: bool) -> None:
         if has_line_moved:

@@ -44,11 +44,12 @@ Failure = Callable[[LogMQError], JobsResponse]
 class Update:
     """A request of a stream until it is answered. It is a `Later`."""
 
-    __slots__ = ("callback", "frame", "request", "response")
+    __slots__ = ("callback", "frame", "has_missed_turn", "request", "response")
 
     def __init__(self, frame: Frame, request: JobsRequest) -> None:
         self.frame = frame
         self.request = request
+        self.has_missed_turn = False
         self.response: JobsResponse | None = None
         self.callback: Callable[[Any], object] | None = None
 
@@ -85,6 +86,8 @@ class JobStream(Demand):
         self._sent_count = 0
         self._offer: JobsRequest | None = None
         """The request whose `prefetch` the next take uses."""
+        self._is_prefetching = False
+        """Whether the latest take has used an offer."""
         self._unanswered: deque[Update] = deque()
         self._heard_s = self._loop.time()
         self._follow_up_s = start.follow_up_ms / 1000 or inf
@@ -202,6 +205,7 @@ class JobStream(Demand):
             self.set_credit(0)  # its next request restores it
             self._offer = None
         prefetch = self._use_offer()
+        self._is_prefetching = prefetch is not None
         if not (self.credit or prefetch):
             return []
         request = replace(self.request, count_max=self.credit, id=self.request_id, wait_ms=0, prefetch=prefetch)
@@ -256,9 +260,12 @@ class JobStream(Demand):
             self._wanted = replace(self._wanted, profile=replace(self._wanted.profile, problem=request.problem))
             self.request = replace(self.request, profile=self._wanted.profile)
 
+        credit = request.limit - self._sent_count
+        update = Update(frame, request)
+        update.has_missed_turn = credit <= 0 < self.credit and self._is_about_to_deliver()
+
         if request.prefetch is not None and not self._is_credit_delayed:
             self._accept_offer(request)
-        credit = request.limit - self._sent_count
         if request.limit == END_OF_STREAM:
             self.end()
         elif credit == self.credit:
@@ -267,7 +274,6 @@ class JobStream(Demand):
         elif credit < self.credit or not self._is_credit_delayed:
             self._set_limit(request.limit)
 
-        update = Update(frame, request)
         self._unanswered.append(update)
         if not request.acks and (request.time_limits or len(self._unanswered) == 1):
             self._answer(update, [])
@@ -285,6 +291,10 @@ class JobStream(Demand):
         except LogMQError as error:
             self._answer(update, error)
         return update
+
+    def _is_about_to_deliver(self) -> bool:
+        """Whether it has been woken for jobs. An offer does not count, since it wakes it even if no job can start."""
+        return not self.is_waiting and self._offer is None and not self._is_prefetching
 
     def _on_heartbeat(self) -> None:
         if self.is_take_due or self._terms() != self._checked_terms:
@@ -313,7 +323,7 @@ class JobStream(Demand):
             refusals: list[Any] = outcome
             if any(outcome):
                 refusals = [None if one is None else failure_of(one) for one in outcome]
-            update.response = JobsResponse(refusals=refusals)
+            update.response = JobsResponse(refusals=refusals, has_missed_turn=update.has_missed_turn)
             if self._kept_locks is not None:
                 self._kept_locks.acknowledged(self.group, update.request.acks, outcome, self._context)
             self._raise_limit()

@@ -38,6 +38,9 @@ class SourceListener(Protocol):
     def problem(self) -> str:
         """Why the worker can run no job at all; empty if it can, or is only busy."""
 
+    def on_missed_turn(self, group: str) -> None:
+        """A group's credit was withdrawn while the broker was reading jobs for it."""
+
     def on_round_trip(self, duration_s: float) -> None:
         """The broker has taken so long to confirm an outcome."""
 

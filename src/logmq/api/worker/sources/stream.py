@@ -290,6 +290,8 @@ class JobStream:
             if self._last is None:  # otherwise refused outcomes may come before these
                 del state.pending[: len(exchange.attempts)]
                 self._sent_count -= len(exchange.attempts)
+            if response.has_missed_turn:
+                self._source.listener.on_missed_turn(state.plan.group)
         self._advance()
 
     def _start(self, exchange: Exchange, response: JobsResponse) -> None:

@@ -70,6 +70,11 @@ class Demand(ABC):
         """Let all others be served before it, since it has got jobs, or has only now become free."""
         self.turn = next(_turns)
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether it has begun to wait, and has not been woken since."""
+        return bool(self._queues)
+
     def may_receive(self) -> bool:
         """Whether it can be handed jobs now, apart from its credit. If not, it is woken instead."""
         return True

@@ -116,8 +116,8 @@ class Driver(Generic[S]):
         if not self._machine.is_idle:
             return False
         await self._with_each(lambda source: source.flush())
-        for source in self._sources.values():
-            if await source.take_once():
+        for group in sorted(self._sources, key=self._machine.last_served_s):
+            if await self._sources[group].take_once():
                 return False
         return True
 

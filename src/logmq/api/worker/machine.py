@@ -183,7 +183,6 @@ class Machine:
         self._passed_over: dict[str, None] = {}
         """The groups whose jobs got no slot, in the order of their turns."""
         self._served_s: dict[str, float] = {}
-        """When each group last got a slot."""
         self._started_count = 0
         self._was_last_job_quick = False
 
@@ -615,9 +614,13 @@ class Machine:
     # Each group is offered all free slots, so more jobs may arrive than can start. Those that get no slot within a
     # moment are released, and their group is offered the next free slot before the others.
 
+    def last_served_s(self, group: str) -> float:
+        """When one of several groups last got a slot."""
+        return self._served_s.get(group, -inf)
+
     def on_missed_turn(self, group: str, now_s: float) -> None:
         """A group's credit was withdrawn while the broker was reading jobs for it."""
-        was_just_served = now_s - self._served_s.get(group, -inf) < _HEAD_START_S  # turns would slow quick jobs down
+        was_just_served = now_s - self.last_served_s(group) < _HEAD_START_S  # turns would slow quick jobs down
         if self._options.other_groups and not was_just_served:
             self._passed_over[group] = None
 

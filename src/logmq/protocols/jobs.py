@@ -59,10 +59,10 @@ def require_settings(
     return str(session.principal), session.address
 
 
-def is_open_for(broker: BrokerCore, access: Access, group: str, topic: str) -> bool:
-    """Whether a queue exists, and `opening` has nothing to do for this client."""
-    entry = broker.queue_registry.of_group(group).get(topic)
-    return entry is not None and not (entry.is_limited and _may_keep(access, topic))
+def unopened_for(broker: BrokerCore, access: Access, group: str, topics: Iterable[str]) -> list[str]:
+    """The topics whose queues are missing, or for which `opening` has something else to do for this client."""
+    entries = broker.queue_registry.of_group(group)
+    return [one for one in topics if one not in entries or (entries[one].is_limited and _may_keep(access, one))]
 
 
 def _may_keep(access: Access, topic: str) -> bool:
@@ -104,7 +104,7 @@ async def take_for(
 
     Raises: NotAuthorized, and as `WorkerOperations.take`.
     """
-    if unopened := [topic for topic in request.topics if not is_open_for(broker, session.access, group, topic)]:
+    if unopened := unopened_for(broker, session.access, group, request.topics):
         await broker.queues.workers.prepare_take(group, request)
         for topic in unopened:
             async with opening(broker, security, session, group, topic):

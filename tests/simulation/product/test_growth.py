@@ -46,6 +46,8 @@ TABLE = {
     "queues": Row(3, idle={BROKER: 14_000}, work={BROKER: 1500}),
     # Their heartbeats. These workers have ten queues each, which must not show.
     "workers": Row(1, idle={REQUESTS: 210, BROKER: 5500, CLIENT: 5500}),
+    # Their long polls, and in a cluster their checks that the broker is alive. They too have ten queues each.
+    "pollers": Row(1, idle={REQUESTS: 180, BROKER: 5000, CLIENT: 4500}),
     # A reader that waits looks at its timeouts every two seconds.
     "followers": Row(5, idle={CLIENT: 300}),
     "schedules": Row(10),
@@ -76,6 +78,8 @@ class Sizes(NamedTuple):
     queues: int = 1
     """Each worker serves all of them."""
     workers: int = 1
+    pollers: int = 0
+    """Workers of another group that call `take` for the unused topics."""
     followers: int = 0
     """Of keys in the subscriber's topic that get no messages."""
     schedules: int = 0
@@ -117,6 +121,7 @@ class Deployment:
         loops = [self._read(followers.subscribe(key=f"key{number}")) for number in range(self._sizes.followers)]
         loops.append(self._read(self._simulation.client().topic("events").subscribe("subscriber")))
         loops += [self._simulation.work(self._application()[0]) for _ in range(self._sizes.workers)]
+        loops += [self._poll(f"poller{number}") for number in range(self._sizes.pollers)]
         self._running = [asyncio.create_task(one) for one in loops]
 
     async def _add_unused(self) -> None:
@@ -139,6 +144,10 @@ class Deployment:
     async def _read(self, subscription: Any) -> None:
         async for record in subscription:
             self._received.put_nowait(record)
+
+    async def _poll(self, name: str) -> None:
+        topics = [f"topic{number}" for number in range(self._sizes.topics)]
+        await self._simulation.client().worker("pollers", topics, name=name).take()
 
     async def work(self) -> None:
         text = Random(0).randbytes(self._sizes.message_size // 2).hex()
@@ -209,7 +218,7 @@ def costs_at(sizes: Sizes, broker_count: int, directory: Path) -> dict[str, Cost
 @pytest.mark.parametrize("name", TABLE)
 def test_only_what_the_table_allows_grows(name: str, broker_count: int, tmp_path: Path) -> None:
     row = TABLE[name]
-    sizes = Sizes(queues=10 if name == "workers" else 1)
+    sizes = Sizes(queues=10 if name == "workers" else 1, topics=10 if name == "pollers" else 0)
     small = costs_at(sizes._replace(**{name: row.size}), broker_count, tmp_path / "small")
     large = costs_at(sizes._replace(**{name: 10 * row.size}), broker_count, tmp_path / "large")
 

@@ -26,7 +26,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.limits import COMMAND_LINE_SIZE_MAX, JOBS_TAKEN_MAX
-from logmq.protocols.jobs import give_back, is_open_for, require_work
+from logmq.protocols.jobs import give_back, require_work, unopened_for
 from logmq.protocols.text.answers import OK, code_of, error_line
 from logmq.protocols.text.commands import parse_line
 from logmq.protocols.text.gathering import TURNS_MAX
@@ -66,7 +66,7 @@ class _Round(Struct):
 
     task: asyncio.Task[None]
     is_open: bool
-    """Whether `is_open_for` holds for every client."""
+    """Whether `unopened_for` is empty for every client."""
     locks: defaultdict[tuple[bytes, bytes], dict[int, int]]
     """By the partition and the token of a lock: the offsets of its finished jobs, with their workers' numbers."""
     workers: list[GatheredWorker] = []
@@ -98,7 +98,7 @@ class JobGatherer:
             return None
         round = self._rounds.get(kind)
         if round is None or not round.is_open:
-            if kind.takes and not is_open_for(self._broker, access, kind.group, kind.topic):
+            if kind.takes and unopened_for(self._broker, access, kind.group, [kind.topic]):
                 return None
             round = round or self._begin(kind)
         number = len(round.workers)

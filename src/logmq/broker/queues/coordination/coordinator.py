@@ -23,10 +23,11 @@ from logmq.broker.queues.coordination.parent_keeper import ParentKeeper
 from logmq.broker.queues.coordination.recovery import Recovery, restore_settings
 from logmq.broker.queues.core import acknowledgements
 from logmq.broker.queues.core.context import QueueContext
-from logmq.broker.queues.core.demand import Demand, Poll
+from logmq.broker.queues.core.demand import Demand
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate.gate import Gate
 from logmq.broker.queues.letters.letter_holds import held_letters
+from logmq.broker.queues.serving.polls import KeptPolls, Poll
 from logmq.broker.queues.serving.served import Handout, ServedQueue
 from logmq.broker.queues.state.changes import Created, Deleted, Paused, RequestsAnswered, SettingsCopied, Sought
 from logmq.broker.queues.state.job_list import NEVER
@@ -79,6 +80,9 @@ class QueueCoordinator:
         self._parent_keepers: dict[str, ParentKeeper] = {}
         """For the groups that have results."""
         self._duplicate_keepers: dict[ServedQueue, DuplicateKeeper] = {}
+        self._kept_polls = KeptPolls()
+        self._polls: set[Poll] = set()
+        """Those whose requests are waiting. A repeated one is in no queue's `take_count`."""
         self._is_loaded = False
         self._changing = asyncio.Lock()
         """Held while a queue is created, deleted or registered again."""
@@ -352,9 +356,9 @@ class QueueCoordinator:
         """Raises: GroupHasMembers."""
         queue = served.queue
         queue.advance()
-        if not self._is_stale(served) and (
-            queue.take_count or any(one.running for one in queue.state.partitions.values())
-        ):
+        is_asked = queue.take_count or any(served in poll.queues for poll in self._polls)
+        is_running = any(one.running for one in queue.state.partitions.values())
+        if (is_asked or is_running) and not self._is_stale(served):
             raise GroupHasMembers(queue.state.group)
 
     def _is_stale(self, served: ServedQueue) -> bool:
@@ -602,6 +606,13 @@ class QueueCoordinator:
         if request.names_unanswered:
             self._end_lost_streams(group, request)
             self.return_unanswered(group, request.topics, request.unanswered_ids())
+
+        poll = self._kept_polls.resume(group, request) if len(request.topics) > 1 and not self._deleting else None
+        if poll is not None:
+            await self._wait(group, poll, deadline)
+            if poll.is_over:
+                return poll.taken
+
         while True:
             queues: list[ServedQueue] = []
             try:
@@ -612,33 +623,38 @@ class QueueCoordinator:
                 taken = await self._take_ready(queues, request)
                 if taken or loop.time() >= deadline:
                     return taken
-                poll = await self._poll(group, queues, request, deadline - loop.time())
+                poll = Poll(request, queues)
+                await self._wait(group, poll, deadline)
                 if poll.is_over:
                     return poll.taken
             except BaseException:
-                for served in queues:
+                for served in queues if poll is None else [*queues, *poll.queues]:
                     served.queue.wake()  # it may have been woken for a job that it will not take
                 raise
             finally:
                 for served in queues:
                     served.queue.take_count -= 1
 
-    async def _poll(self, group: str, queues: list[ServedQueue], request: TakeRequest, timeout_s: float) -> Poll:
+    async def _wait(self, group: str, poll: Poll, deadline: float) -> None:
         """Wait until the request has received jobs, its time is over, or there may be a job for it to take."""
-        poll = Poll(request)
-        timer = asyncio.get_running_loop().call_later(timeout_s, poll.time_out)
+        timer = asyncio.get_running_loop().call_at(deadline, poll.time_out)
+        self._polls.add(poll)
         try:
-            await poll.wait(queues)
+            await poll.wait(poll.queues)
         except asyncio.CancelledError:
+            poll.wake()  # it is still in line if it has just timed out
             for taken in poll.taken:
                 self._apply(group, "", taken.returned(), [])
+            poll.wake_others()
             raise
         finally:
             timer.cancel()
-        if poll.is_over:
-            for served in queues:
-                served.queue.wake()  # it may also have been woken for a job that it will not take
-        return poll
+            self._polls.remove(poll)
+
+        if poll.is_between_polls:
+            self._kept_polls.keep(group, poll)
+        elif poll.is_over:
+            poll.wake_others()
 
     async def wait_for_jobs(self, group: str, demand: Demand) -> None:
         """See `WorkerOperations.wait_for_jobs`."""

@@ -1,8 +1,8 @@
 """Workers that wait at their queues, each with credit for some jobs.
 
 A queue serves a demand in one of two ways. Messages that have just been committed are handed over at once (`receive`).
-For any other job the demand is woken, and its owner takes the job from the log. A long poll is demand that ends with
-its first jobs, and a stream (`protocols/kafka/job_stream.py`) is demand that stays.
+For any other job the demand is woken, and its owner takes the job from the log. A long poll (`serving/polls.py`) is
+demand that ends with its first jobs, and a stream (`protocols/kafka/job_stream.py`) is demand that stays.
 """
 
 from __future__ import annotations
@@ -12,8 +12,6 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from itertools import count
 from typing import Protocol, TypeAlias
-
-from msgspec.structs import replace
 
 from logmq.errors import LogMQError
 from logmq.storage.waiters import set_outcome
@@ -46,7 +44,9 @@ class Demand(ABC):
         self.turn = next(_turns)
         """The demand with the lowest is served first. It stays the same while a worker only sends heartbeats."""
         self.is_take_due = False
-        """Whether one of its queues has asked for a take at its next heartbeat, which otherwise looks at no queue."""
+        """Whether a queue has asked for a take at its next heartbeat or poll, which otherwise looks at no queue."""
+        self.is_between_polls = False
+        """If so, it only keeps its place in line, and does not count as a worker."""
         self._queues: Sequence[DemandQueue] = ()
         self._registrations: dict[str, RegisteredDemands] = {}
         self._woken: asyncio.Future[None] | None = None
@@ -85,14 +85,17 @@ class Demand(ABC):
 
     async def wait(self, queues: Sequence[DemandQueue]) -> None:
         """Receive the new jobs of these queues until `wake` is called."""
+        is_in_line = self.is_between_polls
+        self.is_between_polls = False
         self._queues = queues
         woken = self._woken = asyncio.get_running_loop().create_future()
         try:
-            if self.credit:
+            if self.credit and not is_in_line:
                 self._join()
             await woken
         finally:
-            self.wake()
+            if not self.is_between_polls:
+                self.wake()
 
     def wake(self) -> None:
         """End the wait, if there is one."""
@@ -125,25 +128,3 @@ class Demand(ABC):
     def _leave(self) -> None:
         for queue in self._queues:
             queue.remove_demand(self)
-
-
-class Poll(Demand):
-    """A request that waits for its first jobs."""
-
-    def __init__(self, request: TakeRequest) -> None:
-        super().__init__(request)
-        self.taken: list[Taken] = []
-        self.is_over = False
-
-    def receive(self, taken: Taken) -> None:
-        """Keep the jobs. The wait ends in the next turn, so other partitions of the same commit can add theirs."""
-        self.taken.append(taken)
-        self.request = replace(self.request, size_max=self.request.size_max - len(taken.data))
-        self.set_credit(self.credit - len(taken.offsets))
-        self.is_over = True
-        self._end_wait()
-
-    def time_out(self) -> None:
-        """End the wait for good."""
-        self.is_over = True
-        self.wake()

@@ -82,7 +82,7 @@ class PrefetchRules:
     def idle_slot_count(self, prefetch: Prefetch) -> int:
         """For how many jobs other workers are waiting. Those are not prefetched."""
         queue = self._queue
-        asking = {demand for demand in chain(queue.registered, queue.waiters) if demand.credit}
+        asking = {demand for demand in chain(queue.registered, queue.waiting_workers()) if demand.credit}
         return sum([demand.credit for demand in asking if demand.request_id not in prefetch.stream_ids])
 
     def slow_jobs(self, index: int, messages: Selection, prefetch: Prefetch) -> list[int]:

@@ -458,6 +458,10 @@ class Queue:
 
     # -- handing out jobs ----------------------------------------------------------------------------------------------
 
+    def waiting_workers(self) -> list[Demand]:
+        """The `waiters`, without those that only keep their places between two polls."""
+        return [demand for demand in self.waiters if not demand.is_between_polls]
+
     def workers(self) -> dict[str, WorkerProfile]:
         """The workers that serve the queue, by name. Those without a stream count while they wait or hold jobs."""
         found = {}
@@ -465,7 +469,7 @@ class Queue:
             found.update(
                 dict.fromkeys(lock.by_worker() if lock.workers else [lock.worker], WorkerProfile(lock.release))
             )
-        for demand in (*self.waiters, *self.registered):
+        for demand in (*self.waiting_workers(), *self.registered):
             found[demand.request.worker] = demand.request.profile
         return found
 
@@ -791,7 +795,8 @@ class Queue:
 
     def has_worker_for(self, task: str) -> bool:
         """Whether a worker that still takes jobs can run a task."""
-        return any(demand.request.profile.can_run(task) for demand in itertools.chain(self.registered, self.waiters))
+        demands = itertools.chain(self.registered, self.waiting_workers())
+        return any(demand.request.profile.can_run(task) for demand in demands)
 
     def park_locked(self, lock: Lock, unfit: JobsByKey) -> None:
         """Undo a lock from `lock_jobs`, and park those of its jobs that its worker cannot run."""

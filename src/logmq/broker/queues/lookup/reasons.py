@@ -20,7 +20,7 @@ def wait_reason(queue: Queue, job: JobReport) -> str:
         return f"it is ready, but {', and '.join(lasting)}"
     if passing := _own_obstacle(queue, job.id) or queue.limit_reached(job.id.partition):
         return f"it is ready, but {passing}"
-    if not any(_can_run(queue, demand.request.profile, job.id, task) for demand in queue.waiters):
+    if not any(_can_run(queue, demand.request.profile, job.id, task) for demand in queue.waiting_workers()):
         return "it is ready, but all workers that can run it are busy"
     return "it is ready, and a worker is free for it"
 

@@ -1,6 +1,7 @@
 """A queue with all its parts.
 
 served.py          puts the parts together; from ready jobs to a worker's response
+polls.py           long polls, and their places in line between requests
 unknown_tasks.py   the jobs whose tasks the workers lack
 attendance.py      for how long it has had no worker
 senders.py         whether an acknowledgement can share the commit of the next task

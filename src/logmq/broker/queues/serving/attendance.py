@@ -18,7 +18,7 @@ class Attendance:
         queue = self._queue
         is_running = any(jobs.running for jobs in queue.state.partitions.values())
         has_able_worker = any(not demand.request.profile.problem for demand in queue.registered)
-        if has_able_worker or queue.waiters or is_running or queue.counters.taken != self._taken_count:
+        if has_able_worker or queue.waiting_workers() or is_running or queue.counters.taken != self._taken_count:
             self._attended_s = queue.context.lock_clock.monotonic()
             self._taken_count = queue.counters.taken
 

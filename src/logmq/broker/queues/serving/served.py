@@ -138,14 +138,14 @@ class ServedQueue:
         self._ask_for_takes()
 
     def remind_workers(self) -> None:
-        """Let the workers' next heartbeats look for jobs or errors, unless there can be none. Call it every second."""
+        """Let the next heartbeats and polls look for jobs or errors, unless there can be none. Call it every second."""
         queue = self.queue
         has_jobs = any(jobs.ready.count or jobs.blocked.count for jobs in queue.state.partitions.values())
         if (has_jobs or queue.parking.is_in_use or not self.intake.is_at_end) and not queue.state.is_paused:
             self._ask_for_takes()
 
     def _ask_for_takes(self) -> None:
-        for demand in self.queue.registered:
+        for demand in (*self.queue.registered, *self.queue.waiters):
             demand.is_take_due = True
 
     def add_demand(self, demand: Demand) -> None:

@@ -1,0 +1,109 @@
+"""Long polls for jobs.
+
+A poll of several queues that ends empty stays in their lines for a moment. If its worker repeats the request, the poll
+goes on without looking at any queue. That loses no wake-up: a queue with a job for it wakes it as usual, and it then
+leaves all lines and passes the wake-up on. The worker's next request starts afresh.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.demand import Demand
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.wire.jobs import Taken, TakeRequest
+
+_KEPT_S = 1.0
+"""How long an empty poll waits to be repeated."""
+_LONG_WAIT_MS = 500
+"""A request with a shorter wait always looks at its queues, which may not have heard of the latest messages yet."""
+
+
+class Poll(Demand):
+    """A request that waits for its first jobs. Not thread-safe."""
+
+    def __init__(self, request: TakeRequest, queues: list[ServedQueue]) -> None:
+        super().__init__(request)
+        self.queues = queues
+        self.taken: list[Taken] = []
+        self.is_over = False
+
+    def may_receive(self) -> bool:
+        """Whether a request is there to be answered."""
+        return not self.is_between_polls
+
+    def receive(self, taken: Taken) -> None:
+        """Keep the jobs. The wait ends in the next turn, so other partitions of the same commit can add theirs."""
+        self.taken.append(taken)
+        self.request = replace(self.request, size_max=self.request.size_max - len(taken.data))
+        self.set_credit(self.credit - len(taken.offsets))
+        self.is_over = True
+        self._end_wait()
+
+    def time_out(self) -> None:
+        """End the request. The poll stays in line if nothing has happened, and a repetition would gain from that."""
+        self.is_over = True
+        is_undisturbed = self.is_waiting and self.credit > 0 and not (self.taken or self.is_take_due)
+        if is_undisturbed and len(self.queues) > 1 and self.request.wait_ms >= _LONG_WAIT_MS:
+            self.is_between_polls = True
+            self._end_wait()
+        else:
+            self.wake()
+
+    def wake(self) -> None:
+        """See `Demand.wake`."""
+        super().wake()
+        if self.is_between_polls:
+            self.is_between_polls = False
+            asyncio.get_running_loop().call_soon(self.wake_others)  # not now, since a queue is going through its line
+
+    def wake_others(self) -> None:
+        """Let other workers have any job for which it was woken, since it will not take it."""
+        for served in self.queues:
+            served.queue.wake()
+
+    def repeat(self, request: TakeRequest) -> bool:
+        """Stand for the worker's next request. False if that differs, or has to look at the queues."""
+        if not self.is_between_polls or self.is_take_due or request.names_unanswered or request.wait_ms < _LONG_WAIT_MS:
+            return False
+        if request != replace(self.request, id=request.id, wait_ms=request.wait_ms):
+            return False
+        self.request = request
+        self.request_id = request.id
+        self.is_over = False
+        return True
+
+
+class KeptPolls:
+    """The polls that have just ended empty, at most one for each worker of a group. Not thread-safe."""
+
+    def __init__(self) -> None:
+        self._kept: dict[tuple[str, str], tuple[Poll, asyncio.TimerHandle]] = {}
+
+    def keep(self, group: str, poll: Poll) -> None:
+        """Keep a poll that is still in line until its worker's next request, if that comes soon."""
+        key = group, poll.request.worker
+        if key in self._kept:
+            self._drop(key)
+        self._kept[key] = poll, asyncio.get_running_loop().call_later(_KEPT_S, self._drop, key)
+
+    def resume(self, group: str, request: TakeRequest) -> Poll | None:
+        """The poll that a request repeats, if any. The caller must let it wait at once."""
+        key = group, request.worker
+        if key not in self._kept:
+            return None
+        poll = self._pop(key)
+        if poll.repeat(request):
+            return poll
+        poll.wake()
+        return None
+
+    def _drop(self, key: tuple[str, str]) -> None:
+        self._pop(key).wake()
+
+    def _pop(self, key: tuple[str, str]) -> Poll:
+        poll, timer = self._kept.pop(key)
+        timer.cancel()
+        return poll

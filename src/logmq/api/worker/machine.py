@@ -622,7 +622,7 @@ class Machine:
         """A group's credit was withdrawn while the broker was reading jobs for it."""
         was_just_served = now_s - self.last_served_s(group) < _HEAD_START_S  # turns would slow quick jobs down
         if self._options.other_groups and not was_just_served:
-            self._passed_over[group] = None
+            self._line_up(group)
 
     def _watch_surplus(self, now_s: float, *, has_line_moved: bool) -> None:
         if has_line_moved:
@@ -636,8 +636,14 @@ class Machine:
             self._pass_over(attempt)
 
     def _pass_over(self, attempt: Attempt) -> None:
-        self._passed_over[attempt.group] = None
+        self._line_up(attempt.group)
         self._release(attempt)
+
+    def _line_up(self, group: str) -> None:
+        """The group that has waited longest goes first, however late its job has arrived."""
+        if group not in self._passed_over:
+            self._passed_over = dict.fromkeys(sorted([*self._passed_over, group], key=self.last_served_s))
+            self.deadlines.cancel(self._end_head_start)  # `advance` starts it again, for the group that is first now
 
     def _end_head_start(self, _: float) -> None:
         """Another worker may have taken the job that was released."""

@@ -31,7 +31,7 @@ class DatedReceipt(Receipt):
     """The receipt of a conditional send. Like a message, it is not mistaken for a later one at the same offset."""
 
     timestamp_ms: int | None = None
-    seen: SeenOffsets | None = ()
+    _seen: SeenOffsets | None = ()
     """The `LastIs.seen` of a condition or a read that continues from it."""
 
     def __repr__(self) -> str:
@@ -72,5 +72,5 @@ def last_is(key: bytes, last: Record[Any] | Receipt, argument: str) -> LastIs:
 def _seen_with(last: Record[Any] | Receipt) -> SeenOffsets | None:
     """None for a message that is not from a history: reading it again in the same way would show nothing new."""
     if isinstance(last, Receipt):
-        return last.seen if isinstance(last, DatedReceipt) else ()
+        return last._seen if isinstance(last, DatedReceipt) else ()
     return split_seen(last._cursor_id)[1] if isinstance(last._cursor_id, str) else None

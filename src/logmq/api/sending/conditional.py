@@ -75,7 +75,7 @@ class ConditionalSender:
 
         receipt = DatedReceipt(stored.partition, stored.offsets[-1])
         receipt.timestamp_ms = stored.timestamp_ms
-        receipt.seen = stored.seen_after(condition)
+        receipt._seen = stored.seen_after(condition)
         return receipt
 
     async def close(self, *, flush: bool) -> None:

@@ -19,7 +19,7 @@ pages = logmq.AsyncClient(broker_address()).topic(PAGES_TOPIC, Page)
 app = FastAPI()
 app.add_exception_handler(logmq.UnknownJob, lambda *_: Response(status_code=404))
 
-EventId = Annotated[str | None, Header(pattern=r"^[0-9]{1,9}-[0-9]{1,18}$")]
+EventId = Annotated[str | None, Header()]
 
 
 @app.post("/tenants/{name}/transcripts")
@@ -35,8 +35,7 @@ def show() -> Response:
 
 async def pages_of(id: UUID, last_event_id: EventId = None) -> AsyncIterator[logmq.AsyncSubscription[Page]]:
     """As a dependency, it gives an unknown job its 404 before the stream begins."""
-    after = logmq.Receipt(*map(int, last_event_id.split("-"))) if last_event_id else None
-    async with pages.subscribe(job=transcribe.job(id), after=after) as messages:
+    async with pages.subscribe(job=transcribe.job(id), after=last_event_id) as messages:
         yield messages
 
 
@@ -45,5 +44,5 @@ async def stream(
     messages: Annotated[logmq.AsyncSubscription[Page], Depends(pages_of)],
 ) -> AsyncIterator[ServerSentEvent]:
     async for message in messages:
-        yield ServerSentEvent(data=message.value, id=f"{message.partition}-{message.offset}")
+        yield ServerSentEvent(data=message.value, id=messages.event_id(message))
     yield ServerSentEvent(raw_data=messages.job_state, event="end")

@@ -248,7 +248,7 @@ class Topic(TopicHandle[T]):
         auto_commit: bool = True,
         partition: int | None = None,
         key: Key | None = None,
-        after: Record[T] | Receipt | None = None,
+        after: Record[T] | Receipt | str | None = None,
         job: FollowedJob | None = None,
     ) -> Subscription[T]:
         """Return an iterator over the topic's messages that waits for new ones at the end.
@@ -266,8 +266,9 @@ class Topic(TopicHandle[T]):
           `start="latest"` skips the history, and `after` skips it up to and including a message or a receipt. If a
           restore has lost a message that was returned or skipped, the iteration raises `Conflict`.
         - `job` follows the key that is the uuid of a task's job, and ends when that job has; `job_state` then says how.
-          It can be combined with `after` and `timeout`, and starts over instead of raising `Conflict`. It raises
-          `UnknownJob` if the broker has neither the job nor a message for it.
+          It takes `timeout`, and as `after` a message or its `event_id`. It starts over instead of raising `Conflict`,
+          and for an id that it does not recognize. It raises `UnknownJob` if the task has no such job. Once the broker
+          has forgotten a job, `mq.job(uuid)` still finds its output, whichever task has sent it.
 
         If the topic does not exist, the iterator waits for it. Raises `OffsetOutOfRange` if `start` is not in the log.
         The iteration raises `TimedOut` if the broker is unreachable for longer than the client's `timeout`.

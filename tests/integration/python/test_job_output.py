@@ -43,14 +43,14 @@ def test_a_job_whose_record_has_expired_still_has_its_output(logmq_own_broker, m
     job = read.enqueue()
     mq.work(timeout=0)
     logmq_own_broker.move_time(3 * 86_400)
-    for handle in (job, read.job(job.uuid)):
+    for handle in (job, mq.job(job.uuid)):
         with mq.topic("output", int).subscribe(job=handle) as messages:
             assert ([message.value for message in messages], messages.job_state) == ([0, 1, 2], "finished")
 
 
 def test_wrong_arguments_are_refused(mq, read):
     job, output = read.enqueue(), mq.topic("output")
-    for wrong in ({"job": job.uuid}, {"job": job, "after": "0-1"}):
+    for wrong in ({"job": job.uuid}, {"job": job, "after": logmq.Receipt(0, 1)}):
         with pytest.raises(TypeError, match="must be"):
             output.subscribe(**wrong)
     for other in ({"group": "g"}, {"key": "k"}, {"partition": 0}, {"start": 5}):

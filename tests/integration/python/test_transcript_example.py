@@ -162,6 +162,18 @@ def test_a_stream_starts_over_if_its_last_event_is_gone(site, transcript):
     assert resumed.text == site.get(f"{transcript}/pages").text
 
 
+@pytest.mark.slow
+def test_a_stream_starts_over_if_another_page_has_the_offset_of_its_last_event(logmq_own_broker, site, transcript):
+    last_id = fields(site.get(f"{transcript}/pages"), "id")[1]
+    logmq_own_broker.delete_topic("pages")
+    logmq_own_broker.move_time(1)
+    pages = [{"number": number, "text": "new"} for number in range(3)]
+    logmq_own_broker.topic("pages", dict).send_many(pages, key=transcript.rpartition("/")[2])
+
+    resumed = site.get(f"{transcript}/pages", headers={"Last-Event-ID": last_id})
+    assert [json.loads(data) for data in fields(resumed, "data")[:-1]] == pages
+
+
 OUTAGE = """
 import logmq
 from documents import create_app

@@ -7,12 +7,17 @@ from contextlib import asynccontextmanager
 from uuid import UUID
 
 import pytest
+from tests.simulation.product.log.engines import ClusterBackup, DiskBackup
 from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
 
 import logmq
 from logmq.api.reading import followed_key
 
 WHOLE = ([0, 1, 2], "done")
+
+
+async def rest_of(messages) -> tuple[list[int], str | None]:
+    return [message.value async for message in messages], messages.job_state
 
 
 class Shop:
@@ -33,7 +38,14 @@ class Shop:
 
     async def follow(self, job, **options) -> tuple[list[int], str | None]:
         async with asyncio.timeout(60), self.output.subscribe(job=job, **options) as messages:
-            return [message.value async for message in messages], messages.job_state
+            return await rest_of(messages)
+
+    async def backed_up_job(self):
+        await self.output.send(0, key="other")
+        job = await self.read.enqueue()
+        backup = (DiskBackup if len(self.simulation.hosts) == 1 else ClusterBackup)(self.simulation)
+        await backup.make()
+        return job, backup
 
     @asynccontextmanager
     async def working(self):
@@ -90,15 +102,17 @@ async def test_it_ends_however_the_job_does(simulation: Simulation) -> None:
 @on_one_broker
 async def test_output_outlives_the_record_of_its_job(simulation: Simulation) -> None:
     shop = Shop(simulation)
-    forgotten = shop.read.job("01a3185c-504b-73c9-a60e-f079c6dbe7d7")
+    forgotten = shop.mq.job("01a3185c-504b-73c9-a60e-f079c6dbe7d7")
     for job in (forgotten, shop.read.job("0-99")):
         with pytest.raises(logmq.UnknownJob):
             await shop.follow(job)
 
-    last = await shop.output.send(7, key=forgotten.uuid)
+    await shop.output.send(7, key=forgotten.uuid)
+    last = await shop.output.get(forgotten.uuid)
     assert await shop.follow(forgotten) == ([7], "finished")
     assert await shop.follow(forgotten, after=last) == ([], "finished")
-    assert await shop.follow(forgotten, after=logmq.Receipt(0, 99)) == ([7], "finished")
+    for unusable in ("0-99-1", "7-0-1", "0-0-1", "0-0", "", "x", "0-0-" + "9" * 30):
+        assert await shop.follow(forgotten, after=unusable) == ([7], "finished")
 
 
 @on_one_broker
@@ -108,6 +122,52 @@ async def test_the_output_of_another_task_is_not_revealed(simulation: Simulation
     await shop.output.send(7, key=other.uuid)
     with pytest.raises(logmq.UnknownJob):
         await shop.follow(shop.read.job(other.uuid))
+
+    await shop.mq.delete_topic(other._task._topic)
+    with pytest.raises(logmq.UnknownJob):
+        await shop.follow(shop.read.job(other.uuid))
+    assert await shop.follow(other) == ([7], "finished")
+
+
+@on_both_engines
+async def test_an_open_follower_gets_the_lower_offsets_after_a_restore(simulation: Simulation) -> None:
+    shop = Shop(simulation)
+    job, backup = await shop.backed_up_job()
+    await shop.output.send_many(range(20), key="other")
+    await shop.output.send(0, key=job.uuid)
+    async with shop.output.subscribe(job=job) as messages:
+        await anext(messages)
+        await backup.restore()
+        async with shop.working():
+            assert await rest_of(messages) == WHOLE
+
+
+@on_both_engines
+async def test_a_slow_follower_notices_that_a_restore_has_undone_the_end(simulation: Simulation) -> None:
+    shop = Shop(simulation)
+    job, backup = await shop.backed_up_job()
+    async with shop.output.subscribe(job=job) as messages:
+        async with shop.working():
+            await anext(messages)
+            await job.result()
+        await asyncio.sleep(1)
+        await backup.restore()
+        async with shop.working():
+            assert await rest_of(messages) == ([1, 0, 1, 2], "done")  # it had read one page ahead
+
+
+@on_both_engines
+async def test_an_event_id_from_before_a_restore_starts_over(simulation: Simulation) -> None:
+    shop = Shop(simulation)
+    job, backup = await shop.backed_up_job()
+    async with shop.working(), shop.output.subscribe(job=job) as messages:
+        ids = [messages.event_id(message) async for message in messages]
+    assert await shop.follow(job, after=ids[1]) == ([2], "done")
+
+    await backup.restore()
+    async with shop.working():
+        await job.result()
+    assert await shop.follow(job, after=ids[1]) == WHOLE
 
 
 @on_both_engines

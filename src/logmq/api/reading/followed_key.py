@@ -125,6 +125,7 @@ class FollowedKeyFeed(RecordFeed):
         for partition, run in groupby(self._page, lambda one: one.partition):
             records = list(run)
             cursor = self._cursors.get(partition) or PartitionCursor(partition, records[0].offset)
+            cursor.decoded = records[0].offset  # a feed that starts over goes back to lower offsets
             cursor.fetched = records[-1].next_offset
             cursor.batches = iter([(records, cursor.fetched)])
             self._cursors = {partition: cursor}

@@ -29,6 +29,8 @@ class Sighting(NamedTuple):
     """Waits until it has ended, or has turned out to be a duplicate. None if it has ended."""
     unknown: UnknownJob | None = None
     """Set if the broker has no such job. Only its output can then show that it has existed."""
+    look_again: Callable[[], Awaitable[Sighting]] | None = None
+    """Set if the broker has reported its end, which a restore can undo."""
 
 
 class JobOutputFeed(FollowedKeyFeed):
@@ -70,6 +72,8 @@ class JobOutputFeed(FollowedKeyFeed):
         self._query = KeyRecordsQuery(position="earliest")
 
     async def _read_page(self, timeout_s: float) -> None:
+        if self._has_begun:
+            await self._confirm_end()
         has_job_ended = self._job.wait_for_next is None and not self._has_other_key()
         try:
             await super()._read_page(timeout_s)
@@ -77,6 +81,15 @@ class JobOutputFeed(FollowedKeyFeed):
             self._start_over()
             await super()._read_page(timeout_s)
         self._has_last_page = has_job_ended and (self._is_at_end or not self._has_topic)
+
+    async def _confirm_end(self) -> None:
+        """Watch the job again if a restore has undone its end while the reader was behind. Raises: UnknownJob."""
+        if self._job.look_again is None:
+            return
+        job = await self._job.look_again()
+        if job.wait_for_next is not None:
+            self._job = job
+            self._start(self._watch_job())
 
     async def _watch(self) -> None:
         self._start(self._watch_job())

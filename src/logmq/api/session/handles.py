@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeAlias,
 from logmq.api import hooks
 from logmq.api.arguments import positions
 from logmq.api.arguments.conditions import ANY, Last, last_is
+from logmq.api.arguments.event_ids import event_id_of, parse_event_id
 from logmq.api.arguments.values import Duration, ValueCodec, bytes_of, group_name, wait_seconds, with_job_headers
 from logmq.api.reading.feed import Filling, PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
@@ -189,8 +190,18 @@ class TopicHandle(Generic[T]):
             raise TypeError(f"job must be the job of a task, as from mq.job(uuid), not {type(job).__name__}")
         if (group, key, plan.partition, plan.start) != (None, None, None, "earliest"):
             raise ValueError("job= follows the key that is its uuid: it takes no group=, key=, partition= or start=")
-        place = self._place_of(after, after.raw_key if isinstance(after, Record) else b"", None)
+        place = self._place_in_output(after)
         return lambda session: session.job_output_feed(plan, job._sight, place)
+
+    def _place_in_output(self, after: object) -> LastIs | None:
+        """A receipt is refused, since its offset may belong to another message after a restore."""
+        if isinstance(after, str):
+            return parse_event_id(after)
+        if isinstance(after, Record):
+            return self._place_of(after, after.raw_key, None)
+        if after is not None:
+            raise TypeError(f"with job=, after must be a message, its event id or None, not {type(after).__name__}")
+        return None
 
     def _followed_key(self, key: Any, plan: ReadPlan, group: str | None, after: LastIs | None) -> bytes:
         """Check the argument `key` of `subscribe`. Raises: TypeError, ValueError."""
@@ -251,6 +262,10 @@ class FeedReader(ABC, Generic[T]):
     def job_state(self) -> TaskState | None:
         """After the last message of `subscribe(job=...)`, how the job has ended, such as `"done"`; otherwise `None`."""
         return getattr(self._feed, "job_state", None)
+
+    def event_id(self, message: Record[T]) -> str:
+        """Return an opaque id with which `subscribe(job=..., after=id)` continues after this message."""
+        return event_id_of(checked(message, Record, "message"))
 
     def _for_loop(self, iterator: R) -> R:
         """Count a loop as running for as long as `iterator` exists, to which only that loop refers."""

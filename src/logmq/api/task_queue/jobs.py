@@ -277,11 +277,16 @@ class _JobOfTask(Generic[R_co]):
         return job
 
     async def _sight(self, admin: Admin) -> Sighting:
-        """Find the job for `subscribe`. Raises: UnknownJob, unless the broker may just have forgotten it."""
+        """Find the job for `subscribe`. Raises: UnknownJob.
+
+        Output does not name its task. So a job that the broker has forgotten is accepted only if any task will do, or
+        if this object has seen it in its queue.
+        """
         try:
             job = await self._find(admin)
         except UnknownJob as unknown:
-            if self._uuid is None:
+            may_be_of_other_task = self._task.name != ANY_TASK and self._place is None
+            if self._uuid is None or may_be_of_other_task:
                 raise
             try:
                 await self._queue(admin).search(self._uuid)
@@ -295,8 +300,12 @@ class _JobOfTask(Generic[R_co]):
             return await self._handle_of(original)._sighting_of(admin, original.job)
         if (uuid := self._uuid or job.uuid) is None:
             raise self._unknown()
-        has_ended = job.state in {"finished", "dead"}
-        return Sighting(uuid, task_state(job), None if has_ended else partial(self._sight_at_end, admin))
+        if job.state in {"finished", "dead"}:
+            return Sighting(uuid, task_state(job), look_again=partial(self._sight_again, admin))
+        return Sighting(uuid, task_state(job), partial(self._sight_at_end, admin))
+
+    async def _sight_again(self, admin: Admin) -> Sighting:
+        return await self._sighting_of(admin, await self._find(admin))
 
     async def _sight_at_end(self, admin: Admin) -> Sighting:
         if self._place is None:

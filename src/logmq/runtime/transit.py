@@ -5,7 +5,8 @@
 Requests, answers and large outcomes each have a line, which admits shares in turn while its active ones have less than
 half of the account. All shares make answers smaller, but only active ones make others wait. So neither a slow client
 nor a read that hangs can stop a line, and no two shares can wait for each other. Only what waits for the storage is
-never overdue, since admitting more would not help.
+never overdue, since admitting more would not help. But an outcome is admitted after TRANSIT_OUTCOME_WAIT_MAX_S even
+without room, because its lock is running out and heartbeats may be behind it.
 """
 
 from __future__ import annotations
@@ -13,8 +14,9 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
+from math import inf
 
-from logmq.limits import MIB, READ_SIZE, TRANSIT_PATIENCE_S, TRANSIT_SMALL_SIZE
+from logmq.limits import MIB, READ_SIZE, TRANSIT_OUTCOME_WAIT_MAX_S, TRANSIT_PATIENCE_S, TRANSIT_SMALL_SIZE
 
 COPY_COUNT = 3
 """A request that has to be decoded is in memory as it came, decoded, and as it is stored."""
@@ -35,14 +37,17 @@ class Transit:
         """How many bytes of records the next answer should have at most."""
         self.requests = Line(self, loop)
         self.answers = Line(self, loop)
-        self.outcomes = Line(self, loop)
+        self.outcomes = Line(self, loop, wait_max_s=TRANSIT_OUTCOME_WAIT_MAX_S)
         """For outcomes with large results. These wait only for each other, as they would at the disk."""
+        self.count_waiting_elsewhere: Callable[[], int] = int
+        """The number of requests that have had their turn here, but wait for the memory of their protocol."""
         self.count(0)
 
     @property
     def waiting_count(self) -> int:
-        """The shares that wait in any line."""
-        return len(self.requests.waiting) + len(self.answers.waiting) + len(self.outcomes.waiting)
+        """The requests and answers that wait for memory."""
+        in_lines = len(self.requests.waiting) + len(self.answers.waiting) + len(self.outcomes.waiting)
+        return in_lines + self.count_waiting_elsewhere()
 
     def count(self, growth: int) -> None:
         """Note that a share has grown or shrunk."""
@@ -53,15 +58,16 @@ class Transit:
 class Line:
     """The shares of one kind, first come, first served."""
 
-    def __init__(self, transit: Transit, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, transit: Transit, loop: asyncio.AbstractEventLoop, wait_max_s: float = inf) -> None:
         self.transit = transit
         self.is_full = False
         """Whether another share would have to wait."""
-        self.waiting: OrderedDict[Share, tuple[int, Callable[[], object]]] = OrderedDict()
-        """Each with the size that it wants, and what to call once it has that."""
+        self.waiting: OrderedDict[Share, tuple[int, Callable[[], object], float]] = OrderedDict()
+        """Each with the size that it wants, what to call once it has that, and when its wait ends at the latest."""
         self.is_backed_up: Callable[[], bool] = bool
         """Whether the storage takes no more for now."""
         self._loop = loop
+        self._wait_max_s = wait_max_s
         self._active: dict[Share, float] = {}
         """Each with the time at which it is overdue, the earliest first."""
         self._pinned: set[Share] = set()
@@ -69,6 +75,11 @@ class Line:
         self._active_size = 0
         self._active_size_max = transit.size_max // 2
         self._timer: asyncio.TimerHandle | None = None
+
+    def join(self, share: Share, size: int, on_admitted: Callable[[], object]) -> None:
+        """Let a share wait. If it already does, it keeps its place and its deadline."""
+        due_s = self.waiting[share][2] if share in self.waiting else self._loop.time() + self._wait_max_s
+        self.waiting[share] = size, on_admitted, due_s
 
     def resize(self, share: Share, size: int, *, is_active: bool) -> None:
         """Give a share a new size, whether or not there is room. An active one has its whole time ahead."""
@@ -84,6 +95,10 @@ class Line:
     def _is_overdue(self, share: Share) -> bool:
         return self._active[share] <= self._loop.time() and not self.is_backed_up()
 
+    def _may_admit_next(self) -> bool:
+        _, _, due_s = next(iter(self.waiting.values()))
+        return self._active_size < self._active_size_max or due_s <= self._loop.time()
+
     def _enter(self, share: Share, size: int, *, is_active: bool) -> None:
         if self._active.pop(share, None) is not None or share in self._pinned:
             self._pinned.discard(share)
@@ -98,8 +113,8 @@ class Line:
         while self._active and self._is_overdue(oldest := next(iter(self._active))):
             self._enter(oldest, oldest.size, is_active=False)
 
-        while self.waiting and self._active_size < self._active_size_max:
-            share, (size, on_admitted) = self.waiting.popitem(last=False)
+        while self.waiting and self._may_admit_next():
+            share, (size, on_admitted, _) = self.waiting.popitem(last=False)
             self._enter(share, size, is_active=True)
             self._loop.call_soon(on_admitted)
 
@@ -132,7 +147,7 @@ class Share:
         if self.size:
             return True
         if self.line.is_full:
-            self.line.waiting[self] = size, on_admitted
+            self.line.join(self, size, on_admitted)
             return False
         self.line.resize(self, size, is_active=True)
         return True
@@ -150,7 +165,10 @@ class Share:
     async def wait_for_answer(self, size_max: int) -> int:
         """As `wait`, for an answer with up to `size_max` bytes of records. Returns how many it may have."""
         size = min(size_max, self.line.transit.answer_size_max)
+        has_to_wait = self.line.is_full
         await self.wait(size)
+        if has_to_wait:  # those before it may have used up the account
+            size = min(size, self.line.transit.answer_size_max)
         return size
 
     def hold(self, size: int) -> None:

@@ -4,20 +4,26 @@ from __future__ import annotations
 
 import asyncio
 
+import msgspec
 import pytest
 from msgspec.structs import replace
+from starlette.responses import Response
 from tests.support.waiting import eventually, turns
+from tests.unit.protocols.http.connection_session import HttpConnectionSession
+from tests.unit.protocols.http.connection_session import request as http_request
 from tests.unit.protocols.http.http_session import http_stage, scraped
 from tests.unit.protocols.kafka.kafka_session import Stage, batch, encode_request, fetch_fields, produce_fields
 from tests.unit.protocols.kafka.stream_worker import Worker, send
 from tests.unit.protocols.kafka.text_client import Nc
 from tests.unit.protocols.text_session import ManualTime
 
+from logmq.api.kafka.link import framed
 from logmq.broker.queues.operations.job_watcher import JobWatcher
-from logmq.limits import KIB, MIB, READ_SIZE, TRANSIT_PATIENCE_S
+from logmq.limits import KIB, MIB, READ_SIZE, TRANSIT_OUTCOME_WAIT_MAX_S, TRANSIT_PATIENCE_S
 from logmq.model import Format
 from logmq.protocols.kafka.intake import Intake
 from logmq.runtime.transit import Share, Transit, Unread
+from logmq.wire.job_messages import STREAM_JOBS, JobsRequest
 from logmq.wire.jobs import TakeRequest
 from logmq.wire.key_messages import NewJobWatch
 
@@ -233,3 +239,70 @@ async def test_a_client_gets_large_results_a_few_at_a_time(staged, transit):
     assert sorted(ids) == list(range(20))
     watcher.close_all()
     await eventually(lambda: transit.size == 0)
+
+
+async def test_slow_uploads_make_way_and_are_still_received(http, staged, transit, time):
+    staged.clock = time
+    staged.intake = Intake(600 * KIB, time, time.loop, transit)
+    request = encode_request("produce", 9, produce_fields("t", batch(LARGE)))
+    slow, quick = staged.session(), staged.session()
+    slow.receive(request[:1000])
+    quick.receive(request[:1000])
+    waiting_count = (await scraped(http)).value("logmq_transit_waiting")
+
+    time.advance(TRANSIT_PATIENCE_S)
+    assert quick.transport.reading and slow.transport.reading
+    for session in (quick, slow):
+        session.receive(request[1000:])
+        await session.response()
+    assert (waiting_count, staged.intake.reserved_bytes, transit.size) == (1, 0, 0)
+
+
+async def test_a_result_waits_only_briefly_even_if_the_storage_hangs(transit, time):
+    shares = [Share(transit.outcomes) for _ in range(3)]
+    Share(transit.outcomes).hold_until_stored(SIZE)
+    for _ in range(2):
+        assert not any(share.ask(SIZE, bool) for share in shares)
+        time.advance(0.6 * TRANSIT_OUTCOME_WAIT_MAX_S)
+    assert all(share.size for share in shares)
+
+
+async def test_a_wait_for_memory_does_not_count_as_a_workers_silence(staged, transit, monkeypatch):
+    loop = asyncio.get_running_loop()
+    real_time = loop.time
+    await send(staged, b"a")
+    worker = await Worker(staged.session()).start(1, wait_ms=60_000)
+    body = msgspec.msgpack.encode(JobsRequest("g", [replace(worker.done(0), json=RESULT)], None, limit=1))
+    with filling(transit.outcomes):
+        worker.session.receive(framed(STREAM_JOBS, 0, 1, b"test", body)[:1000])
+        monkeypatch.setattr(loop, "time", lambda: real_time() + 61)
+        await worker.values(1)
+        assert worker.deliveries == []
+
+    await eventually(lambda: worker.session.transport.reading)
+    monkeypatch.setattr(loop, "time", lambda: real_time() + 122)
+    await worker.until(lambda: worker.deliveries)
+
+
+async def test_an_answer_that_has_waited_is_sized_by_what_is_left(transit, time):
+    with filling(transit.answers) as stuck, Share(transit.answers) as share:
+        waiting = asyncio.create_task(share.wait_for_answer(SIZE))
+        await turns(2)
+        stuck.hold(SIZE)
+        time.advance(2 * TRANSIT_PATIENCE_S)
+        assert await waiting == READ_SIZE
+
+
+async def test_a_pipelined_read_begins_once_the_last_response_is_read():
+    paths = []
+
+    async def app(scope, *channel):
+        paths.append(scope["path"])
+        await Response(LARGE)(scope, *channel)
+
+    client = HttpConnectionSession(app)
+    client.transport.room = 1000
+    await client.ask(http_request("/a") + http_request("/b"))
+    assert paths == ["/a"]
+    client.transport.read()
+    await eventually(lambda: client.statuses == [200, 200])

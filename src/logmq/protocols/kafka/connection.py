@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine
+from math import inf
 from types import CoroutineType
 from typing import Any, TypeVar, cast
 
@@ -470,6 +471,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
 
     def _on_admitted(self) -> None:
         self._heard_at = self._now()  # the wait for memory was not the client's silence
+        self._context.outlet.unheard_until_s = self._loop.time()
         self._process_requests()
 
     def _may_receive(self) -> bool:
@@ -479,7 +481,10 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         if self._task is not None:  # its request may be large, and keeps its reservation
             return self._frames.pending_size <= KAFKA_SMALL_REQUEST_SIZE
         is_urgent = self._frames.pending_key in _URGENT
-        return self._reservation.admits(self._frames.pending_size, self._heard_at, is_urgent=is_urgent)
+        is_admitted = self._reservation.admits(self._frames.pending_size, self._heard_at, is_urgent=is_urgent)
+        if not is_admitted:
+            self._context.outlet.unheard_until_s = inf
+        return is_admitted
 
     # -- the end -----------------------------------------------------------------------------------------------------
 

@@ -9,9 +9,12 @@ large ones do not block the rest. Kafka has the same bound in queued.max.request
 A request first takes its turn in the account that all protocols share. An *urgent* one, such as a job's outcome, has
 a line of its own there and a pool of its own here, so that it never waits for producers.
 
-A client that never finishes its request could occupy the memory forever. So while others wait, a connection whose
-request has stalled or takes too long is closed. So is one whose request has arrived but only waits, such as a long
-poll.
+While others wait, an ordinary or urgent request that is still arriving after `TRANSIT_PATIENCE_S` makes way: it moves
+to the *overflow* of its pool, if that has room, and is received there.
+
+A client that never finishes its request could occupy the memory forever. So in an overflow, or while others wait, a
+connection whose request has stalled or takes too long is closed. So is one whose request has arrived but only waits,
+such as a long poll.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from logmq.limits import (
     KAFKA_RECEIVE_SILENCE_MAX_S,
     KAFKA_RECEIVE_TIME_MAX_S,
     KAFKA_SMALL_REQUEST_SIZE,
+    TRANSIT_PATIENCE_S,
 )
 from logmq.protocols.kafka.framing import BufferPool
 from logmq.runtime.clock import Clock
@@ -117,6 +121,10 @@ class Reservation:
         self._began_at = self._heard_at = now
         self._on_admitted()
 
+    def is_overdue(self, now: float) -> bool:
+        """Whether its request has been arriving for longer than others should wait."""
+        return not self._complete and now - self._began_at >= TRANSIT_PATIENCE_S
+
     def is_too_slow(self, now: float) -> bool:
         """Whether its request has stalled or takes too long."""
         if self._complete:
@@ -136,11 +144,14 @@ class Reservation:
 class _Pool:
     """A part of the memory, first come, first served. A request larger than all of it is admitted when it is empty."""
 
-    def __init__(self, size_max: int) -> None:
+    def __init__(self, size_max: int, overflow_size_max: int = 0) -> None:
         self.size_max = size_max
         self.reserved = 0
         self.admitted: dict[Reservation, None] = {}
         self.waiting: deque[Reservation] = deque()
+        self.overflow: dict[Reservation, int] = {}
+        """The slow requests that have made way, with their sizes."""
+        self._overflow_size_max = overflow_size_max
 
     def enter(self, reservation: Reservation) -> bool:
         if self.admitted and self.reserved + reservation.size > self.size_max:
@@ -153,17 +164,29 @@ class _Pool:
         while self.waiting and self.enter(self.waiting[0]):
             self.waiting.popleft().admit(now)
 
+    def make_way(self, now: float) -> None:
+        """Move overdue requests to the overflow, until none waits or it is full."""
+        room = self._overflow_size_max - sum(self.overflow.values())
+        for reservation in list(self.admitted):
+            if self.waiting and 0 < reservation.size <= room and reservation.is_overdue(now):
+                del self.admitted[reservation]
+                self.reserved -= reservation.size
+                self.overflow[reservation] = reservation.size
+                room -= reservation.size
+                self.admit_waiting(now)
+
 
 class Intake:
-    """The memory of all connections: `size_max` bytes, as many for urgent requests, and a chunk each."""
+    """The memory of all connections: `size_max` bytes, as many for urgent requests, the overflows, and a chunk each."""
 
     def __init__(self, size_max: int, clock: Clock, loop: asyncio.AbstractEventLoop, transit: Transit) -> None:
         self.transit = transit
+        transit.count_waiting_elsewhere = lambda: self.waiting_count
         self._clock = clock
         self._loop = loop
-        self._ordinary = _Pool(size_max - size_max // 2)
+        self._ordinary = _Pool(size_max - size_max // 2, overflow_size_max=2 * size_max)
         self._large = _Pool(size_max // 2)
-        self._urgent = _Pool(size_max)
+        self._urgent = _Pool(size_max, overflow_size_max=size_max)
         self._pools = (self._ordinary, self._large, self._urgent)
         self._timer: asyncio.TimerHandle | None = None
         self.buffers = BufferPool()
@@ -172,7 +195,7 @@ class Intake:
     @property
     def reserved_bytes(self) -> int:
         """The size in bytes of the requests that have memory."""
-        return sum([pool.reserved for pool in self._pools])
+        return sum([pool.reserved + sum(pool.overflow.values()) for pool in self._pools])
 
     @property
     def waiting_count(self) -> int:
@@ -194,6 +217,8 @@ class Intake:
         pool = self._pool(reservation, size)
         if waited:
             pool.waiting.remove(reservation)
+        elif reservation in pool.overflow:
+            del pool.overflow[reservation]
         else:
             del pool.admitted[reservation]
             pool.reserved -= size
@@ -207,12 +232,13 @@ class Intake:
         return self._ordinary
 
     def _evict_slow(self) -> None:
-        """While connections wait for memory, evict those that are too slow."""
+        """Evict the connections that are too slow for the memory that others need, and let overdue ones make way."""
         self._timer = None
         now = self._clock.monotonic()
         for pool in self._pools:
-            if pool.waiting:
-                for reservation in [each for each in pool.admitted if each.is_too_slow(now)]:
-                    reservation.evict()
-        if self.waiting_count:
+            watched = [*pool.overflow, *pool.admitted] if pool.waiting else pool.overflow
+            for reservation in [each for each in watched if each.is_too_slow(now)]:
+                reservation.evict()
+            pool.make_way(now)
+        if self._timer is None and any(pool.waiting or pool.overflow for pool in self._pools):
             self._timer = self._loop.call_later(_CHECK_INTERVAL_S, self._evict_slow)

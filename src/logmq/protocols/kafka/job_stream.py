@@ -235,8 +235,10 @@ class JobStream(Demand):
             self.wake()
 
     def _check_heartbeat(self) -> None:
-        """A worker that has frozen must not be given the jobs of the next hours."""
-        left_s = self._heard_s + self._wanted.wait_ms / 1000 - self._loop.time()
+        """A worker that has frozen must not be given the jobs of the next hours. A wait for memory is not silence."""
+        now_s = self._loop.time()
+        silent_since_s = max(self._heard_s, min(self._context.outlet.unheard_until_s, now_s))
+        left_s = silent_since_s + self._wanted.wait_ms / 1000 - now_s
         if left_s > 0:
             self._timer = self._loop.call_later(left_s, self._check_heartbeat)
         else:

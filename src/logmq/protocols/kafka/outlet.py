@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from math import inf
 
 from logmq.storage.waiters import set_outcome
 
@@ -11,11 +12,23 @@ from logmq.storage.waiters import set_outcome
 class Outlet:
     """The writing side of a connection. It is closed until the connection calls `open`. Not thread-safe."""
 
-    __slots__ = ("_block_count", "_deferred", "_is_urgent", "_send", "_unblocked", "held", "is_blocked", "is_open")
+    __slots__ = (
+        "_block_count",
+        "_deferred",
+        "_is_urgent",
+        "_send",
+        "_unblocked",
+        "held",
+        "is_blocked",
+        "is_open",
+        "unheard_until_s",
+    )
 
     _send: Callable[[bytes], None]
 
     def __init__(self) -> None:
+        self.unheard_until_s = -inf
+        """The loop's time until which the client's requests last waited for memory; infinite while they do."""
         self.is_open: Callable[[], bool] = bool
         """Whether the connection goes on serving its client."""
         self.is_blocked = False

@@ -141,6 +141,16 @@ async def test_who_keeps_room_for_too_long_makes_way(hall: Hall) -> None:
     assert waiting.goes_on and all(client.dropped for client in dripping)
 
 
+async def test_the_overflow_for_slow_requests_is_bounded(hall: Hall) -> None:
+    clients = hall.begun(MIB, 60)
+    for _ in range(10):
+        hall.time.advance(1)
+        for client in clients:
+            client.begin(MIB)
+    assert (hall.intake.reserved_bytes, hall.intake.waiting_count) == (50 * MIB, 10)
+    assert not any(client.dropped for client in clients)
+
+
 async def test_nobody_is_dropped_while_there_is_room(hall: Hall) -> None:
     """A slow client is left alone until others wait, and no client is blamed for a complete request."""
     slow, whole = hall.begun(5 * MIB, 2)

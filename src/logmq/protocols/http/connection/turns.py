@@ -131,6 +131,8 @@ async def answer(app: Any, cycle: RequestResponseCycle, scope: Any, receive: Any
         await send(message)
 
     try:
+        if cycle.flow.write_paused and scope["method"] == "GET":
+            await cycle.flow.drain()  # or its response would wait in memory, uncounted, behind the unread one
         await app(scope, receive, send_announcing)
     except asyncio.CancelledError:
         if not cycle.response_started:

@@ -25,7 +25,7 @@ from logmq.protocols.kafka.intake import Intake
 from logmq.runtime.transit import Share, Transit, Unread
 from logmq.wire.job_messages import STREAM_JOBS, JobsRequest
 from logmq.wire.jobs import TakeRequest
-from logmq.wire.key_messages import NewJobWatch
+from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse, NewJobWatch
 
 SIZE = 8 * MIB
 LARGE = b"x" * (200 * KIB)
@@ -306,3 +306,18 @@ async def test_a_pipelined_read_begins_once_the_last_response_is_read():
     assert paths == ["/a"]
     client.transport.read()
     await eventually(lambda: client.statuses == [200, 200])
+
+
+async def test_the_lookups_of_single_keys_take_turns(http, staged, transit):
+    await http.broker.topics.create("c", format=Format.BATCH, overrides={"cleanup.policy": "compact"})
+    await http.post("c", b'{"key": "k", "value": "v"}', headers={"content-type": "application/jsonl"})
+    kafka = staged.session()
+    with filling(transit.answers):
+        kafka.receive(framed(LOOK_UP_KEY, 0, 1, b"test", msgspec.msgpack.encode(KeyRequest("c", b"k"))))
+        assert msgspec.msgpack.decode((await kafka.response())[8:], type=KeyResponse).is_declined
+        reading = asyncio.create_task(http.client.get("/topics/c/keys/k"))
+        await eventually(lambda: transit.answers.waiting or reading.done())
+        assert not reading.done()
+
+    assert (await reading).json()["value"] == "v"
+    assert transit.size == 0

@@ -98,11 +98,13 @@ async def newest_record(request: Request) -> Response:
     if topic.format is Format.PLAIN:
         raise missing
     async with cancel_on_disconnect(context, request.receive):
-        lookup = await look_up(broker, broker.key_indexes, topic, key, query.partition)
-        if lookup.newest is None:
-            raise missing
-        partition, record = lookup.newest
-        (answer,) = await answers_of(context, topic, partition.index, [record], view)
+        with Share(broker.transit.answers) as share:
+            await share.wait()
+            lookup = await look_up(broker, broker.key_indexes, topic, key, query.partition)
+            if lookup.newest is None:
+                raise missing
+            partition, record = lookup.newest
+            (answer,) = await answers_of(context, topic, partition.index, [record], view)
     last = LastIs(key, answer.partition, answer.offset, answer.timestamp_ms, tuple(lookup.last_offsets.items()))
     return answer_json(answer, headers=etag_header(broker, name, last))
 

@@ -18,6 +18,7 @@ from logmq.protocols.kafka.api import OWN_APIS
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.dispatch import Answer
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
+from logmq.runtime.transit import Share
 from logmq.security.access import Operation, ResourceType
 from logmq.wire.key_messages import KeyRequest, KeyResponse, WatchRequest
 
@@ -65,7 +66,9 @@ def _indexed_topic(request: KeyRequest, context: KafkaContext) -> TopicMetadata 
 async def _look_up(topic: TopicMetadata, request: KeyRequest, context: KafkaContext) -> KeyResponse:
     try:
         async with asyncio.timeout(_TIME_MAX_S):
-            found = await find_newest(context.broker, context.broker.key_indexes, topic, request.key)
+            with Share(context.broker.transit.answers) as share:
+                await share.wait()
+                found = await find_newest(context.broker, context.broker.key_indexes, topic, request.key)
     except (LogMQError, TimeoutError):
         return _DECLINED
     if found is None:

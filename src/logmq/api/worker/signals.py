@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import BrokenExecutor
 from concurrent.futures.thread import BrokenThreadPool
 from contextlib import contextmanager, suppress
+from math import inf
 from subprocess import CalledProcessError
 from typing import Any, Protocol
 
@@ -37,18 +38,18 @@ class Listener(Protocol):
 
 
 class Signals:
-    """Counts the requests to stop. A SIGTERM right after the first signal is none: some platforms send it twice."""
+    """Counts the requests to stop. Two SIGTERMs in quick succession are one, since some platforms send it twice."""
 
     def __init__(self) -> None:
         self.count = 0
-        self._first_s = 0.0
+        self._sigterm_s = -inf
 
     def add(self, number: int) -> bool:
         """Note a signal, and return whether it counts."""
-        if not self.count:
-            self._first_s = monotonic()
-        elif number == signal.SIGTERM and monotonic() < self._first_s + _ECHO_S:
-            return False
+        if number == signal.SIGTERM:
+            if self.count and monotonic() < self._sigterm_s + _ECHO_S:
+                return False
+            self._sigterm_s = monotonic()
         self.count += 1
         return True
 

@@ -20,6 +20,7 @@ OWNERS = {
     "_ensure_not_eager": "celery.backends.base",
     "_exit_function": "multiprocessing.util",
     "_forget": "celery.backends.base",
+    "_from_testcase": "django.db.transaction",
     "_instrument": "opentelemetry.instrumentation.instrumentor",
     "_uninstrument": "opentelemetry.instrumentation.instrumentor",
     "_inheriting": "multiprocessing.spawn",

@@ -26,6 +26,7 @@ def started(mq, queue_count, **timing):
 
 def counts(broker):
     """The requests by kind, and all errors."""
+    broker._set(lambda: None)  # the broker's loop counts a request after it has answered
     metrics = broker._thread().started.broker.metrics
     found = Counter({kind: one.count for kind, one in {**metrics.kafka, **metrics.http}.items()})
     found["errors"] = metrics.kafka.error_count + metrics.http.error_count

@@ -102,7 +102,9 @@ class ClusterStore:
         self.compaction = ClusterCompaction(
             partitions, objects, checkpoints, config, clock, self.metrics, self._compactable_end
         )
-        self.erasure = ClusterErasure(partitions, objects, checkpoints, clock, config.checkpoint_interval_ms)
+        self.erasure = ClusterErasure(
+            partitions, objects, checkpoints, clock, config.checkpoint_interval_ms, leadership.incarnation
+        )
         self.key_storage = KeyObjects(partitions, objects, self.pages, self.compaction.make_durable)
         self.epochs = Epochs()
         self.history = History()

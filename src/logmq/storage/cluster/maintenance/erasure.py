@@ -23,7 +23,7 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import NotLeader, PartitionUnreadable, Unavailable
 from logmq.model import Format
 from logmq.runtime.clock import Clock
-from logmq.storage.cluster.formats import SEGMENTS, Extent
+from logmq.storage.cluster.formats import SEGMENTS, WAL, Extent
 from logmq.storage.cluster.log.lane import LaneLog, is_shared
 from logmq.storage.cluster.log.partitions import Partitions
 from logmq.storage.cluster.maintenance import compaction
@@ -53,6 +53,7 @@ class ClusterErasure:
         checkpoints: CheckpointState,
         clock: Clock,
         checkpoint_interval_ms: int,
+        incarnation: str,
     ) -> None:
         self._partitions = partitions
         self._objects = objects
@@ -61,6 +62,7 @@ class ClusterErasure:
         self._interval_s = checkpoint_interval_ms / 1000
         self._due_s = clock.monotonic() + min(_FIRST_DELAY_MAX_S, INTERVALS * self._interval_s)
         self._started_ms = clock.now_ms()
+        self._own_commits = f"{WAL}{incarnation}/"
         self._lanes: set[int] = set()
         """Those that this broker led at the last look."""
         self._is_closed = False
@@ -79,7 +81,8 @@ class ClusterErasure:
         lanes = self._partitions.lanes
         logs = [log for id in lanes.keys() - self._lanes for log in lanes[id].logs.values()]
         self._lanes = set(lanes)
-        oldest_ms = min([extent.timestamp_ms for log in logs for extent in _unerased(log)], default=self._started_ms)
+        inherited = [one for log in logs for one in _unerased(log) if not one.object.startswith(self._own_commits)]
+        oldest_ms = min([extent.timestamp_ms for extent in inherited], default=self._started_ms)
         if oldest_ms < self._started_ms:  # this broker's own passes are in time for later ones
             age_s = (self._clock.now_ms() - oldest_ms) / 1000
             left_s = INTERVALS * self._interval_s / 2 - age_s  # half, since the next restart may cut the pass short

@@ -121,10 +121,17 @@ async def text_consume(place: Place) -> AsyncIterator[Seen]:
 
 @reader(without_keys)
 async def text_follow(place: Place) -> AsyncIterator[Seen]:
-    async with connected(place.any_host()) as (lines, writer):
+    """Silence is not the end while records are missing and the broker's answers wait in line for memory."""
+    host = place.any_host()
+    missing = records(place.topic, place.partition, place.offset)
+    async with connected(host) as (lines, writer):
         writer.write(f"FOLLOW {TOPIC}/{place.partition} {place.offset}\n".encode())
-        async for line in _until_silence(lines):
-            yield _message(line)
+        while True:
+            async for line in _until_silence(lines):
+                yield (message := _message(line))
+                missing = [one for one in missing if one.offset > message.offset]
+            if not missing or not host.broker.transit.answers.waiting:
+                return
 
 
 def _message(line: bytes) -> Seen:

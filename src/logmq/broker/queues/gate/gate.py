@@ -37,7 +37,7 @@ class Gate(QueueGate):
     """The gate of one group. It costs nothing until a job has conditions. Not thread-safe."""
 
     def __init__(self, group: str, queues: Callable[[], list[ServedQueue]], clock: Clock, problems: Problems) -> None:
-        """`queues` returns those of the group."""
+        """`queues` returns those of the group, or none until all of them have been loaded."""
         self._all_queues = queues
         self._clock = clock
         self._conditions: Conditions | None = None
@@ -251,6 +251,9 @@ class Gate(QueueGate):
     async def _run(self) -> None:
         conditions = self._conditions
         if conditions is None:
+            return
+        if not self._all_queues():  # until they are loaded, every key would seem to be free; `restart` follows
+            self._announce_step()
             return
         while conditions.due_ms() <= self._clock.now_ms():
             try:

@@ -73,7 +73,8 @@ class Handout:
     def turn_to_prefetch(self, prefetch: Prefetch) -> None:
         """Collect jobs that wait at the worker from now on, for the slots that will soon be free."""
         self.count_left = prefetch.count * max(0, prefetch.slots - self.slow_count) // prefetch.slots
-        self.size_left = 0 if self.share.line.is_full else min(self.size_left, prefetch.size_max)
+        has_memory = self.share.size > 0 or not self.share.line.is_full  # its own share may be what fills the line
+        self.size_left = min(self.size_left, prefetch.size_max) if has_memory else 0
 
     @property
     def is_full(self) -> bool:

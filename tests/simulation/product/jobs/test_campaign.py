@@ -55,7 +55,8 @@ def test_the_product_follows_the_model(seed: int) -> None:
 @pytest.mark.timeout(600)
 def test_auto_prefetch_follows_the_model() -> None:
     """Its programs really prefetch, also several jobs of a key, and also under tiny limits."""
-    histories = [check(seed).history for seed in AUTO_SEEDS[:_CI_AUTO_COUNT]]
+    second_cluster_seed = AUTO_SEEDS[19]  # the first has few jobs, and its faults cut prefetching short
+    histories = [check(seed).history for seed in (*AUTO_SEEDS[:_CI_AUTO_COUNT], second_cluster_seed)]
     on_a_cluster = [history for history in histories if history.settings.broker_count > 1]
     with_tiny_limits = [history for history in histories if history.prefetched_max < JOBS_PREFETCHED_MAX]
     for some in (histories, on_a_cluster, with_tiny_limits):

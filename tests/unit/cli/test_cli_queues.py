@@ -338,11 +338,11 @@ def test_jobs_are_listed_with_the_names_of_their_tasks(log: Broker, name: str, c
     assert [line.split()[4] for line in lines] == ["TASK", "shop.bill", "shop.mail", "-", "-", "-", "-"]
 
 
-def test_dump_shows_the_changes_to_queues(log: Broker, running: Any, name: str, capsys: Any) -> None:
-    log.topic(name).send(b"a", dedup_id=b"\xff")
-    next(log.topic(name).jobs(name, name="w1")).reject("no")
-    log.restart()
-    (segment,) = running[1].glob("__share_group_state*.log")
+def test_dump_shows_the_changes_to_queues(tmp_path: Path, name: str, capsys: Any) -> None:
+    with Broker(tmp_path / "new") as log:  # an older broker may have cut the table into several segments
+        log.topic(name).send(b"a", dedup_id=b"\xff")
+        next(log.topic(name).jobs(name, name="w1")).reject("no")
+    (segment,) = (tmp_path / "new").glob("__share_group_state*.log")
     rows = list(map(json.loads, printed(capsys, "dump", str(segment), "--format", "json").splitlines()))
     (number,) = [row["queue"] for row in rows if row["fields"].get("group") == name]
     own = {row["change"]: row["fields"] for row in rows if row["queue"] == number}

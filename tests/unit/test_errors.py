@@ -13,7 +13,16 @@ import pytest
 import logmq
 from logmq.errors import OffsetOutOfRange
 
-INTERNAL = {"_Overtaken", "Fenced", "InvalidPattern", "LargeBatch", "MissingPackages", "RecordRefused", "UnknownType"}
+INTERNAL = {
+    "_Overtaken",
+    "Fenced",
+    "InvalidPattern",
+    "LargeBatch",
+    "MissingPackages",
+    "RecordRefused",
+    "SessionRefused",
+    "UnknownType",
+}
 """These are always caught within LogMQ."""
 
 

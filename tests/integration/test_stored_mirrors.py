@@ -14,8 +14,9 @@ def test_finished_jobs_stay_finished_and_the_previous_password_stays_invalid(sou
     with client_of("mirrors-copied.tar.xz", source, datetime(2027, 1, 2, 15, tzinfo=UTC), tmp_path) as mq:
         assert [job.message.value for job in mq.queue("g", "t").list_jobs("ready")] == [b"left"]
 
-        with logmq.Client(f"127.0.0.1:{mq.port}", user="ada", password="second horse") as ada:
+        client_of_that_day = type(mq)
+        with client_of_that_day(f"127.0.0.1:{mq.port}", user="ada", password="second horse") as ada:
             ada.topic("t").send(b"")
-        stale = logmq.Client(f"127.0.0.1:{mq.port}", user="ada", password="first horse")
+        stale = client_of_that_day(f"127.0.0.1:{mq.port}", user="ada", password="first horse")
         with stale, pytest.raises(logmq.AuthenticationFailed):
             stale.topic("t").send(b"")

@@ -12,8 +12,8 @@ from tests.integration.broker import logmq as run_command
 from tests.integration.python.test_key_order import produce
 
 import logmq
-from logmq.cli.broker_options import ServerAddress
-from logmq.cli.rescue import send_topics
+from logmq.cli.copying.rescue import send_topics
+from logmq.cli.options.broker import ServerAddress
 from logmq.storage.local.files import Directory
 
 KEYS = [f"key-{number}" for number in range(16)]

@@ -9,7 +9,7 @@ from tests.integration.registry_calls import ask, register
 from tests.unit.protocols.http.registry.stage import holding, without_worker_processes
 
 import logmq
-from logmq.cli.registry_import import Import, read_registry
+from logmq.cli.copying.registry_import import Import, read_registry
 from logmq.client.address import parse_address
 from logmq.client.http_link import HttpLink
 from logmq.payloads.budget import UndecodablePayload

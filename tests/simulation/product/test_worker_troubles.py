@@ -9,7 +9,7 @@ import pytest
 from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
 from tests.simulation.product.slots import block_on
 
-from logmq.cli.task_failures import print_groups
+from logmq.cli.jobs.task_failures import print_groups
 from logmq.wire.http.tasks import FailureList
 
 

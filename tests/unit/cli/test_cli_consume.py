@@ -12,8 +12,8 @@ import pytest
 from tests.unit.cli.logmq_command import logmq
 from tests.unit.client.scripted_broker import ScriptedBroker
 
-from logmq.cli.group_position import GroupPosition
 from logmq.client.address import parse_address
+from logmq.remote.group_position import GroupPosition
 
 
 @pytest.fixture(autouse=True)

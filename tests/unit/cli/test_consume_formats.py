@@ -12,7 +12,7 @@ import pytest
 from tests.unit.cli.logmq_command import logmq
 
 from logmq.api.record import Record
-from logmq.cli.formats import rendering_of
+from logmq.cli.consuming.formats import rendering_of
 from logmq.client.replies import Message
 from logmq.testing import Broker
 

@@ -6,7 +6,7 @@ import json
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from threading import Thread
 
-from logmq.cli.details import details_of
+from logmq.cli.output.details import details_of
 from logmq.client.address import Address
 from logmq.wire.http.topics import DESCRIBE_TOPIC, TopicAnswer
 

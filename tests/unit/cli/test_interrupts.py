@@ -10,7 +10,7 @@ import time
 
 import pytest
 
-from logmq.cli.interrupts import run
+from logmq.runtime.interrupts import run
 
 
 def test_run_returns_the_result_and_restores_signal_handling() -> None:

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logmq.cli.input_file import LineCutter, TextLines
+from logmq.cli.producing.input_file import LineCutter, TextLines
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from logmq.cli.new_records import Recipe, RecordMaker, UnusableLine
-from logmq.cli.options import MessageFormat
+from logmq.cli.options.parameters import MessageFormat
+from logmq.cli.producing.new_records import Recipe, RecordMaker, UnusableLine
 
 JSON = MessageFormat.JSON
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 import pytest
 
-from logmq.cli.passwords import new_password, with_login
+from logmq.cli.options.passwords import new_password, with_login
 from logmq.client.address import parse_address
 
 PASSWORD = "correct horse Müller"

@@ -106,8 +106,8 @@ def test_a_column_has_one_type(shell: Shell, cells: list[str], values: list[obje
 
 def test_a_cell_at_the_end_decides_the_type_of_the_first(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     """The whole file is looked at before anything is stored, and the user learns which cell it was."""
-    monkeypatch.setattr("logmq.cli.input_file.CHUNK_SIZE", 64)
-    monkeypatch.setattr("logmq.cli.csv_table.CHUNK_SIZE", 2000)
+    monkeypatch.setattr("logmq.cli.producing.input_file.CHUNK_SIZE", 64)
+    monkeypatch.setattr("logmq.cli.producing.csv_table.CHUNK_SIZE", 2000)
     errors = shell.load("a.csv", "n,zip\r\n" + "".join(f"{n},10115\r\n" for n in range(500)) + "500,01067\r\n")
     assert shell.stored() == [f'{{"n":{n},"zip":"{"01067" if n == 500 else 10115}"}}' for n in range(501)]
     assert "column 'zip' is stored as text because line 502 has '01067'" in errors

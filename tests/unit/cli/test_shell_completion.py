@@ -118,6 +118,6 @@ def test_completing_asks_for_no_password(monkeypatch: pytest.MonkeyPatch, capsys
     monkeypatch.setenv("_LOGMQ_COMPLETE", "bash_complete")
     monkeypatch.setenv("COMP_WORDS", "logmq topic list --f")
     monkeypatch.setenv("COMP_CWORD", "3")
-    monkeypatch.setattr("logmq.cli.broker_options.with_login", lambda _: pytest.fail("asked"))
+    monkeypatch.setattr("logmq.cli.options.broker.with_login", lambda _: pytest.fail("asked"))
     assert logmq() == 0
     assert capsys.readouterr().out == "plain,--format\n"

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from logmq.cli import terminal as module
-from logmq.cli.terminal import NoProgress, ProgressLine, print_table, progress
+from logmq.cli.output import terminal as module
+from logmq.cli.output.terminal import NoProgress, ProgressLine, print_table, progress
 
 
 class Terminal(io.StringIO):

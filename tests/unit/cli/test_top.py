@@ -14,7 +14,7 @@ from rich.console import Console
 from tests.unit.cli.logmq_command import logmq
 from tests.unit.client.scripted_broker import ScriptedBroker
 
-from logmq.cli.dashboard import (
+from logmq.cli.output.dashboard import (
     BrokerRates,
     GroupRates,
     Sample,

@@ -5,11 +5,11 @@ from __future__ import annotations
 import click
 
 from logmq.cli.app import CommandGroup
-from logmq.cli.broker_options import server_option
-from logmq.cli.options import OutputFormat, argument, format_option
-from logmq.cli.reconnecting import CommandClient
-from logmq.cli.terminal import print_json, print_table
+from logmq.cli.options.broker import server_option
+from logmq.cli.options.parameters import OutputFormat, argument, format_option
+from logmq.cli.output.terminal import print_json, print_table
 from logmq.client.address import Address
+from logmq.remote.retries import CommandClient
 from logmq.wire.acl import WILDCARD, Permission, Rule, parse_operation, parse_resource, word_of
 from logmq.wire.principals import Principal
 

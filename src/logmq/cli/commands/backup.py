@@ -10,7 +10,7 @@ import click
 import msgspec
 
 from logmq.cli.app import CommandGroup
-from logmq.cli.backups import (
+from logmq.cli.copying.backups import (
     BackupAddress,
     describe,
     exit_if_damaged,
@@ -20,15 +20,15 @@ from logmq.cli.backups import (
     time_and_age,
     until_option,
 )
-from logmq.cli.broker_options import server_option
 from logmq.cli.exits import ExitCode
-from logmq.cli.http_calls import over_http
-from logmq.cli.options import OutputFormat, format_option
-from logmq.cli.terminal import print_json, progress, visible_text
+from logmq.cli.options.broker import server_option
+from logmq.cli.options.parameters import OutputFormat, format_option
+from logmq.cli.output.terminal import print_json, progress, visible_text
 from logmq.client.address import Address
 from logmq.client.backups import backup_objects
 from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.http_link import HttpLink
+from logmq.remote.calls import over_http
 from logmq.storage.local.backup import restore as restoring
 from logmq.storage.local.backup.catalog import list_objects
 from logmq.storage.local.backup.format import STATES, BackupError

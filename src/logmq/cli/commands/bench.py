@@ -15,9 +15,8 @@ from pathlib import Path
 import click
 
 from logmq.cli.app import CommandGroup
-from logmq.cli.broker_options import Target, TopicOrPartition, server_option
-from logmq.cli.options import PATH, CountParameter, OneOf, Quantity, Rate, parse_seconds
-from logmq.cli.reconnecting import CommandClient
+from logmq.cli.options.broker import Target, TopicOrPartition, server_option
+from logmq.cli.options.parameters import PATH, CountParameter, OneOf, Quantity, Rate, parse_seconds
 from logmq.client.address import Address
 from logmq.config import parse_size
 from logmq.load.plan import Load, LoadPlan
@@ -25,6 +24,7 @@ from logmq.load.processes import run_in_processes
 from logmq.load.result import LoadProgress, Result
 from logmq.load.text import STAMP_SIZE, TextConsume, TextFollow, TextProduce
 from logmq.model import Format
+from logmq.remote.retries import CommandClient
 
 HEADER_SIZE = 4
 """Bytes before each message in a plain log: the next offset is this and the message's length further."""

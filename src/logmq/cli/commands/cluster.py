@@ -22,16 +22,16 @@ from msgspec import UNSET
 from msgspec.structs import asdict
 
 from logmq.cli.app import CommandGroup
-from logmq.cli.broker_options import ServerAddress
 from logmq.cli.exits import ExitCode
-from logmq.cli.http_calls import call
-from logmq.cli.options import PATH, OutputFormat, argument, format_option
-from logmq.cli.storage_options import check_objects, cluster_option, objects_option
-from logmq.cli.terminal import print_table
+from logmq.cli.options.broker import ServerAddress
+from logmq.cli.options.parameters import PATH, OutputFormat, argument, format_option
+from logmq.cli.options.storage import check_objects, cluster_option, objects_option
+from logmq.cli.output.terminal import print_table
 from logmq.client.address import Address
 from logmq.config.kinds import is_postgresql
 from logmq.errors import StartupError
 from logmq.limits import MIB
+from logmq.remote.calls import call
 from logmq.wire.http.broker import CONFIRM_RECOVERY, SHOW_CLUSTER_STATUS
 
 if TYPE_CHECKING:

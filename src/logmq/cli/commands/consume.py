@@ -15,18 +15,13 @@ from typing import NamedTuple
 
 import click
 
-from logmq.cli.broker_options import Target, server_option, target_argument
-from logmq.cli.decoding import Decoding, decoding_of
-from logmq.cli.formats import Rendering, rendering_of
-from logmq.cli.group_position import GroupPosition
-from logmq.cli.http_only import answers_http, refuses_text
-from logmq.cli.interrupts import finish, run, run_until_terminated
-from logmq.cli.messages import Messages, RawRecord, Stage, grep
-from logmq.cli.options import CountParameter, Position, Quantity, Separator, is_offset, parse_seconds
-from logmq.cli.reconnecting import Outage, connect_to_serving, retried
-from logmq.cli.source import Batch, Detail, MessageSource, describe_over_http, from_http, offsets_at
-from logmq.cli.standard_output import while_output_is_read, write_all
-from logmq.cli.terminal import progress
+from logmq.cli.consuming.decoding import Decoding, decoding_of
+from logmq.cli.consuming.formats import Rendering, rendering_of
+from logmq.cli.consuming.messages import Messages, RawRecord, Stage, grep
+from logmq.cli.options.broker import Target, server_option, target_argument
+from logmq.cli.options.parameters import CountParameter, Position, Quantity, Separator, is_offset, parse_seconds
+from logmq.cli.output.standard_output import while_output_is_read, write_all
+from logmq.cli.output.terminal import progress
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S, TopicDescription
 from logmq.client.errors import ClientError, ProtocolViolation, ServerError
@@ -36,6 +31,11 @@ from logmq.client.replies import Message
 from logmq.client.requests import Offset
 from logmq.errors import LogMQError
 from logmq.model import Format
+from logmq.remote.group_position import GroupPosition
+from logmq.remote.ports import answers_http, refuses_text
+from logmq.remote.reading import Batch, Detail, MessageSource, describe_over_http, from_http, offsets_at
+from logmq.remote.retries import Outage, connect_to_serving, retried
+from logmq.runtime.interrupts import finish, run, run_until_terminated
 from logmq.runtime.liveness import POLL_S
 from logmq.wire.http.records import SHOW_PARTITIONER, KeyQuery, KeyRecordsQuery
 

@@ -19,9 +19,9 @@ import msgspec
 from logmq.broker.consuming.index.entries import DIGEST_SIZE, ENTRY_SIZE, Hit, hits_in
 from logmq.broker.consuming.index.runs import Run, RunDamaged, RunName
 from logmq.cli.exits import ExitCode
-from logmq.cli.options import PATH, CountParameter, OutputFormat, argument, format_option
-from logmq.cli.storage_options import DATA_DIR
-from logmq.cli.terminal import print_table
+from logmq.cli.options.parameters import PATH, CountParameter, OutputFormat, argument, format_option
+from logmq.cli.options.storage import DATA_DIR
+from logmq.cli.output.terminal import print_table
 from logmq.errors import LogMQError, RequestError
 from logmq.limits import DECOMPRESSED_SIZE_MAX
 from logmq.model import QUEUES_TOPIC

@@ -13,13 +13,11 @@ import click
 import msgspec
 from msgspec import UNSET
 
-from logmq.cli import group_queues, over_text
 from logmq.cli.app import CommandGroup
-from logmq.cli.broker_options import Target, TopicName, server_option, target_argument
-from logmq.cli.details import count_cell, details_of, end_header, print_transactions
-from logmq.cli.group_queues import STATES, group_argument
-from logmq.cli.http_calls import call, over_http
-from logmq.cli.options import (
+from logmq.cli.jobs import group_queues
+from logmq.cli.jobs.group_queues import STATES, group_argument
+from logmq.cli.options.broker import Target, TopicName, server_option, target_argument
+from logmq.cli.options.parameters import (
     OutputFormat,
     Position,
     argument,
@@ -29,14 +27,17 @@ from logmq.cli.options import (
     show_time,
     yes_option,
 )
-from logmq.cli.reconnecting import CommandClient
-from logmq.cli.terminal import Cell, print_json, print_table
+from logmq.cli.output.details import count_cell, details_of, end_header, print_transactions
+from logmq.cli.output.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import NoListing, listed_groups, needing_http
 from logmq.client.records import offset_at
 from logmq.client.requests import check_group
+from logmq.remote import admin as over_text
+from logmq.remote.calls import call, over_http
+from logmq.remote.retries import CommandClient
 from logmq.wire.http.groups import (
     DELETE_GROUP,
     DESCRIBE_GROUP,

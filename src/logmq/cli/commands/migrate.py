@@ -13,8 +13,8 @@ import click
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
-from logmq.cli.storage_options import check_objects, cluster_option, data_dir_option, objects_option
-from logmq.cli.terminal import print_table, progress
+from logmq.cli.options.storage import check_objects, cluster_option, data_dir_option, objects_option
+from logmq.cli.output.terminal import print_table, progress
 from logmq.config import Config
 from logmq.errors import MigrationRefused, StartupError, UnreadableDirectory
 from logmq.limits import GROUP_PARTITION_COUNT

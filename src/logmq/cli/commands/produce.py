@@ -14,12 +14,8 @@ from pathlib import Path
 
 import click
 
-from logmq.cli.broker_options import Target, server_option, target_argument
-from logmq.cli.conditional import ConditionOptions, records_of, store_if
-from logmq.cli.csv_table import CsvOptions, CsvTable
-from logmq.cli.input_file import AUTO, BYTES, USE_WHOLE, InputFile, LineChunk, TextLines, UnusableInput, format_advice
-from logmq.cli.new_records import Recipe, RecordSender, is_exported_record
-from logmq.cli.options import (
+from logmq.cli.options.broker import Target, server_option, target_argument
+from logmq.cli.options.parameters import (
     CountParameter,
     MessageFormat,
     NameAndValue,
@@ -29,15 +25,28 @@ from logmq.cli.options import (
     argument,
     parse_seconds,
 )
-from logmq.cli.piped_client import Messages, PipedClient, RepeatingSender, reporting_loss
-from logmq.cli.reconnecting import CommandClient
-from logmq.cli.terminal import ProgressListener, progress, visible_text
+from logmq.cli.output.terminal import ProgressListener, progress, visible_text
+from logmq.cli.producing.conditional import ConditionOptions, records_of, store_if
+from logmq.cli.producing.csv_table import CsvOptions, CsvTable
+from logmq.cli.producing.input_file import (
+    AUTO,
+    BYTES,
+    USE_WHOLE,
+    InputFile,
+    LineChunk,
+    TextLines,
+    UnusableInput,
+    format_advice,
+)
+from logmq.cli.producing.new_records import Recipe, RecordSender, is_exported_record
 from logmq.client.address import Address
 from logmq.client.blocking import Client
 from logmq.client.errors import ProduceError, ServerError
 from logmq.errors import RequestError
 from logmq.limits import JOB_PRIORITY_MAX
 from logmq.model import TopicPartition
+from logmq.remote.retries import CommandClient
+from logmq.remote.writing import Messages, PipedClient, RepeatingSender, reporting_loss
 from logmq.wire.http.producing import Placed
 
 _FORMATS = {

@@ -9,11 +9,11 @@ from tempfile import TemporaryDirectory
 
 import click
 
-from logmq.cli.backups import describe, exit_if_damaged, from_option, open_point, showing_progress, until_option
-from logmq.cli.broker_options import ServerAddress, TopicName
+from logmq.cli.copying.backups import describe, exit_if_damaged, from_option, open_point, showing_progress, until_option
 from logmq.cli.exits import ExitCode
-from logmq.cli.options import PATH, settings_option
-from logmq.cli.storage_options import DATA_DIR
+from logmq.cli.options.broker import ServerAddress, TopicName
+from logmq.cli.options.parameters import PATH, settings_option
+from logmq.cli.options.storage import DATA_DIR
 from logmq.client.address import Address
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.server.descriptors import raise_descriptor_limit
@@ -108,7 +108,7 @@ async def _restore(
         with showing_progress("restoring", size) as progress:
             outcome = await restoring.restore(objects, found, directory, path, topics=topics, progress=progress)
         if server is not None:
-            from logmq.cli.rescue import send_topics  # noqa: PLC0415 - it loads the engine and the client
+            from logmq.cli.copying.rescue import send_topics  # noqa: PLC0415 - it loads the engine and the client
 
             await send_topics(directory, topics, server, dict(settings), with_schedules=with_schedules)
     return outcome

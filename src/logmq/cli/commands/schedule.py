@@ -8,15 +8,23 @@ import click
 import msgspec
 
 from logmq.cli.app import CommandGroup
-from logmq.cli.broker_options import server_option, topic_argument
-from logmq.cli.http_calls import call, over_http
-from logmq.cli.options import NameAndValue, OutputFormat, Quantity, argument, format_option, parse_seconds, show_time
-from logmq.cli.terminal import print_json, print_table, visible_text
+from logmq.cli.options.broker import server_option, topic_argument
+from logmq.cli.options.parameters import (
+    NameAndValue,
+    OutputFormat,
+    Quantity,
+    argument,
+    format_option,
+    parse_seconds,
+    show_time,
+)
+from logmq.cli.output.terminal import print_json, print_table, visible_text
 from logmq.client.address import Address
 from logmq.client.listings import listed_schedules, needing_http
 from logmq.client.schedules import set_request
 from logmq.config.quantities import show_duration
 from logmq.limits import JOB_PRIORITY_MAX
+from logmq.remote.calls import call, over_http
 from logmq.wire.http.schedules import DELETE_SCHEDULE, RUN_SCHEDULE, ScheduleAnswer, check_schedule_name
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 

@@ -10,20 +10,20 @@ import click
 import msgspec
 
 from logmq.cli.app import CommandGroup
-from logmq.cli.broker_options import server_option
+from logmq.cli.copying.registry_import import Contents, Import, read_registry, subject_path
 from logmq.cli.exits import ExitCode
-from logmq.cli.http_calls import over_http
-from logmq.cli.interrupts import run, run_until_terminated
-from logmq.cli.options import OutputFormat, argument, format_option
-from logmq.cli.passwords import existing_password
-from logmq.cli.registry_import import Contents, Import, read_registry, subject_path
-from logmq.cli.terminal import print_json, print_table, visible_text
+from logmq.cli.options.broker import server_option
+from logmq.cli.options.parameters import OutputFormat, argument, format_option
+from logmq.cli.options.passwords import existing_password
+from logmq.cli.output.terminal import print_json, print_table, visible_text
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.config.kinds import SITE
 from logmq.limits import REGISTRY_PAGE_COUNT_MAX
 from logmq.payloads.registry.site import Site
+from logmq.remote.calls import over_http
+from logmq.runtime.interrupts import run, run_until_terminated
 from logmq.wire.http.registry import ErrorCode, SchemaAnswer, SkippedIds
 
 T = TypeVar("T")

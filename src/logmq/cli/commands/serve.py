@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from logmq.cli.broker import CONFIG, run_broker
-from logmq.cli.options import PATH
+from logmq.cli.options.parameters import PATH
 from logmq.config import SETTINGS, Setting
 
 _CONFIG = click.Option(

@@ -16,14 +16,13 @@ from msgspec.structs import replace
 
 from logmq.api.admin.tasks import found_jobs, fully_counted
 from logmq.api.task_queue.merging import Original, merged_into
-from logmq.cli import group_queues, task_failures, task_outboxes
 from logmq.cli.app import CommandGroup
-from logmq.cli.broker_options import server_option
-from logmq.cli.details import local_time
 from logmq.cli.exits import ExitCode
-from logmq.cli.group_queues import StateChoice, counted_jobs, first_line, one_line
-from logmq.cli.http_calls import call, over_http
-from logmq.cli.options import (
+from logmq.cli.jobs import group_queues, task_failures, task_outboxes
+from logmq.cli.jobs.group_queues import StateChoice, counted_jobs, first_line, one_line
+from logmq.cli.jobs.task_applications import application_option, name_others, name_others_with_workers
+from logmq.cli.options.broker import server_option
+from logmq.cli.options.parameters import (
     CountParameter,
     OutputFormat,
     Position,
@@ -32,8 +31,8 @@ from logmq.cli.options import (
     format_option,
     yes_option,
 )
-from logmq.cli.task_applications import application_option, name_others, name_others_with_workers
-from logmq.cli.terminal import Cell, is_too_wide, print_json, print_table
+from logmq.cli.output.details import local_time
+from logmq.cli.output.terminal import Cell, is_too_wide, print_json, print_table
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink, RequestRefused
@@ -41,6 +40,7 @@ from logmq.client.listings import needing_http
 from logmq.client.older_brokers import needing_bookmarks, needing_records
 from logmq.errors import InvalidJobId, UnknownGroup, UnknownJob
 from logmq.records.job_headers import AFTER, UNIQUE
+from logmq.remote.calls import call, over_http
 from logmq.runtime.clock import monotonic
 from logmq.values.escaping import visible_line
 from logmq.wire.http import tasks as calls

@@ -7,13 +7,13 @@ import time
 import click
 
 from logmq.cli.app import CommandGroup
-from logmq.cli.broker_options import server_option
-from logmq.cli.options import OutputFormat, Quantity, argument, format_option, show_time
-from logmq.cli.reconnecting import CommandClient
-from logmq.cli.terminal import print_json, print_table
+from logmq.cli.options.broker import server_option
+from logmq.cli.options.parameters import OutputFormat, Quantity, argument, format_option, show_time
+from logmq.cli.output.terminal import print_json, print_table
 from logmq.client.address import Address
 from logmq.client.replies import TokenSummary
 from logmq.config import parse_duration
+from logmq.remote.retries import CommandClient
 
 _name = argument("name", help="The token's name.")
 _user = click.option("--user", "-u", metavar="USER", help="The token's owner; by default the logged-in user.")

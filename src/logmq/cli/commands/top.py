@@ -10,8 +10,9 @@ from contextlib import contextmanager, suppress
 
 import click
 
-from logmq.cli.broker_options import server_option
-from logmq.cli.dashboard import (
+from logmq.cli.options.broker import server_option
+from logmq.cli.options.parameters import Quantity, parse_seconds
+from logmq.cli.output.dashboard import (
     GROUP_HEADERS,
     ORDERS,
     TOPIC_HEADERS,
@@ -24,13 +25,12 @@ from logmq.cli.dashboard import (
     take_sample,
     topic_rows,
 )
-from logmq.cli.interrupts import run
-from logmq.cli.options import Quantity, parse_seconds
-from logmq.cli.terminal import print_table
+from logmq.cli.output.terminal import print_table
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.errors import CannotConnect, ConnectionLost
 from logmq.client.http_link import HttpLink
+from logmq.runtime.interrupts import run
 
 
 @click.command()

@@ -9,12 +9,10 @@ from typing import Any, cast
 import click
 import msgspec
 
-from logmq.cli import over_text
 from logmq.cli.app import CommandGroup
-from logmq.cli.broker_options import server_option, topic_argument
-from logmq.cli.details import count_cell, details_of, end_header, print_transactions
-from logmq.cli.http_calls import over_http
-from logmq.cli.options import (
+from logmq.cli.copying.topic_copy import convert, copy, stored_as_option
+from logmq.cli.options.broker import server_option, topic_argument
+from logmq.cli.options.parameters import (
     OutputFormat,
     ask_to_delete,
     format_option,
@@ -22,12 +20,14 @@ from logmq.cli.options import (
     settings_option,
     yes_option,
 )
-from logmq.cli.terminal import Cell, print_json, print_table
-from logmq.cli.topic_copy import convert, copy, stored_as_option
+from logmq.cli.output.details import count_cell, details_of, end_header, print_transactions
+from logmq.cli.output.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
 from logmq.client.listings import NoListing, listed_topics
 from logmq.errors import LogMQError
 from logmq.model import Format, asks_for_compression, plain_compression_warning
+from logmq.remote import admin as over_text
+from logmq.remote.calls import over_http
 from logmq.wire.http.topics import (
     ALTER_TOPIC,
     CREATE_TOPIC,

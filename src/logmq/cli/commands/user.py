@@ -11,13 +11,21 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from logmq.cli.app import CommandGroup
-from logmq.cli.broker_options import server_option
-from logmq.cli.options import PATH, OutputFormat, argument, ask_to_delete, format_option, show_time, yes_option
-from logmq.cli.passwords import new_password
-from logmq.cli.reconnecting import CommandClient
-from logmq.cli.terminal import print_json, print_table
+from logmq.cli.options.broker import server_option
+from logmq.cli.options.parameters import (
+    PATH,
+    OutputFormat,
+    argument,
+    ask_to_delete,
+    format_option,
+    show_time,
+    yes_option,
+)
+from logmq.cli.options.passwords import new_password
+from logmq.cli.output.terminal import print_json, print_table
 from logmq.client.address import Address
 from logmq.client.replies import UserSummary
+from logmq.remote.retries import CommandClient
 from logmq.runtime.clock import SYSTEM_CLOCK
 
 if TYPE_CHECKING:

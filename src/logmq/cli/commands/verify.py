@@ -15,8 +15,8 @@ from tempfile import TemporaryDirectory
 import click
 
 from logmq.cli.exits import ExitCode
-from logmq.cli.options import OutputFormat, format_option
-from logmq.cli.storage_options import data_dir_option
+from logmq.cli.options.parameters import OutputFormat, format_option
+from logmq.cli.options.storage import data_dir_option
 from logmq.config import Config
 from logmq.errors import UnreadableDirectory
 from logmq.runtime.clock import SYSTEM_CLOCK

@@ -22,18 +22,18 @@ from logmq.api.worker.first_process import run_under_init
 from logmq.api.worker.options import WorkOptions, work_options
 from logmq.api.worker.signals import Signals
 from logmq.api.worker.sources.contract import Source
-from logmq.cli.broker_options import server_option, topic_argument
-from logmq.cli.command_slots import CommandSlots
 from logmq.cli.exits import ExitCode
-from logmq.cli.http_only import is_http_only
-from logmq.cli.http_source import HttpSource
-from logmq.cli.job_attempts import JobAttempts, ResultFormat, say
-from logmq.cli.job_command import JobCommand
-from logmq.cli.options import CountOrAuto, CountParameter, Quantity, argument, parse_seconds
-from logmq.cli.reconnecting import retried
+from logmq.cli.options.broker import server_option, topic_argument
+from logmq.cli.options.parameters import CountOrAuto, CountParameter, Quantity, argument, parse_seconds
+from logmq.cli.working.command_slots import CommandSlots
+from logmq.cli.working.job_attempts import JobAttempts, ResultFormat, say
+from logmq.cli.working.job_command import JobCommand
 from logmq.client.address import Address
 from logmq.errors import StartupError
 from logmq.limits import JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOBS_TAKEN_MAX
+from logmq.remote.http_source import HttpSource
+from logmq.remote.ports import is_http_only
+from logmq.remote.retries import retried
 
 _CONCURRENCY_MAX = 1_000
 _PREFETCH_MAX = JOBS_TAKEN_MAX - _CONCURRENCY_MAX

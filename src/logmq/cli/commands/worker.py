@@ -23,7 +23,7 @@ from logmq.api.task_queue.reloading import Reloader
 from logmq.api.task_queue.worker import NoSuchQueue, plan_work
 from logmq.api.worker.first_process import run_under_init_if_safe
 from logmq.cli.exits import ExitCode
-from logmq.cli.options import CountOrAuto, CountParameter, Quantity, argument, parse_seconds
+from logmq.cli.options.parameters import CountOrAuto, CountParameter, Quantity, argument, parse_seconds
 from logmq.client.errors import CannotConnect, ProtocolViolation
 from logmq.config.quantities import parse_size
 from logmq.diagnostics.log_relay import logger

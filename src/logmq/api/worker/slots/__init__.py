@@ -9,5 +9,5 @@ pools.py       the option `abandon_pools`
 mixed.py       threads and asyncio tasks together
 process/       child processes
 
-`cli/command_slots.py` has the slots of `logmq work`, which run commands.
+`cli/working/command_slots.py` has the slots of `logmq work`, which run commands.
 """

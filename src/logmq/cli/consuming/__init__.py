@@ -1,0 +1,1 @@
+"""Turns messages into the output of `logmq consume`: decoding -> messages -> formats."""

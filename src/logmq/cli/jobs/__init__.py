@@ -1,0 +1,1 @@
+"""The subcommands of `logmq task`, and those of `logmq group` that are about queues."""

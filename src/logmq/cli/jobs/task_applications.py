@@ -1,0 +1,99 @@
+"""Points `logmq task` to the right application, when the one that it has asked about lacks what was wanted."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import wraps
+from typing import Any, TypeVar, cast
+
+import click
+
+from logmq.client.address import Address
+from logmq.client.errors import ServerError
+from logmq.config.groups import is_task_queue
+from logmq.errors import LogMQError, UnknownGroup, UnknownJob, UnknownQueue
+from logmq.remote.calls import call
+from logmq.values.escaping import visible_line
+from logmq.wire.http.outboxes import LIST_OUTBOXES, OutboxLine
+from logmq.wire.http.queues import FIND_JOB, LIST_QUEUES, QueueLine, QueuesQuery
+from logmq.wire.http.tasks import DEFAULT_GROUP
+from logmq.wire.job_records import as_uuid
+
+F = TypeVar("F", bound=Callable[..., None])
+
+_NAMED_MAX = 20
+_ADVICE = "pass --application with its name"
+
+
+def application_option(command: F) -> F:
+    """Adds `--application`, and names the others in an error about an unknown job, queue or application."""
+
+    @wraps(command)
+    def run(**options: Any) -> None:
+        try:
+            command(**options)
+        except ServerError as error:
+            is_unknown = isinstance(error, UnknownGroup | UnknownJob | UnknownQueue)
+            uuid = as_uuid(options.get("uuid") or options.get("target"))
+            if is_unknown and (hint := _hint(options["server"], options["group"], uuid)):
+                reason = error.reason
+                if uuid is not None and isinstance(error, UnknownGroup):  # creating that group would not help
+                    reason = f"application {options['group']} has no job {uuid}"
+                raise ServerError(error.code, f"{reason}; {hint}") from error
+            raise
+
+    help = "The application's name, or a group such as django or celery."
+    option = click.option("group", "--group", "--application", default=DEFAULT_GROUP, metavar="NAME", help=help)
+    return cast(F, option(run))
+
+
+def name_others(server: Address, group: str) -> None:
+    """After an empty answer, say which other applications there are."""
+    if hint := _hint(server, group, None):
+        click.echo(hint, err=True)
+
+
+def name_others_with_workers(server: Address, group: str) -> None:
+    """The same, but only those with workers if there are any."""
+    if names := _others(group, [one.group for one in _task_queues(server) if one.worker_count]):
+        click.echo(f"another application has workers; {_ADVICE}: {visible_line(', '.join(names))}", err=True)
+    else:
+        name_others(server, group)
+
+
+def _hint(server: Address, group: str, uuid: str | None) -> str | None:
+    outboxes: list[OutboxLine] = []
+    with suppress(LogMQError):
+        outboxes = call(server, LIST_OUTBOXES()).outboxes
+    names = _others(group, [one.group for one in _task_queues(server)] + [one.group for one in outboxes])
+    if uuid is None:
+        return f"for another application, {_ADVICE}: {visible_line(', '.join(names))}" if names else None
+
+    refusing = {one.group for one in outboxes if any(row.id == uuid for row in one.refused_rows)}
+    owner = next((name for name in names if name in refusing or _has_job(server, name, uuid)), None)
+    return None if owner is None else f"another application has this job; {_ADVICE}: {visible_line(owner)}"
+
+
+def _others(group: str, names: Iterable[str]) -> list[str]:
+    return sorted({*names} - {group})[:_NAMED_MAX]
+
+
+def _task_queues(server: Address) -> list[QueueLine]:
+    """As far as they can be listed, since a hint must not make its command fail."""
+    queues: list[QueueLine] = []
+    after: str | None = ""
+    with suppress(LogMQError):
+        while after is not None:
+            page = call(server, LIST_QUEUES(QueuesQuery(after=after)))
+            queues += [one for one in page.queues if is_task_queue(one.group, one.topic)]
+            after = page.next
+    return queues
+
+
+def _has_job(server: Address, group: str, uuid: str) -> bool:
+    try:
+        call(server, FIND_JOB(group=group, job=uuid))
+    except LogMQError:
+        return False
+    return True

@@ -1,0 +1,1 @@
+"""Option types, and the options that several commands share."""

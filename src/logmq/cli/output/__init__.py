@@ -1,0 +1,1 @@
+"""What commands print: tables, progress bars, and the screen of `logmq top`."""

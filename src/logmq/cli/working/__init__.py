@@ -1,0 +1,1 @@
+"""Runs the commands of `logmq work`: command_slots -> job_attempts -> job_command."""

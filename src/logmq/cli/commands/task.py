@@ -1,141 +1,60 @@
-"""`logmq task list|failures|workers|jobs|job|wait|retry|cancel`: an application's jobs, by the names in its code."""
+"""`logmq task`: lists an application's tasks, failures, workers and jobs. cli/jobs has the other subcommands."""
 
 from __future__ import annotations
 
 import shutil
-import sys
-from collections.abc import Callable, Sequence
-from contextlib import suppress
-from functools import partial
-from math import inf
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import click
 import msgspec
 from msgspec.structs import replace
 
 from logmq.api.admin.tasks import found_jobs, fully_counted
-from logmq.api.task_queue.merging import Original, merged_into
 from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
-from logmq.cli.jobs import group_queues, task_failures, task_outboxes
-from logmq.cli.jobs.group_queues import StateChoice, counted_jobs, first_line, one_line
+from logmq.cli.jobs import task_changes, task_failures, task_job, task_outboxes
+from logmq.cli.jobs.group_queues import counted_jobs, first_line, one_line
 from logmq.cli.jobs.task_applications import application_option, name_others, name_others_with_workers
+from logmq.cli.jobs.task_selection import (
+    SINCE_HELP,
+    TASK_HELP,
+    UNTIL_HELP,
+    call_for_records,
+    filter_fields,
+    filter_options,
+    queue_option,
+    release_option,
+    since_option,
+    single_option,
+    state_choice,
+    time_ms,
+)
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import (
     CountParameter,
     OutputFormat,
     Position,
     argument,
-    ask_to_delete,
     format_option,
-    yes_option,
 )
 from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import Cell, is_too_wide, print_json, print_table
 from logmq.client.address import Address
-from logmq.client.errors import ServerError
-from logmq.client.http_link import HttpLink, RequestRefused
+from logmq.client.http_link import RequestRefused
 from logmq.client.listings import needing_http
-from logmq.client.older_brokers import needing_bookmarks, needing_records
-from logmq.errors import InvalidJobId, UnknownGroup, UnknownJob
-from logmq.records.job_headers import AFTER, UNIQUE
+from logmq.client.older_brokers import needing_records
+from logmq.errors import UnknownGroup
 from logmq.remote.calls import call, over_http
-from logmq.runtime.clock import monotonic
 from logmq.values.escaping import visible_line
 from logmq.wire.http import tasks as calls
-from logmq.wire.http.call import HttpRequest
-from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.queues import (
-    CANCEL_JOBS,
-    DESCRIBE_JOB,
-    FIND_JOB,
-    LIST_PARENTS,
     LIST_QUEUES_OF_GROUP,
-    RETRY_JOBS,
-    JobAnswer,
-    JobQuery,
-    JobsToCancel,
-    JobsToRetry,
-    ParentAnswer,
-    ParentsQuery,
     QueueAnswer,
 )
-from logmq.wire.job_records import as_uuid
-from logmq.wire.job_state import as_task_word
-from logmq.wire.jobs import JobId
-
-A = TypeVar("A")
-F = TypeVar("F", bound=Callable[..., None])
-_Change: TypeAlias = calls.TaskToRetry | calls.TaskToCancel
 
 _ARGUMENTS_SIZE = 60
-_PARENTS_SHOWN = 10
 _MAIN_COLUMNS = {"TASK", "DONE", "RETRIED", "FAILED", "PER MINUTE", "DURATION"}
-"""Those of `task list` that a narrow terminal shows."""
-
-_queue_option = click.option("--queue", metavar="NAME", help="Only this queue, such as default.")
-_uuid_argument = argument("uuid", metavar="UUID", help="The job's uuid, or its id together with --queue.")
-_target_argument = argument(
-    "target", required=False, metavar="[TASK|UUID]", help="The name of a task, or the uuid or id of one job."
-)
-_dry_run_option = click.option("--dry-run", is_flag=True, help="Only print how many jobs match.")
-
-
-def _only_value(context: click.Context, option: click.Parameter, values: Sequence[str]) -> str | None:
-    if len(values) > 1:
-        raise click.UsageError(f"{option.opts[0]} can be given only once", context)
-    return values[0] if values else None
-
-
-_single_option = partial(click.option, multiple=True, callback=_only_value)
-"""A filter that refuses to be repeated. A plain option would keep its last value, and drop the others unnoticed."""
-
-_TASK_HELP = "Only the jobs of the task with this full name."
-_SINCE_HELP = "Only from this time on, such as 15m or 'today 8:00'."
-_UNTIL_HELP = "Only before this time."
-
-_words_option = _single_option("words", "--search", metavar="WORDS", help="As the words of `logmq task jobs`.")
-_release_option = _single_option("--release", metavar="NAME", help="Only the jobs that have ended in this release.")
-_since_option = _single_option("--since", type=Position(), metavar="TIME", help=_SINCE_HELP)
-_until_option = _single_option("--until", type=Position(), metavar="TIME", help=_UNTIL_HELP)
-
-
-def _filter_options(command: F) -> F:
-    """What searches and changes have in common, apart from the times. `_filters` takes these arguments."""
-    failure_help = "Only the jobs in this group of `logmq task failures`. Repeatable."
-    argument_help = "Only the jobs with exactly this argument, such as user_id=37. The value is JSON, or else a string."
-    retrying_help = "Only the unfinished jobs whose last attempt has failed, or only the others."
-    options = [
-        _release_option,
-        click.option("--retrying/--not-retrying", default=None, help=retrying_help),
-        click.option("failures", "--failure", metavar="ID", multiple=True, help=failure_help),
-        _single_option("--schedule", metavar="NAME", help="Only the jobs that this schedule has sent."),
-        _single_option("--argument", metavar="NAME=VALUE", help=argument_help),
-    ]
-    for option in reversed(options):
-        command = option(command)
-    return command
-
-
-def _filters(*, since: str | None, until: str | None, failures: Sequence[str], **names: str | None) -> dict[str, Any]:
-    """As the fields of a request."""
-    failure = ",".join(failures) if failures else None
-    return {"since_ms": _time_ms(since), "until_ms": _time_ms(until), "failure": failure, **names}
-
-
-def _listed(states: Sequence[str]) -> str:
-    *others, last = states
-    return f"{', '.join(others)} and {last}" if others else last
-
-
-def _state_choice(accepted: object) -> StateChoice:
-    return StateChoice(calls.offered_states(accepted), as_task_word)
-
-
-def _states_option(accepted: object, default: Sequence[str]) -> Callable[[F], F]:
-    help = f"The state of the task's jobs; {_listed(default)} by default."
-    return click.option("states", "--state", type=_state_choice(accepted), multiple=True, help=f"{help} Repeatable.")
+"""The columns of `task list` that a narrow terminal shows."""
 
 
 @click.group(cls=CommandGroup)
@@ -145,7 +64,7 @@ def task() -> None:
 
 @task.command("list")
 @application_option
-@_queue_option
+@queue_option
 @server_option
 @format_option
 def list_tasks(group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
@@ -185,9 +104,9 @@ def _duration(duration_ms: float) -> str:
 
 
 @task.command()
-@_single_option("name", "--task", metavar="NAME", help=_TASK_HELP)
-@_release_option
-@_since_option
+@single_option("name", "--task", metavar="NAME", help=TASK_HELP)
+@release_option
+@since_option
 @click.option("--limit", type=CountParameter(min=1), default=10, help="Maximum number of groups.")
 @click.option(
     "--attempts/--no-attempts",
@@ -195,7 +114,7 @@ def _duration(duration_ms: float) -> str:
     help="Group all failed attempts, or only the failed jobs. The default is attempts, except in the JSON format.",
 )
 @application_option
-@_queue_option
+@queue_option
 @server_option
 @format_option
 def failures(
@@ -216,7 +135,7 @@ def failures(
     """
     if attempts is None:
         attempts = output is not OutputFormat.JSON
-    query = calls.FailuresQuery(group, queue, name, release, _time_ms(since) or 0, attempts)
+    query = calls.FailuresQuery(group, queue, name, release, time_ms(since) or 0, attempts)
     if output is OutputFormat.JSON:
         with needing_records(), needing_http():
             found = over_http(server, lambda link: fully_counted(link.call, calls.LIST_FAILURES(query)))
@@ -238,13 +157,13 @@ def _print_failures(server: Address, query: calls.FailuresQuery, limit: int) -> 
         request = calls.TASK_HISTORY(calls.TaskQuery(query.group, query.queue, query.task))
         history = over_http(server, lambda link: fully_counted(link.call, request))
     try:
-        found = _call(server, calls.LIST_FAILURES(query))
+        found = call_for_records(server, calls.LIST_FAILURES(query))
     except RequestRefused as error:
         if error.field != "attempts":
             raise
         return _print_failures(server, replace(query, attempts=False), limit)  # an older broker
     whole = replace(query, release=None, since_ms=0)
-    everything = found if query == whole else _call(server, calls.LIST_FAILURES(whole))
+    everything = found if query == whole else call_for_records(server, calls.LIST_FAILURES(whole))
     queues = _queues_of(server, query)
 
     task_failures.print_groups(found.groups[:limit])
@@ -270,7 +189,7 @@ def _queues_of(server: Address, query: calls.ApplicationQuery) -> list[QueueAnsw
 @click.option("--outboxes", is_flag=True, help="List the outboxes that they relay, with backlogs and refused rows.")
 @click.option("--forget-outbox", metavar="NAME", help="Stop expecting a worker for an outbox that is no longer used.")
 @application_option
-@_queue_option
+@queue_option
 @server_option
 @format_option
 def workers(
@@ -309,7 +228,7 @@ def _list_outboxes(server: Address, group: str, output: OutputFormat) -> None:
 
 
 def _list_workers(server: Address, group: str, queue: str | None, output: OutputFormat) -> None:
-    found = _call(server, calls.LIST_WORKERS(calls.ApplicationQuery(group, queue))).workers
+    found = call_for_records(server, calls.LIST_WORKERS(calls.ApplicationQuery(group, queue))).workers
     titles = ["WORKER", "QUEUES", "RUNNING", "SINCE", "SLOTS", "TASKS", "RELEASE"]
     _print(output, found, titles, list(map(_worker_row, found)), "there are no workers")
     if output is not OutputFormat.JSON:
@@ -329,14 +248,14 @@ def _worker_row(worker: calls.WorkerLine) -> list[Cell]:
 
 @task.command()
 @argument("words", nargs=-1, metavar="[WORD]...", help="Words that must all occur in the arguments, task or error.")
-@click.option("name", "--task", metavar="NAME", help=_TASK_HELP)
-@click.option("--state", type=_state_choice(calls.SearchedState), help="Only the jobs in this state.")
-@_filter_options
-@click.option("--since", type=Position(), metavar="TIME", help=_SINCE_HELP)
-@click.option("--until", type=Position(), metavar="TIME", help=_UNTIL_HELP)
+@click.option("name", "--task", metavar="NAME", help=TASK_HELP)
+@click.option("--state", type=state_choice(calls.SearchedState), help="Only the jobs in this state.")
+@filter_options
+@click.option("--since", type=Position(), metavar="TIME", help=SINCE_HELP)
+@click.option("--until", type=Position(), metavar="TIME", help=UNTIL_HELP)
 @click.option("--limit", type=CountParameter(min=1), default=20, help="Maximum number of jobs.")
 @application_option
-@_queue_option
+@queue_option
 @server_option
 @format_option
 def jobs(
@@ -355,7 +274,7 @@ def jobs(
     \b
         logmq task jobs ada@example.com --task shop.send_welcome --since 1d
     """
-    query = calls.JobSearchQuery(group, queue, name, state, " ".join(words), **_filters(**filters))
+    query = calls.JobSearchQuery(group, queue, name, state, " ".join(words), **filter_fields(**filters))
     with needing_records(), needing_http():
         page = over_http(server, lambda link: found_jobs(link.call, query, limit))
     found = page.jobs
@@ -377,14 +296,6 @@ def jobs(
         task_failures.suggest(query, "jobs", "--retrying", "--release", query.release)
 
 
-def _time_ms(position: str | None) -> int | None:
-    if position is not None and not position.startswith("@"):
-        raise click.UsageError(
-            f"{position!r} is not a time; use an age such as 15m, or a time such as 2026-01-31T08:00"
-        )
-    return None if position is None else int(position[1:])
-
-
 def _print_found(job: calls.FoundJob) -> None:
     """For a narrow terminal, where a table would fold the uuid so that it could not be copied."""
     click.secho(f"{job.uuid or job.id}  {job.state}  {local_time(job.time_ms)}  {job.queue}", bold=True)
@@ -400,325 +311,6 @@ def _job_row(job: calls.FoundJob) -> list[Cell]:
     return [job.uuid or job.id, task_name, job.queue, job.state, time, arguments, first_line(job.error)]
 
 
-@task.command()
-@_uuid_argument
-@application_option
-@_queue_option
-@server_option
-@format_option
-def job(uuid: str, group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
-    """Show a job's state, result and error, and its attempts.
-
-    If it has parents, it lists the first of those that have not succeeded. A unique job that was merged is followed by
-    the job that does the work.
-    """
-    topic, id = _located(server, group, queue, uuid)
-    request = DESCRIBE_JOB(JobQuery(history=True), group=group, topic=topic, job=id)
-    if output is OutputFormat.JSON:
-        _print_as_json(group, call(server, request.with_answer(msgspec.Raw)))
-        return
-
-    found = call(server, request)
-    group_queues.print_job(found, calls.found_state(group, found))
-    if group_queues.has_header(found, AFTER):
-        _print_parents(group, _parents_of(server, group, topic, id))
-
-    original = Original(topic, found)
-    with suppress(UnknownJob):  # it has expired, or this user may not read its queue
-        while (following := _merged_into(server, group, *original)) is not None:
-            original = following
-    if original.job is not found:
-        click.echo("\nmerged into this job:")
-        group_queues.print_job(original.job, calls.found_state(group, original.job))
-
-
-def _print_as_json(group: str, answer: msgspec.Raw) -> None:
-    state = calls.found_state(group, decode_answer(answer, JobAnswer))
-    print_json(decode_answer(answer, dict) | {"state": state})
-
-
-def _parents_of(server: Address, group: str, topic: str, id: str) -> list[ParentAnswer]:
-    parents: list[ParentAnswer] = []
-    after: int | None = 0
-    while after is not None:
-        page = call(server, LIST_PARENTS(ParentsQuery(after), group=group, topic=topic, job=id))
-        parents += page.parents
-        after = page.next
-    return parents
-
-
-def _print_parents(group: str, parents: list[ParentAnswer]) -> None:
-    """Print how many parents have not succeeded, and the first few of those."""
-    lacking = [one for one in parents if not _has_succeeded(one.job)]
-    click.echo(f"\nparents: {len(parents) - len(lacking):,} of {len(parents):,} succeeded")
-    if lacking:
-        print_table(["PARENT", "TASK", "QUEUE", "STATE"], [_parent_row(group, one) for one in lacking[:_PARENTS_SHOWN]])
-    if len(lacking) > _PARENTS_SHOWN:
-        click.echo(f"... and {len(lacking) - _PARENTS_SHOWN:,} more")
-
-
-def _has_succeeded(job: JobAnswer | None) -> bool:
-    if job is None or job.state != "finished":
-        return False
-    return group_queues.outcome_of(job) in {"done", "acknowledged"}
-
-
-def _parent_row(group: str, parent: ParentAnswer) -> list[Cell]:
-    job = parent.job
-    if job is None or job.topic is None:
-        return [parent.uuid, "-", "-", "unknown"]
-    return [
-        parent.uuid,
-        one_line(job.task or "-", 250),
-        calls.queue_name(group, job.topic),
-        calls.found_state(group, job),
-    ]
-
-
-@task.command()
-@_uuid_argument
-@group_queues.wait_timeout_option
-@application_option
-@_queue_option
-@server_option
-@format_option
-def wait(
-    uuid: str, timeout_ms: int | None, group: str, queue: str | None, server: Address, output: OutputFormat
-) -> None:
-    """Wait until a job has ended, and print its result.
-
-    For a unique job that was merged, it waits for the job that does the work. The exit codes are those of
-    `logmq group wait`.
-    """
-    timeout_s = inf if timeout_ms is None else timeout_ms / 1000
-    deadline_s = monotonic() + timeout_s
-    topic, id = _located(server, group, queue, uuid)
-    while True:
-        answer = group_queues.wait_for_end(server, group, topic, id, max(0, deadline_s - monotonic()))
-        original = None if answer is None else _merged_into(server, group, topic, decode_answer(answer, JobAnswer))
-        if original is None:
-            break
-        topic, id = original.topic, original.job.id
-    if answer is not None and output is OutputFormat.JSON:
-        _print_as_json(group, answer)
-    group_queues.print_end(server, group, topic, id, answer, timeout_s, output)
-
-
-def _merged_into(server: Address, group: str, topic: str, job: JobAnswer) -> Original[JobAnswer] | None:
-    """The job that does the work of a unique job in the queue for `topic`, if that is another one."""
-
-    async def find(link: HttpLink, reference: str) -> Original[JobAnswer]:
-        if _is_id(reference):
-            return Original(topic, await link.call(DESCRIBE_JOB(group=group, topic=topic, job=reference)))
-        found = await link.call(FIND_JOB(group=group, job=reference))
-        return Original(found.topic or topic, found)
-
-    is_unique = group_queues.has_header(job, UNIQUE)
-    return over_http(server, lambda link: merged_into(job, job.uuid, partial(find, link), is_unique=is_unique))
-
-
-@task.command()
-@_target_argument
-@_states_option(calls.RetriedState, calls.RETRIED_BY_DEFAULT)
-@group_queues.fresh_option
-@_words_option
-@_filter_options
-@_since_option
-@_until_option
-@_dry_run_option
-@application_option
-@_queue_option
-@yes_option
-@server_option
-def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
-    """Run failed jobs again, by task, filter or uuid.
-
-    With a filter, it says how many jobs match and asks first. Jobs that fail after that are left alone.
-
-    \b
-        logmq task retry --release v42
-        logmq task retry --retrying --failure 5d1c07e2
-    """
-    change = calls.TaskToRetry(**_change_fields(**options), fresh=fresh)
-    with needing_bookmarks():
-        count = _change(server, change, yes)
-    if count is None:
-        return
-
-    click.echo(f"{counted_jobs(count)} made ready", err=True)
-    if not count:
-        name_others(server, change.group)
-    if count and (change.release or change.failure):
-        query = calls.FailuresQuery(change.group)  # a child can be in another queue than its parent
-        task_failures.advise_on_unstarted(query, _call(server, calls.LIST_FAILURES(query)))
-
-
-@task.command()
-@_target_argument
-@_states_option(calls.CancelledState, calls.CANCELLED_BY_DEFAULT)
-@_words_option
-@_filter_options
-@_since_option
-@_until_option
-@click.option("--refused", is_flag=True, help="Drop the rows of the outbox that the broker refuses, 100 at a time.")
-@_dry_run_option
-@application_option
-@_queue_option
-@yes_option
-@server_option
-def cancel(server: Address, yes: bool, refused: bool, **options: Any) -> None:
-    """Drop jobs that have yet to run, by task, filter or uuid.
-
-    It says how many jobs match and asks first. With --release or --failure, it drops failed jobs, unless you add
-    --retrying.
-    """
-    change = calls.TaskToCancel(**_change_fields(**options))
-    count = _cancel_refused(server, change, yes) if refused else _change(server, change, yes)
-    if count is not None:
-        click.echo(f"{counted_jobs(count)} cancelled", err=True)
-    if count == 0:
-        name_others(server, change.group)
-
-
-def _cancel_refused(server: Address, change: calls.TaskToCancel, yes: bool) -> int | None:
-    if change.states or change.filters().keys() - {"task"}:
-        raise click.UsageError("--refused can be narrowed only by a task, the id of a row, or --queue")
-    rows = task_outboxes.refused_rows(server, change.group, change.task, change.queue)
-    if change.dry_run:
-        _print_count(server, change.group, len(rows))
-        return None
-    if rows and not yes:
-        ask_to_delete(f"{len(rows)} of the refused rows of the outbox")
-    return task_outboxes.cancel(server, change.group, rows)
-
-
-def _print_count(server: Address, group: str, count: int) -> None:
-    click.echo(count)
-    if not count:
-        name_others(server, group)
-
-
-def _change_fields(
-    *,
-    target: str | None,
-    states: Sequence[str],
-    words: str | None,
-    dry_run: bool,
-    group: str,
-    queue: str | None,
-    **others: Any,
-) -> dict[str, Any]:
-    """Those of a request, whose `task` may also name a single job."""
-    fields = {"task": target, "group": group, "queue": queue, "states": list(states) or None}
-    return fields | {"search": words or "", "dry_run": dry_run} | _filters(**others)
-
-
-def _change(server: Address, change: _Change, yes: bool) -> int | None:
-    """Retry or cancel jobs, and return their number; None after a dry run."""
-    filters = change.filters()
-    if not filters:
-        raise click.UsageError("name a task or a job, or pass a filter such as --release or --failure")
-    if change.task is not None and _names_a_job(change.task):
-        return _change_one(server, change, change.task)
-
-    if change.dry_run:
-        _print_count(server, change.group, _send(server, change).count)
-        return None
-    is_whole_task = filters.keys() == {"task"}
-    if yes or (is_whole_task and isinstance(change, calls.TaskToRetry)):
-        return _send(server, change).count
-
-    try:
-        seen = _send(server, replace(change, dry_run=True))
-    except RequestRefused as error:
-        if error.field != "dry_run" or not is_whole_task:
-            raise
-        ask_to_delete(f"all {_listed(change.chosen_states())} jobs of task {change.task}")  # an older broker
-        return _send(server, change).count
-    _confirm(change, seen.count)
-    return _send(server, replace(change, preview=seen.preview)).count if seen.count else 0
-
-
-def _confirm(change: _Change, count: int) -> None:
-    """Raises: click.UsageError: there is no terminal. SystemExit: the answer is no."""
-    if not sys.stdin.isatty():
-        raise click.UsageError(f"cannot ask about {counted_jobs(count)} without a terminal; pass --yes to go ahead")
-    verb = "Retry" if isinstance(change, calls.TaskToRetry) else "Permanently delete"
-    if count and not click.confirm(f"{verb} {counted_jobs(count)} ({_described(change)})?", err=True):
-        click.echo("nothing was changed", err=True)
-        raise SystemExit(ExitCode.REFUSED)
-
-
-def _described(change: _Change) -> str:
-    """The states and the filters of a change."""
-    parts = [", ".join(change.chosen_states())]
-    if change.queue is not None:
-        parts.append(f"queue {change.queue}")
-    for name, value in change.filters().items():
-        if name == "retrying":
-            parts.append("retrying" if value else "not retrying")
-        else:
-            parts.append(f"{name.removesuffix('_ms')} {local_time(value) if isinstance(value, int) else value}")
-    return visible_line("; ".join(parts))
-
-
-def _send(server: Address, change: _Change) -> calls.ChangedJobs:
-    return _call(
-        server, calls.RETRY_TASK(change) if isinstance(change, calls.TaskToRetry) else calls.CANCEL_TASK(change)
-    )
-
-
-def _change_one(server: Address, change: _Change, job: str) -> int:
-    if change.states:
-        raise click.UsageError("--state selects among the jobs of a task; leave it out for a single job")
-    if change.dry_run or change.filters().keys() != {"task"}:
-        raise click.UsageError("filters and --dry-run select among many jobs; leave them out for a single job")
-    if isinstance(change, calls.TaskToCancel) and (row := task_outboxes.refused_job(server, change.group, job)):
-        return task_outboxes.cancel(server, change.group, [row])
-
-    topic, id = _located(server, change.group, change.queue, job)
-    if isinstance(change, calls.TaskToRetry):
-        return _call(server, RETRY_JOBS(JobsToRetry([id], fresh=change.fresh), group=change.group, topic=topic)).count
-    return _call(server, CANCEL_JOBS(JobsToCancel([id], running=True), group=change.group, topic=topic)).count
-
-
-def _names_a_job(text: str) -> bool:
-    return as_uuid(text) is not None or _is_id(text)
-
-
-def _is_id(text: str) -> bool:
-    try:
-        JobId.parse(text)
-    except InvalidJobId:
-        return False
-    return True
-
-
-def _located(server: Address, group: str, queue: str | None, job: str) -> tuple[str, str]:
-    """The topic and the id of a job that is given by its uuid, or by its id and its queue."""
-    if _is_id(job):
-        if queue is None:
-            raise click.UsageError(f"each queue can have a job {job}; add --queue, or give the job's uuid")
-        topics = [one.topic for one in call(server, LIST_QUEUES_OF_GROUP(group=group)).queues]
-        return next((topic for topic in topics if calls.queue_name(group, topic) == queue), queue), job
-
-    try:
-        found = _call(server, FIND_JOB(group=group, job=job))
-    except (UnknownGroup, UnknownJob) as error:
-        if (row := task_outboxes.refused_job(server, group, job)) is None:
-            task_outboxes.warn_of_stalls(server, group)
-            raise
-        problem = f"job {job} is still in the outbox, since the broker refuses it"
-        raise ServerError("UNKNOWN_JOB", f"{problem}: {task_outboxes.reason_of(row)}") from error
-    assert found.topic is not None
-    return found.topic, found.id
-
-
-def _call(server: Address, request: HttpRequest[A]) -> A:
-    with needing_records():
-        return call(server, request)
-
-
 def _print(output: OutputFormat, items: object, headers: list[str], rows: list[list[Cell]], if_empty: str) -> None:
     if output is OutputFormat.JSON:
         print_json(msgspec.to_builtins(items))
@@ -726,3 +318,7 @@ def _print(output: OutputFormat, items: object, headers: list[str], rows: list[l
         print_table(headers, rows)
     else:
         click.echo(if_empty, err=True)
+
+
+for command in (task_job.job, task_job.wait, task_changes.retry, task_changes.cancel):
+    task.add_command(command)

@@ -1,0 +1,236 @@
+"""`logmq task retry` and `cancel`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from typing import Any, TypeAlias
+
+import click
+from msgspec.structs import replace
+
+from logmq.cli.exits import ExitCode
+from logmq.cli.jobs import group_queues, task_failures, task_outboxes
+from logmq.cli.jobs.group_queues import counted_jobs
+from logmq.cli.jobs.task_applications import application_option, name_others
+from logmq.cli.jobs.task_selection import (
+    UNTIL_HELP,
+    F,
+    call_for_records,
+    filter_fields,
+    filter_options,
+    is_job_id,
+    locate_job,
+    queue_option,
+    since_option,
+    single_option,
+    state_choice,
+)
+from logmq.cli.options.broker import server_option
+from logmq.cli.options.parameters import (
+    Position,
+    argument,
+    ask_to_delete,
+    yes_option,
+)
+from logmq.cli.output.details import local_time
+from logmq.client.address import Address
+from logmq.client.http_link import RequestRefused
+from logmq.client.older_brokers import needing_bookmarks
+from logmq.values.escaping import visible_line
+from logmq.wire.http import tasks as calls
+from logmq.wire.http.queues import (
+    CANCEL_JOBS,
+    RETRY_JOBS,
+    JobsToCancel,
+    JobsToRetry,
+)
+from logmq.wire.job_records import as_uuid
+
+_Change: TypeAlias = calls.TaskToRetry | calls.TaskToCancel
+
+_target_argument = argument(
+    "target", required=False, metavar="[TASK|UUID]", help="The name of a task, or the uuid or id of one job."
+)
+_dry_run_option = click.option("--dry-run", is_flag=True, help="Only print how many jobs match.")
+_words_option = single_option("words", "--search", metavar="WORDS", help="As the words of `logmq task jobs`.")
+_until_option = single_option("--until", type=Position(), metavar="TIME", help=UNTIL_HELP)
+
+
+def _listed(states: Sequence[str]) -> str:
+    *others, last = states
+    return f"{', '.join(others)} and {last}" if others else last
+
+
+def _states_option(accepted: object, default: Sequence[str]) -> Callable[[F], F]:
+    help = f"The state of the task's jobs; {_listed(default)} by default."
+    return click.option("states", "--state", type=state_choice(accepted), multiple=True, help=f"{help} Repeatable.")
+
+
+@click.command()
+@_target_argument
+@_states_option(calls.RetriedState, calls.RETRIED_BY_DEFAULT)
+@group_queues.fresh_option
+@_words_option
+@filter_options
+@since_option
+@_until_option
+@_dry_run_option
+@application_option
+@queue_option
+@yes_option
+@server_option
+def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
+    """Run failed jobs again, by task, filter or uuid.
+
+    With a filter, it says how many jobs match and asks first. Jobs that fail after that are left alone.
+
+    \b
+        logmq task retry --release v42
+        logmq task retry --retrying --failure 5d1c07e2
+    """
+    change = calls.TaskToRetry(**_change_fields(**options), fresh=fresh)
+    with needing_bookmarks():
+        count = _change(server, change, yes)
+    if count is None:
+        return
+
+    click.echo(f"{counted_jobs(count)} made ready", err=True)
+    if not count:
+        name_others(server, change.group)
+    if count and (change.release or change.failure):
+        query = calls.FailuresQuery(change.group)  # a child can be in another queue than its parent
+        task_failures.advise_on_unstarted(query, call_for_records(server, calls.LIST_FAILURES(query)))
+
+
+@click.command()
+@_target_argument
+@_states_option(calls.CancelledState, calls.CANCELLED_BY_DEFAULT)
+@_words_option
+@filter_options
+@since_option
+@_until_option
+@click.option("--refused", is_flag=True, help="Drop the rows of the outbox that the broker refuses, 100 at a time.")
+@_dry_run_option
+@application_option
+@queue_option
+@yes_option
+@server_option
+def cancel(server: Address, yes: bool, refused: bool, **options: Any) -> None:
+    """Drop jobs that have yet to run, by task, filter or uuid.
+
+    It says how many jobs match and asks first. With --release or --failure, it drops failed jobs, unless you add
+    --retrying.
+    """
+    change = calls.TaskToCancel(**_change_fields(**options))
+    count = _cancel_refused(server, change, yes) if refused else _change(server, change, yes)
+    if count is not None:
+        click.echo(f"{counted_jobs(count)} cancelled", err=True)
+    if count == 0:
+        name_others(server, change.group)
+
+
+def _cancel_refused(server: Address, change: calls.TaskToCancel, yes: bool) -> int | None:
+    if change.states or change.filters().keys() - {"task"}:
+        raise click.UsageError("--refused can be narrowed only by a task, the id of a row, or --queue")
+    rows = task_outboxes.refused_rows(server, change.group, change.task, change.queue)
+    if change.dry_run:
+        _print_count(server, change.group, len(rows))
+        return None
+    if rows and not yes:
+        ask_to_delete(f"{len(rows)} of the refused rows of the outbox")
+    return task_outboxes.cancel(server, change.group, rows)
+
+
+def _print_count(server: Address, group: str, count: int) -> None:
+    click.echo(count)
+    if not count:
+        name_others(server, group)
+
+
+def _change_fields(
+    *,
+    target: str | None,
+    states: Sequence[str],
+    words: str | None,
+    dry_run: bool,
+    group: str,
+    queue: str | None,
+    **others: Any,
+) -> dict[str, Any]:
+    """Turn options into the fields of a request, whose `task` may also name a single job."""
+    fields = {"task": target, "group": group, "queue": queue, "states": list(states) or None}
+    return fields | {"search": words or "", "dry_run": dry_run} | filter_fields(**others)
+
+
+def _change(server: Address, change: _Change, yes: bool) -> int | None:
+    """Retry or cancel jobs, and return their number; None after a dry run."""
+    filters = change.filters()
+    if not filters:
+        raise click.UsageError("name a task or a job, or pass a filter such as --release or --failure")
+    if change.task is not None and (as_uuid(change.task) or is_job_id(change.task)):
+        return _change_one(server, change, change.task)
+
+    if change.dry_run:
+        _print_count(server, change.group, _send(server, change).count)
+        return None
+    is_whole_task = filters.keys() == {"task"}
+    if yes or (is_whole_task and isinstance(change, calls.TaskToRetry)):
+        return _send(server, change).count
+
+    try:
+        seen = _send(server, replace(change, dry_run=True))
+    except RequestRefused as error:
+        if error.field != "dry_run" or not is_whole_task:
+            raise
+        ask_to_delete(f"all {_listed(change.chosen_states())} jobs of task {change.task}")  # an older broker
+        return _send(server, change).count
+    _confirm(change, seen.count)
+    return _send(server, replace(change, preview=seen.preview)).count if seen.count else 0
+
+
+def _confirm(change: _Change, count: int) -> None:
+    """Ask before changing jobs. Raises: click.UsageError: there is no terminal. SystemExit: the answer is no."""
+    if not sys.stdin.isatty():
+        raise click.UsageError(f"cannot ask about {counted_jobs(count)} without a terminal; pass --yes to go ahead")
+    verb = "Retry" if isinstance(change, calls.TaskToRetry) else "Permanently delete"
+    if count and not click.confirm(f"{verb} {counted_jobs(count)} ({_described(change)})?", err=True):
+        click.echo("nothing was changed", err=True)
+        raise SystemExit(ExitCode.REFUSED)
+
+
+def _described(change: _Change) -> str:
+    """The states and the filters of a change."""
+    parts = [", ".join(change.chosen_states())]
+    if change.queue is not None:
+        parts.append(f"queue {change.queue}")
+    for name, value in change.filters().items():
+        if name == "retrying":
+            parts.append("retrying" if value else "not retrying")
+        else:
+            parts.append(f"{name.removesuffix('_ms')} {local_time(value) if isinstance(value, int) else value}")
+    return visible_line("; ".join(parts))
+
+
+def _send(server: Address, change: _Change) -> calls.ChangedJobs:
+    return call_for_records(
+        server, calls.RETRY_TASK(change) if isinstance(change, calls.TaskToRetry) else calls.CANCEL_TASK(change)
+    )
+
+
+def _change_one(server: Address, change: _Change, job: str) -> int:
+    if change.states:
+        raise click.UsageError("--state selects among the jobs of a task; leave it out for a single job")
+    if change.dry_run or change.filters().keys() != {"task"}:
+        raise click.UsageError("filters and --dry-run select among many jobs; leave them out for a single job")
+    if isinstance(change, calls.TaskToCancel) and (row := task_outboxes.refused_job(server, change.group, job)):
+        return task_outboxes.cancel(server, change.group, [row])
+
+    topic, id = locate_job(server, change.group, change.queue, job)
+    if isinstance(change, calls.TaskToRetry):
+        return call_for_records(
+            server, RETRY_JOBS(JobsToRetry([id], fresh=change.fresh), group=change.group, topic=topic)
+        ).count
+    return call_for_records(
+        server, CANCEL_JOBS(JobsToCancel([id], running=True), group=change.group, topic=topic)
+    ).count

@@ -1,0 +1,164 @@
+"""`logmq task job` and `wait`, which are about a single job."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from math import inf
+
+import click
+import msgspec
+
+from logmq.api.task_queue.merging import Original, merged_into
+from logmq.cli.jobs import group_queues
+from logmq.cli.jobs.group_queues import one_line
+from logmq.cli.jobs.task_applications import application_option
+from logmq.cli.jobs.task_selection import (
+    is_job_id,
+    locate_job,
+    queue_option,
+)
+from logmq.cli.options.broker import server_option
+from logmq.cli.options.parameters import (
+    OutputFormat,
+    argument,
+    format_option,
+)
+from logmq.cli.output.terminal import Cell, print_json, print_table
+from logmq.client.address import Address
+from logmq.client.http_link import HttpLink
+from logmq.errors import UnknownJob
+from logmq.records.job_headers import AFTER, UNIQUE
+from logmq.remote.calls import call, over_http
+from logmq.runtime.clock import monotonic
+from logmq.wire.http import tasks as calls
+from logmq.wire.http.decoding import decode_answer
+from logmq.wire.http.queues import (
+    DESCRIBE_JOB,
+    FIND_JOB,
+    LIST_PARENTS,
+    JobAnswer,
+    JobQuery,
+    ParentAnswer,
+    ParentsQuery,
+)
+
+_PARENTS_SHOWN = 10
+_uuid_argument = argument("uuid", metavar="UUID", help="The job's uuid, or its id together with --queue.")
+
+
+@click.command()
+@_uuid_argument
+@application_option
+@queue_option
+@server_option
+@format_option
+def job(uuid: str, group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
+    """Show a job's state, result and error, and its attempts.
+
+    If it has parents, it lists the first of those that have not succeeded. A unique job that was merged is followed by
+    the job that does the work.
+    """
+    topic, id = locate_job(server, group, queue, uuid)
+    request = DESCRIBE_JOB(JobQuery(history=True), group=group, topic=topic, job=id)
+    if output is OutputFormat.JSON:
+        _print_as_json(group, call(server, request.with_answer(msgspec.Raw)))
+        return
+
+    found = call(server, request)
+    group_queues.print_job(found, calls.found_state(group, found))
+    if group_queues.has_header(found, AFTER):
+        _print_parents(group, _parents_of(server, group, topic, id))
+
+    original = Original(topic, found)
+    with suppress(UnknownJob):  # it has expired, or this user may not read its queue
+        while (following := _merged_into(server, group, *original)) is not None:
+            original = following
+    if original.job is not found:
+        click.echo("\nmerged into this job:")
+        group_queues.print_job(original.job, calls.found_state(group, original.job))
+
+
+def _print_as_json(group: str, answer: msgspec.Raw) -> None:
+    state = calls.found_state(group, decode_answer(answer, JobAnswer))
+    print_json(decode_answer(answer, dict) | {"state": state})
+
+
+def _parents_of(server: Address, group: str, topic: str, id: str) -> list[ParentAnswer]:
+    parents: list[ParentAnswer] = []
+    after: int | None = 0
+    while after is not None:
+        page = call(server, LIST_PARENTS(ParentsQuery(after), group=group, topic=topic, job=id))
+        parents += page.parents
+        after = page.next
+    return parents
+
+
+def _print_parents(group: str, parents: list[ParentAnswer]) -> None:
+    """Print how many parents have not succeeded, and the first few of those."""
+    lacking = [one for one in parents if not _has_succeeded(one.job)]
+    click.echo(f"\nparents: {len(parents) - len(lacking):,} of {len(parents):,} succeeded")
+    if lacking:
+        print_table(["PARENT", "TASK", "QUEUE", "STATE"], [_parent_row(group, one) for one in lacking[:_PARENTS_SHOWN]])
+    if len(lacking) > _PARENTS_SHOWN:
+        click.echo(f"... and {len(lacking) - _PARENTS_SHOWN:,} more")
+
+
+def _has_succeeded(job: JobAnswer | None) -> bool:
+    if job is None or job.state != "finished":
+        return False
+    return group_queues.outcome_of(job) in {"done", "acknowledged"}
+
+
+def _parent_row(group: str, parent: ParentAnswer) -> list[Cell]:
+    job = parent.job
+    if job is None or job.topic is None:
+        return [parent.uuid, "-", "-", "unknown"]
+    return [
+        parent.uuid,
+        one_line(job.task or "-", 250),
+        calls.queue_name(group, job.topic),
+        calls.found_state(group, job),
+    ]
+
+
+@click.command()
+@_uuid_argument
+@group_queues.wait_timeout_option
+@application_option
+@queue_option
+@server_option
+@format_option
+def wait(
+    uuid: str, timeout_ms: int | None, group: str, queue: str | None, server: Address, output: OutputFormat
+) -> None:
+    """Wait until a job has ended, and print its result.
+
+    For a unique job that was merged, it waits for the job that does the work. The exit codes are those of
+    `logmq group wait`.
+    """
+    timeout_s = inf if timeout_ms is None else timeout_ms / 1000
+    deadline_s = monotonic() + timeout_s
+    topic, id = locate_job(server, group, queue, uuid)
+    while True:
+        answer = group_queues.wait_for_end(server, group, topic, id, max(0, deadline_s - monotonic()))
+        original = None if answer is None else _merged_into(server, group, topic, decode_answer(answer, JobAnswer))
+        if original is None:
+            break
+        topic, id = original.topic, original.job.id
+    if answer is not None and output is OutputFormat.JSON:
+        _print_as_json(group, answer)
+    group_queues.print_end(server, group, topic, id, answer, timeout_s, output)
+
+
+def _merged_into(server: Address, group: str, topic: str, job: JobAnswer) -> Original[JobAnswer] | None:
+    """The job that does the work of a unique job in the queue for `topic`, if that is another one."""
+
+    async def find(link: HttpLink, reference: str) -> Original[JobAnswer]:
+        if is_job_id(reference):
+            return Original(topic, await link.call(DESCRIBE_JOB(group=group, topic=topic, job=reference)))
+        found = await link.call(FIND_JOB(group=group, job=reference))
+        return Original(found.topic or topic, found)
+
+    is_unique = group_queues.has_header(job, UNIQUE)
+    return over_http(server, lambda link: merged_into(job, job.uuid, partial(find, link), is_unique=is_unique))

@@ -15,6 +15,7 @@ import httptools
 import msgspec
 
 from logmq.client.address import Address
+from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.errors import CannotConnect, ConnectionLost, ProtocolViolation, ServerError
 from logmq.client.link import IDLE_MAX_S, RECONNECT_PAUSE_S, close_without_loop, reached
 from logmq.client.probe import NO_ROOM, connection_lost, probe
@@ -88,7 +89,9 @@ class Caller(Protocol):
 class HttpLink:
     """A connection for requests that are answered with JSON or events."""
 
-    def __init__(self, address: Address, timeout_s: float, watchdog: Watchdog | None = None) -> None:
+    def __init__(
+        self, address: Address, timeout_s: float = CONNECT_TIMEOUT_S, watchdog: Watchdog | None = None
+    ) -> None:
         """`timeout_s` is for connecting. Links that have a `watchdog` in common share their probes."""
         self.answer_timeout_s = inf
         """For how long a request may make no progress."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from base64 import urlsafe_b64encode
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Iterable, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -171,3 +171,9 @@ async def record_batches(stream: MessageStream, *, decodes: bool) -> AsyncGenera
                 return
             offset = page.next_offset
             left = None if left is None else left - len(page.records)
+
+
+async def offsets_at(server: Address, topic: str, partitions: Iterable[int], position: str) -> dict[int, int]:
+    """The offset of a position such as `-10` or `@<ms>` in each partition. Raises: RequestRefused."""
+    async with HttpLink(server) as link:
+        return {partition: await offset_at(link, topic, partition, position) for partition in partitions}

@@ -6,7 +6,8 @@ that pays off. Everything takes the broker's `Address` first.
 calls                     single requests
 admin                     lists, describes and changes topics and groups
 writing                   stores values and records
-reading, group_position   reads partitions and keys, and commits a group's offsets
+reading, key_reading      reads partitions and keys
+group_position            reads and commits a group's offsets
 working, job_waiting      takes jobs, and waits for their end
 
 `make lint` keeps commands from importing the other modules.

@@ -1,8 +1,4 @@
-"""Sends the HTTP requests of a command, on one connection and without retries.
-
-The requests are the same as those of the Python API: both build them from the calls in `wire/http/`, and list things
-with `client/listings.py`.
-"""
+"""Single requests, over HTTP or the text protocol. They are not retried."""
 
 from __future__ import annotations
 
@@ -10,9 +6,11 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
+from logmq.client.blocking import Client
+from logmq.client.connection import Connection
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import needing_http
+from logmq.remote.retries import connect_to_serving
 from logmq.runtime.interrupts import run
 from logmq.wire.http.call import HttpRequest
 
@@ -23,7 +21,7 @@ def over_http(server: Address, work: Callable[[HttpLink], Awaitable[A]]) -> A:
     """Run `work` with a connection to the broker. Raises: ClientError."""
 
     async def connected() -> A:
-        async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
+        async with HttpLink(server) as link:
             return await work(link)
 
     return run(connected())
@@ -33,3 +31,10 @@ def call(server: Address, request: HttpRequest[A]) -> A:
     """Send one request, and return its response. Raises: NoListing: the port has no HTTP; ClientError."""
     with needing_http():
         return over_http(server, lambda link: link.call(request))
+
+
+class TextClient(Client):
+    """A blocking client of the text protocol that waits for a broker which is not serving yet."""
+
+    async def _open(self, server: str | Address, timeout_s: float) -> Connection:
+        return await connect_to_serving(server, timeout_s)

@@ -42,7 +42,7 @@ class GroupPosition:
         self._topic = topic
         self._is_plain = is_plain
         self._retry_s = retry_s
-        self._link = HttpLink(server, CONNECT_TIMEOUT_S) if is_http_only else None
+        self._link = HttpLink(server) if is_http_only else None
         self._connection: Connection | None = None
         self._member: Follower | None = None
 

@@ -17,21 +17,18 @@ async def is_http_only(server: Address) -> bool:
         async with asyncio.timeout(CONNECT_TIMEOUT_S), connect(server) as connection:
             await connection.ping()
     except (ServerError, ProtocolViolation) as error:
-        return refuses_text(error) and await answers_http(server)
+        return await needs_http(server, error)
     except TimeoutError:
         pass  # a broker that is still recovering; the caller's own attempts have a time limit
     return False
 
 
-def refuses_text(error: ServerError | ProtocolViolation) -> bool:
-    """Whether a text command has failed because the port speaks another protocol."""
-    return isinstance(error, ProtocolViolation) or error.code == "WRONG_PROTOCOL"
-
-
-async def answers_http(server: Address) -> bool:
-    """Whether a broker answers HTTP at this address."""
+async def needs_http(server: Address, error: ServerError | ProtocolViolation) -> bool:
+    """Whether a text command has failed with this error because the port serves only HTTP."""
+    if isinstance(error, ServerError) and error.code != "WRONG_PROTOCOL":
+        return False
     try:
-        async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
+        async with HttpLink(server) as link:
             await link.call(SHOW_HEALTH())
     except ClientError:
         return False

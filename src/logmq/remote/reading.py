@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections import deque
-from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 from enum import Enum, auto
@@ -24,23 +24,26 @@ from typing import Any
 from msgspec import UNSET
 
 from logmq.api.record import Record
-from logmq.cli.consuming.messages import Messages, RawRecord, keys
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S, TopicDescription
-from logmq.client.errors import ConnectionLost, ServerError
+from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError
 from logmq.client.http_link import HttpLink
-from logmq.client.records import offset_at, record_batches
+from logmq.client.records import record_batches
 from logmq.client.replies import Message, PartitionSummary
 from logmq.client.requests import Offset
 from logmq.client.streams import MessageStream
 from logmq.errors import LogMQError, OffsetOutOfRange, RetriableError, Unavailable
 from logmq.model import Format
-from logmq.remote.retries import Outage
+from logmq.remote.ports import needs_http
+from logmq.remote.retries import Outage, connect_to_serving
 from logmq.runtime.clock import monotonic
 from logmq.wire.http.records import DecodedAnswer, RecordAnswer, bytes_of
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.key_layouts import Boundaries, SharedKeys, Span, by_generation, readable_count
 
+RawRecord = Record[bytes | None]
+Messages = Sequence[Message | RawRecord]
+"""Messages that are all of the same type."""
 Batch = tuple[int, Messages]
 """A partition, and messages of it that arrived together."""
 
@@ -286,28 +289,16 @@ class MessageSource:
                     yield [from_http(stream.topic, one, is_plain=is_plain) for one in batch]
 
 
+def keys(messages: Messages) -> list[bytes | None]:
+    """The key of each message. The text protocol has none."""
+    return [None if isinstance(each, Message) else each.raw_key for each in messages]
+
+
 def _time_of(message: Message | RawRecord) -> int:
     """Where a merge puts a message. One without a key waits for no other."""
     if isinstance(message, Message) or message.raw_key is None:
         return 0
     return message.timestamp_ms or 0
-
-
-async def describe_over_http(server: Address, topic: str) -> TopicDescription:
-    """What `Connection.describe` returns, without the settings. Raises: RequestRefused."""
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
-        found = await link.call(DESCRIBE_TOPIC(topic=topic))
-    partitions = [
-        PartitionSummary(one.partition, one.log_start_offset, one.last_stable_offset, one.size_bytes, one.segment_count)
-        for one in found.partitions
-    ]
-    return TopicDescription(found.name, found.format, (), tuple(partitions))
-
-
-async def offsets_at(server: Address, topic: str, partitions: Iterable[int], position: str) -> dict[int, int]:
-    """The offset of a position such as `-10` or `@<ms>` in each partition. Raises: RequestRefused."""
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
-        return {partition: await offset_at(link, topic, partition, position) for partition in partitions}
 
 
 async def _merged(streams: Sequence[AsyncGenerator[Batch, None]]) -> AsyncGenerator[Batch, None]:
@@ -333,3 +324,24 @@ async def _merged(streams: Sequence[AsyncGenerator[Batch, None]]) -> AsyncGenera
         for reader in readers:
             reader.cancel()
         await asyncio.gather(*readers, return_exceptions=True)
+
+
+async def describe(server: Address, topic: str) -> tuple[TopicDescription, bool]:
+    """Describe a topic, and tell whether the port serves only HTTP."""
+    try:
+        connection = await connect_to_serving(server)
+        try:
+            return await connection.describe(topic), False
+        finally:
+            await connection.close()
+    except (ServerError, ProtocolViolation) as error:
+        if not await needs_http(server, error):
+            raise
+
+    async with HttpLink(server) as link:
+        found = await link.call(DESCRIBE_TOPIC(topic=topic))
+    partitions = [
+        PartitionSummary(one.partition, one.log_start_offset, one.last_stable_offset, one.size_bytes, one.segment_count)
+        for one in found.partitions
+    ]
+    return TopicDescription(found.name, found.format, (), tuple(partitions)), True

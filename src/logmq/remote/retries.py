@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+import sys
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-import click
-
 from logmq.client.address import Address
-from logmq.client.blocking import Client
 from logmq.client.connection import CONNECT_TIMEOUT_S, Connection, connect
 from logmq.client.errors import CannotConnect, ConnectionLost, ServerError, TimedOut, Unreachable
 from logmq.client.link import RECONNECT_PAUSE_S
@@ -22,6 +20,11 @@ T = TypeVar("T")
 
 _FIRST_PAUSE_S = 0.05
 _PAUSE_MAX_S = 1.0
+
+
+def report_waiting(reason: str) -> None:
+    """Tell the user why the command waits."""
+    print(reason, file=sys.stderr, flush=True)  # noqa: T201
 
 
 class Outage:
@@ -45,7 +48,7 @@ class Outage:
             raise error
         if self._began_s is None:
             self._began_s = monotonic()
-            click.echo(f"cannot {self._action} yet, retrying: {error}", err=True)
+            report_waiting(f"cannot {self._action} yet, retrying: {error}")
 
         left_s = self._began_s + self._timeout_s - monotonic()
         if left_s <= 0:
@@ -85,13 +88,6 @@ async def _pinged(server: str | Address, timeout_s: float) -> Connection:
         await connection.close()
         raise
     return connection
-
-
-class CommandClient(Client):
-    """A blocking client that connects with `connect_to_serving`."""
-
-    async def _open(self, server: str | Address, timeout_s: float) -> Connection:
-        return await connect_to_serving(server, timeout_s)
 
 
 def _is_temporary(error: LogMQError) -> bool:

@@ -6,8 +6,8 @@ import json
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from threading import Thread
 
-from logmq.cli.output.details import details_of
 from logmq.client.address import Address
+from logmq.remote.admin import details_of
 from logmq.wire.http.topics import DESCRIBE_TOPIC, TopicAnswer
 
 PARTITION = {"partition": 0, "log_start_offset": 0, "high_watermark": 7}

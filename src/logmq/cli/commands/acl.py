@@ -9,7 +9,7 @@ from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import OutputFormat, argument, format_option
 from logmq.cli.output.terminal import print_json, print_table
 from logmq.client.address import Address
-from logmq.remote.retries import CommandClient
+from logmq.remote.calls import TextClient
 from logmq.wire.acl import WILDCARD, Permission, Rule, parse_operation, parse_resource, word_of
 from logmq.wire.principals import Principal
 
@@ -26,7 +26,7 @@ def acl() -> None:
 def list_rules(user: str | None, server: Address, output: OutputFormat) -> None:
     """List the access rules."""
     principal = None if user is None else Principal.parse(user)
-    with CommandClient(server) as client:
+    with TextClient(server) as client:
         rules = [rule for rule in client.acls() if principal in (None, rule.principal)]
     if output is OutputFormat.JSON:
         print_json([_json_of(rule) for rule in rules])
@@ -65,7 +65,7 @@ _host = click.option(
 def add(user: str, operations: str, resource: str, deny: bool, host: str, server: Address) -> None:
     """Add access rules, one for each operation. They take effect at once."""
     rules = _rules(user, operations, resource, deny, host)
-    with CommandClient(server) as client:
+    with TextClient(server) as client:
         for rule in rules:
             client.add_acl(rule)
             click.echo(f"added {rule}", err=True)
@@ -81,7 +81,7 @@ def add(user: str, operations: str, resource: str, deny: bool, host: str, server
 def remove(user: str, operations: str, resource: str, deny: bool, host: str, server: Address) -> None:
     """Remove access rules, one for each operation. Requests that depend on them end at once."""
     rules = _rules(user, operations, resource, deny, host)
-    with CommandClient(server) as client:
+    with TextClient(server) as client:
         for rule in rules:
             client.remove_acl(rule)
             click.echo(f"removed {rule}", err=True)

@@ -26,7 +26,6 @@ from logmq.cli.options.parameters import OutputFormat, format_option
 from logmq.cli.output.terminal import print_json, progress, visible_text
 from logmq.client.address import Address
 from logmq.client.backups import backup_objects
-from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.http_link import HttpLink
 from logmq.remote.calls import over_http
 from logmq.storage.local.backup import restore as restoring
@@ -65,7 +64,7 @@ async def _copy(server: Address, url: str) -> None:
     token = token_hex(8)
     generation = await claim(objects, token)
     with progress("copying", None, unit="bytes") as shown:
-        async with HttpLink(server, CONNECT_TIMEOUT_S) as link, aclosing(backup_objects(link, generation)) as made:
+        async with HttpLink(server) as link, aclosing(backup_objects(link, generation)) as made:
             async for name, data in made:
                 if name.startswith(STATES):
                     await check_generation(objects, generation, token)

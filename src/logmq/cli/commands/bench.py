@@ -24,7 +24,7 @@ from logmq.load.processes import run_in_processes
 from logmq.load.result import LoadProgress, Result
 from logmq.load.text import STAMP_SIZE, TextConsume, TextFollow, TextProduce
 from logmq.model import Format
-from logmq.remote.retries import CommandClient
+from logmq.remote.calls import TextClient
 
 HEADER_SIZE = 4
 """Bytes before each message in a plain log: the next offset is this and the message's length further."""
@@ -192,7 +192,7 @@ def mixed(
     if size < STAMP_SIZE:
         raise click.UsageError(f"--size must be at least {STAMP_SIZE} bytes, for the timestamp in each message")
     name, index = topic.partition
-    with CommandClient(server) as client:
+    with TextClient(server) as client:
         client.produce(name, b"0" * size, partition=index)  # so that the followers find it
     loads = (
         Load("produce", TextProduce(str(topic), size, stamped=True), clients, pipeline, rate),
@@ -204,7 +204,7 @@ def mixed(
 def _inspect_topic(server: Address, topic: Target) -> TextConsume:
     """Find out what there is to read."""
     name, index = topic.partition
-    with CommandClient(server) as client:
+    with TextClient(server) as client:
         description = client.describe(name)
         first = client.consume(name, "earliest", partition=index)
     if first is None:

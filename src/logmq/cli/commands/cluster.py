@@ -25,7 +25,7 @@ from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
 from logmq.cli.options.broker import ServerAddress
 from logmq.cli.options.parameters import PATH, OutputFormat, argument, format_option
-from logmq.cli.options.storage import check_objects, cluster_option, objects_option
+from logmq.cli.options.storage import check_objects, cluster_option, objects_option, optional_cluster_option
 from logmq.cli.output.terminal import print_table
 from logmq.client.address import Address
 from logmq.config.kinds import is_postgresql
@@ -174,13 +174,6 @@ def _free_ports(count: int) -> list[int]:
         return [int(server.getsockname()[1]) for server in servers]
 
 
-_optional_cluster_option = click.option(
-    "--cluster",
-    metavar="URL",
-    envvar="LOGMQ_CLUSTER",
-    show_envvar=True,
-    help="The cluster, such as postgresql://user@host/database or etcd://host:2379/name.",
-)
 _server_option = click.option(
     "--server",
     metavar="HOST:PORT",
@@ -208,7 +201,7 @@ def _target(cluster: str | None, server: str | None) -> str | Address:
 
 
 @cluster.command()
-@_optional_cluster_option
+@optional_cluster_option
 @_server_option
 @format_option
 def status(cluster: str | None, server: str | None, output: OutputFormat) -> None:
@@ -452,7 +445,7 @@ def recover(
 
 
 @cluster.command()
-@_optional_cluster_option
+@optional_cluster_option
 @_server_option
 def confirm(cluster: str | None, server: str | None) -> None:
     """Resume deleting old data after a recovery.

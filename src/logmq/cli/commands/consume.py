@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import os
 import shlex
@@ -10,36 +9,35 @@ import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, nullcontext
 from dataclasses import dataclass, replace
-from itertools import groupby
 from typing import NamedTuple
 
 import click
 
 from logmq.cli.consuming.decoding import Decoding, decoding_of
 from logmq.cli.consuming.formats import Rendering, rendering_of
-from logmq.cli.consuming.messages import Messages, RawRecord, Stage, grep
+from logmq.cli.consuming.messages import Stage, grep
 from logmq.cli.options.broker import Target, server_option, target_argument
 from logmq.cli.options.parameters import CountParameter, Position, Quantity, Separator, is_offset, parse_seconds
 from logmq.cli.output.standard_output import while_output_is_read, write_all
 from logmq.cli.output.terminal import progress
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S, TopicDescription
-from logmq.client.errors import ClientError, ProtocolViolation, ServerError
+from logmq.client.errors import ClientError
 from logmq.client.http_link import HttpLink
-from logmq.client.records import boundaries_of, followed_page, history_page, newest_record, partition_count, takes_http
+from logmq.client.records import (
+    boundaries_of,
+    offsets_at,
+    takes_http,
+)
 from logmq.client.replies import Message
 from logmq.client.requests import Offset
-from logmq.errors import LogMQError
 from logmq.model import Format
+from logmq.remote import key_reading
 from logmq.remote.group_position import GroupPosition
-from logmq.remote.ports import answers_http, refuses_text
-from logmq.remote.reading import Batch, Detail, MessageSource, describe_over_http, from_http, offsets_at
-from logmq.remote.retries import Outage, connect_to_serving, retried
+from logmq.remote.reading import Batch, Detail, Messages, MessageSource, RawRecord, describe
 from logmq.runtime.interrupts import finish, run, run_until_terminated
-from logmq.runtime.liveness import POLL_S
-from logmq.wire.http.records import SHOW_PARTITIONER, KeyQuery, KeyRecordsQuery
+from logmq.wire.http.records import SHOW_PARTITIONER
 
-_MISSING_INTERVAL_S = 0.5
 _GARBAGE_THRESHOLD = 100_000
 """Messages form no reference cycles, and collecting garbage at the default threshold takes 25% of the CPU time."""
 
@@ -126,8 +124,7 @@ def consume(
     elif key is not None:
         if (group, count, end, pattern) != (None,) * 4 or start != "earliest":
             raise click.UsageError("--key cannot be used with --group, --count, --from, --until or --grep")
-        print_key = _history if history else _newest
-        run(print_key(server, target, key, rendering, decoding))
+        run(_print_key(server, target, key, Printer(rendering, decoding, [], None), is_history=history))
         return
     elif history:
         raise click.UsageError("--history needs --key")
@@ -142,7 +139,7 @@ def consume(
     if key is None:
         run_until_terminated(_consume(server, target, span, printer, group))
     else:
-        run_until_terminated(printer.print_key(_followed(server, target.topic, os.fsencode(key), span, decoding)))
+        run_until_terminated(printer.print_key(_followed(server, target.topic, key, span, printer), follows=True))
 
 
 class ReadSpan(NamedTuple):
@@ -155,64 +152,28 @@ class ReadSpan(NamedTuple):
     is_export: bool = False
 
 
-async def _newest(server: Address, target: Target, key: str, rendering: Rendering, decoding: Decoding | None) -> None:
-    """Print the newest message with a key; nothing if the key was deleted, unless the format can say so."""
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
-        by_broker = decoding is not None and await decoding.asks_broker(server, target.topic)
-        found = await newest_record(link, target.topic, key, KeyQuery(target.index, decode=by_broker))
-    if found is None:
-        raise ServerError("NO_RECORD", f"there is no message with this key in {target.topic}")
-    record = from_http(target.topic, found)
-    shown = [record] if decoding is None else await decoding.decode([record])
-    sys.stdout.buffer.write(rendering.head + rendering.render(found.partition, shown))
-
-
-async def _history(server: Address, target: Target, key: str, rendering: Rendering, decoding: Decoding | None) -> None:
-    """Print all messages with a key; nothing if there are none."""
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
-        by_broker = decoding is not None and await decoding.asks_broker(server, target.topic)
-        sys.stdout.buffer.write(rendering.head)
-        cursor = None
-        while True:
-            query = KeyRecordsQuery(target.index, cursor, decode=by_broker)
-            page = await history_page(link, target.topic, os.fsencode(key), query)
-            for partition, found in groupby(page.records, lambda one: one.partition):
-                records = [from_http(target.topic, one) for one in found]
-                write_all(rendering.render(partition, records if decoding is None else await decoding.decode(records)))
-            if (cursor := page.next_cursor) is None:
-                return
+async def _print_key(server: Address, target: Target, key: str, printer: Printer, *, is_history: bool) -> None:
+    """Print all messages with a key, or the newest. A deletion is left out, unless the format can show it."""
+    decodes = await printer.asks_broker(server, target.topic)
+    if is_history:
+        batches = key_reading.history(server, target.topic, target.index, os.fsencode(key), decodes=decodes)
+        await printer.print_key(batches, follows=False)
+    else:
+        partition, found = await key_reading.newest(server, target.topic, target.index, key, decodes=decodes)
+        shown = found if printer.decoding is None else await printer.decoding.decode(found)
+        sys.stdout.buffer.write(printer.rendering.head + printer.rendering.render(partition, shown))
 
 
 async def _followed(
-    server: Address, topic: str, key: bytes, span: ReadSpan, decoding: Decoding | None
+    server: Address, topic: str, key: str, span: ReadSpan, printer: Printer
 ) -> AsyncGenerator[Batch, None]:
-    """The messages with a key, as they arrive."""
-    action = f"follow a key in {topic}"
-    position: str | None = span.start
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
-        if await partition_count(link, topic) is None:
-            click.echo(f"logmq: topic {topic} does not exist; waiting for it", err=True)
-            position = "earliest"
-            while await retried(action, span.retry_s, lambda: partition_count(link, topic)) is None:  # noqa: ASYNC110
-                await asyncio.sleep(_MISSING_INTERVAL_S)
-
-        by_broker = decoding is not None and await decoding.asks_broker(server, topic)
-        outage = Outage(action, span.retry_s)
-        wait_ms = 0  # a prompt answer fixes where `latest` is, and ends an outage
-        while True:
-            query = KeyRecordsQuery(position=position, timeout_ms=wait_ms, decode=by_broker)
-            try:
-                page = await followed_page(link, topic, key, query)
-            except LogMQError as error:
-                await outage.wait(error)
-                wait_ms = 0
-                continue
-
-            outage.end()
-            position = page.position
-            wait_ms = round(1000 * POLL_S)
-            for partition, found in groupby(page.records, lambda one: one.partition):
-                yield partition, [from_http(topic, one) for one in found]
+    start = "earliest" if await key_reading.wait_for_topic(server, topic, span.retry_s) else span.start
+    decodes = await printer.asks_broker(server, topic)
+    async with aclosing(
+        key_reading.follow(server, topic, os.fsencode(key), start, span.retry_s, decodes=decodes)
+    ) as batches:
+        async for batch in batches:
+            yield batch
 
 
 async def _consume(server: Address, target: Target, span: ReadSpan, printer: Printer, group: str | None) -> None:
@@ -238,7 +199,7 @@ async def _consume(server: Address, target: Target, span: ReadSpan, printer: Pri
 async def _in_key_order(source: MessageSource) -> MessageSource:
     """An export has the messages from before keys moved first, since its lines do not say where that was."""
     name = source.topic.name
-    async with HttpLink(source.server, CONNECT_TIMEOUT_S) as link:
+    async with HttpLink(source.server) as link:
         boundaries = await boundaries_of(link, name)
         if not any(map(any, boundaries)):
             return source
@@ -271,7 +232,7 @@ async def _commit_starts(source: MessageSource, place: GroupPosition, committed:
 
 async def _source(server: Address, target: Target, span: ReadSpan, printer: Printer) -> MessageSource:
     """Resolve the range to offsets. Without --follow, reading stops at the current end, since the topic may grow."""
-    topic, needs_http = await _describe(server, target.topic)
+    topic, needs_http = await describe(server, target.topic)
     detail = await _detail(server, topic, printer)
     partitions = [each.index for each in topic.partitions] if target.index is None else [target.index]
     if len(partitions) > 1 and (span.start.isdigit() or (span.end or "").isdigit()):
@@ -291,20 +252,6 @@ async def _source(server: Address, target: Target, span: ReadSpan, printer: Prin
     return MessageSource(
         server, topic, target.index, detail, starts, ends, span.follows, count, span.retry_s, needs_http
     )
-
-
-async def _describe(server: Address, topic: str) -> tuple[TopicDescription, bool]:
-    """The topic, and whether the port serves only HTTP."""
-    try:
-        connection = await connect_to_serving(server)
-        try:
-            return await connection.describe(topic), False
-        finally:
-            await connection.close()
-    except (ServerError, ProtocolViolation) as error:
-        if not (refuses_text(error) and await answers_http(server)):
-            raise
-    return await describe_over_http(server, topic), True
 
 
 def _check_offsets(group: str, offsets: Mapping[int, int], description: TopicDescription, *, whole_topic: bool) -> None:
@@ -334,7 +281,7 @@ async def _detail(server: Address, topic: TopicDescription, printer: Printer) ->
         if is_whole:
             click.echo("this port accepts only the text protocol, which has no keys, headers or timestamps", err=True)
         return Detail.VALUES
-    if decoding is not None and await decoding.asks_broker(server, topic.name):
+    if await printer.asks_broker(server, topic.name):
         return Detail.DECODED
     return Detail.RECORDS if is_whole else Detail.VALUES
 
@@ -353,6 +300,10 @@ class Printer:
     decoding: Decoding | None
     stages: Sequence[Stage]
     count: int | None
+
+    async def asks_broker(self, server: Address, topic: str) -> bool:
+        """Whether the broker should decode the messages."""
+        return self.decoding is not None and await self.decoding.asks_broker(server, topic)
 
     async def print(self, source: MessageSource, place: GroupPosition | None = None) -> None:
         """Print the messages as they arrive; `place` then commits how far they were read."""
@@ -376,12 +327,12 @@ class Printer:
                     reached[partition] = last.next_offset
                     left = None if left is None else left - len(printed)
 
-    async def print_key(self, batches: AsyncGenerator[Batch, None]) -> None:
-        """Print the messages of a followed key as they arrive."""
+    async def print_key(self, batches: AsyncGenerator[Batch, None], *, follows: bool) -> None:
+        """Print the messages of a key as they arrive."""
         left = self.count
         sys.stdout.buffer.write(self.rendering.head)
         async with aclosing(batches):
-            while left != 0 and (batch := await _next_of(batches, follows=True)) is not None:
+            while left != 0 and (batch := await _next_of(batches, follows=follows)) is not None:
                 partition, received = batch
                 printed, _ = await self._chosen(received, left)
                 if printed:

@@ -11,11 +11,10 @@ from typing import Any
 
 import click
 import msgspec
-from msgspec import UNSET
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.jobs import group_queues
-from logmq.cli.jobs.group_queues import STATES, group_argument
+from logmq.cli.jobs.group_queues import group_argument
 from logmq.cli.options.broker import Target, TopicName, server_option, target_argument
 from logmq.cli.options.parameters import (
     OutputFormat,
@@ -27,30 +26,17 @@ from logmq.cli.options.parameters import (
     show_time,
     yes_option,
 )
-from logmq.cli.output.details import count_cell, details_of, end_header, print_transactions
+from logmq.cli.output.details import count_cell, end_header, print_transactions
 from logmq.cli.output.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
-from logmq.client.errors import ServerError
-from logmq.client.http_link import HttpLink
-from logmq.client.listings import NoListing, listed_groups, needing_http
-from logmq.client.records import offset_at
+from logmq.client.listings import needing_http
+from logmq.client.records import offsets_at
 from logmq.client.requests import check_group
-from logmq.remote import admin as over_text
-from logmq.remote.calls import call, over_http
-from logmq.remote.retries import CommandClient
-from logmq.wire.http.groups import (
-    DELETE_GROUP,
-    DESCRIBE_GROUP,
-    SET_OFFSETS,
-    GroupAnswer,
-    GroupJobs,
-    GroupLine,
-    NewOffset,
-    NewOffsets,
-    OffsetAnswer,
-)
-from logmq.wire.http.queues import DELETE_QUEUE, LIST_QUEUES_OF_GROUP
-from logmq.wire.http.topics import DESCRIBE_TOPIC
+from logmq.remote import admin
+from logmq.remote.calls import call
+from logmq.runtime.interrupts import run
+from logmq.wire.http.decoding import decode_answer
+from logmq.wire.http.queues import DELETE_QUEUE, QueueAnswer
 
 
 @click.group(cls=CommandGroup)
@@ -63,7 +49,7 @@ def group() -> None:
 @format_option
 def list_groups(server: Address, output: OutputFormat) -> None:
     """List the groups."""
-    groups = _listed(server)
+    groups = admin.list_groups(server)
     if output is OutputFormat.JSON:
         print_json(groups)
     elif groups:
@@ -79,7 +65,7 @@ def _print_groups(groups: Sequence[Mapping[str, Any]]) -> None:
         for one in groups
         if "jobs" not in one
     ]
-    counts = (*STATES, "workers", "problems")
+    counts = (*admin.STATES, "workers", "problems")
     workers = [[one["name"], *map(one["jobs"].get, counts)] for one in groups if "jobs" in one]
     if readers:
         print_table(["GROUP", "STATE", "MEMBERS", "LAG"][: len(readers[0])], readers)
@@ -89,18 +75,6 @@ def _print_groups(groups: Sequence[Mapping[str, Any]]) -> None:
         print_table(["GROUP", *map(str.upper, counts)], workers)
 
 
-def _listed(server: Address) -> list[dict[str, Any]]:
-    """The fields of each group: without its lag if the port accepts only the text protocol."""
-    try:
-        return [
-            {"name": each.group, "state": each.state, "members": each.member_count, "lag": each.lag, **_lag_json(each)}
-            | ({} if each.jobs is UNSET else {"jobs": _jobs_json(each.jobs)})
-            for each in over_http(server, listed_groups)
-        ]
-    except NoListing:
-        return over_text.groups(server)
-
-
 @group.command()
 @group_argument
 @server_option
@@ -108,27 +82,20 @@ def _listed(server: Address) -> list[dict[str, Any]]:
 def describe(name: str, server: Address, output: OutputFormat) -> None:
     """Show a group's members, offsets and lag, or its queues."""
     check_group(name)
-    details = details_of(server, DESCRIBE_GROUP(group=name))
-    if details is not None and details.type == "share":
-        _describe_queues(server, _members_json(details), output)
-        return
-    document = over_text.group(server, name) if details is None else _document(details)
+    document, damage = admin.describe_group(server, name)
     if output is OutputFormat.JSON:
         print_json(msgspec.to_builtins(document))
+    elif "queues" in document:
+        _print_queues(document)
     else:
         _print_description(document)
-    if details is not None and details.damage is not None:
-        click.echo(f"committed offsets may be lost or outdated, because {details.damage}", err=True)
+    if damage is not None:
+        click.echo(f"committed offsets may be lost or outdated, because {damage}", err=True)
 
 
-def _describe_queues(server: Address, document: dict[str, Any], output: OutputFormat) -> None:
-    name = document["name"]
-    request = LIST_QUEUES_OF_GROUP(group=name)
-    if output is OutputFormat.JSON:
-        print_json(document | {"offsets": [], "queues": call(server, request.with_answer(dict))["queues"]})
-        return
-    queues = call(server, request).queues
-    click.echo(f"group {name}, queues: {len(queues)}\n")
+def _print_queues(document: dict[str, Any]) -> None:
+    queues = decode_answer(msgspec.json.encode(document["queues"]), list[QueueAnswer])
+    click.echo(f"group {document['name']}, queues: {len(queues)}\n")
     group_queues.print_queues(queues)
     if document["readers"]:
         click.echo()
@@ -156,19 +123,17 @@ def seek(name: str, target: Target, position: str, server: Address) -> None:
     check_group(name)
     if position.startswith("@"):
         _announce_time(int(position[1:]))
-    try:
-        topic = call(server, DESCRIBE_TOPIC(topic=target.topic).with_answer(dict))
-    except NoListing:
-        topic = over_text.topic(server, target.topic)
-    partitions = [one for one in topic["partitions"] if target.index in {None, one["partition"]}]
+    described = admin.describe_partitions(server, target.topic)
+    partitions = [one for one in described if target.index in {None, one["partition"]}]
     if not partitions:
         raise click.UsageError(f"topic {target.topic} has no partition {target.index}")
 
     if is_offset(position):
         offsets = {one["partition"]: _offset(target.topic, one, position) for one in partitions}
     else:
-        offsets = _find_offsets(server, target.topic, [one["partition"] for one in partitions], position)
-    _commit(server, name, target.topic, offsets)
+        with needing_http():
+            offsets = run(offsets_at(server, target.topic, [one["partition"] for one in partitions], position))
+    admin.set_offsets(server, name, target.topic, offsets)
     for index, number in offsets.items():
         click.echo(f"group {name} continues from {number} in {target.topic}/{index}", err=True)
 
@@ -184,7 +149,7 @@ def delete(name: str, topic: str | None, yes: bool, server: Address) -> None:
     if not yes:
         ask_to_delete(what if topic else f"{what} and its committed offsets or queues")
     if topic is None:
-        over_text.change(server, lambda client: client.forget(name), lambda: DELETE_GROUP(group=name))
+        admin.delete_group(server, name)
     else:
         call(server, DELETE_QUEUE(group=name, topic=topic))
     click.echo(f"deleted {what}", err=True)
@@ -200,16 +165,6 @@ def _announce_time(time_ms: int) -> None:
     click.echo(f"seeking to {local:%Y-%m-%d %H:%M:%S %Z} ({show_time(time_ms)})", err=True)
 
 
-def _find_offsets(server: Address, topic: str, partitions: Sequence[int], position: str) -> dict[int, int]:
-    """The offset at which `logmq consume --from` would start in each partition."""
-
-    async def find(link: HttpLink) -> dict[int, int]:
-        return {index: await offset_at(link, topic, index, position) for index in partitions}
-
-    with needing_http():
-        return over_http(server, find)
-
-
 def _offset(topic: str, partition: Mapping[str, int], text: str) -> int:
     """Turn the text into an offset from the partition's start to its end."""
     start = partition["log_start_offset"]
@@ -222,32 +177,7 @@ def _offset(topic: str, partition: Mapping[str, int], text: str) -> int:
     return offset
 
 
-def _commit(server: Address, name: str, topic: str, offsets: Mapping[int, int]) -> None:
-    """Commit the offsets of several partitions: all or none, unless the port has no HTTP."""
-    body = NewOffsets([NewOffset(topic, index, offset) for index, offset in offsets.items()])
-    try:
-        call(server, SET_OFFSETS(body, group=name))
-    except NoListing as no_http:
-        try:
-            with CommandClient(server) as client:
-                for index, offset in offsets.items():
-                    client.commit(name, topic, offset, partition=index)
-        except ServerError as error:
-            if error.code == "GROUP_IN_USE":  # it works on queues, which only HTTP can move
-                raise no_http from None
-            raise
-
-
 # -- output ------------------------------------------------------------------------------------------------------------
-
-
-def _lag_json(lag: GroupLine | GroupAnswer | OffsetAnswer) -> dict[str, Any]:
-    return {"lag_messages": lag.lag_records, "lag_messages_exact": lag.lag_records_exact, "lag_bytes": lag.lag_bytes}
-
-
-def _jobs_json(jobs: GroupJobs) -> dict[str, int]:
-    counts = {state: getattr(jobs, state) for state in STATES}
-    return counts | {"workers": jobs.worker_count, "problems": jobs.problem_count}
 
 
 def _lag_text(lag: Mapping[str, Any]) -> str:
@@ -301,44 +231,3 @@ def _shown(partitions: Sequence[Mapping[str, Any]]) -> str:
                 ranges.append([each["partition"]])
         words.append(f"{topic}/{','.join('-'.join(map(str, one)) for one in ranges)}")
     return " ".join(words) or "-"
-
-
-def _members_json(details: GroupAnswer) -> dict[str, Any]:
-    """Clients choose their ids, so these are made safe to print, in the same way as by the text protocol."""
-    readers = [
-        {
-            "member_id": _printable(one.member_id),
-            "client_id": _printable(one.client_id).replace(" ", "_") or "-",
-            "host": one.client_host or "-",
-            "partitions": msgspec.to_builtins(one.partitions),
-        }
-        for one in details.members
-    ]
-    return {"name": details.group, "state": details.state, "members": len(readers), "readers": readers}
-
-
-def _printable(text: str) -> str:
-    return "".join(letter if letter.isprintable() else "?" for letter in text)
-
-
-def _document(details: GroupAnswer) -> dict[str, Any]:
-    offsets = [
-        {
-            "topic": each.topic,
-            "partition": each.partition,
-            "offset": each.offset,
-            "last_stable_offset": each.last_stable_offset,
-            "log_end_offset": each.log_end_offset,
-            "high_watermark": each.last_stable_offset,
-            "lag": each.lag,
-            **_lag_json(each),
-        }
-        for each in details.offsets
-    ]
-    return {
-        **_members_json(details),
-        "offsets": [each for each in offsets if each["offset"] is not None],
-        "uncommitted": [each for each in offsets if each["offset"] is None],
-        **_lag_json(details),
-        "open_transactions": details.open_transactions,
-    }

@@ -6,7 +6,7 @@ import asyncio
 import os
 import shlex
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -40,13 +40,10 @@ from logmq.cli.producing.input_file import (
 )
 from logmq.cli.producing.new_records import Recipe, RecordSender, is_exported_record
 from logmq.client.address import Address
-from logmq.client.blocking import Client
-from logmq.client.errors import ProduceError, ServerError
-from logmq.errors import RequestError
+from logmq.client.errors import CannotConnect, ConnectionLost, ProduceError, TimedOut
 from logmq.limits import JOB_PRIORITY_MAX
 from logmq.model import TopicPartition
-from logmq.remote.retries import CommandClient
-from logmq.remote.writing import Messages, PipedClient, RepeatingSender, reporting_loss
+from logmq.remote.writing import ValueWriter
 from logmq.wire.http.producing import Placed
 
 _FORMATS = {
@@ -318,11 +315,8 @@ class ProduceJob:
             for place in self._store_if([LineChunk(len(value), [1], [value])], self.condition):
                 click.echo(place.offset)
         elif self.recipe.is_plain:
-            with CommandClient(self.server) as client:
-                (offset,) = self._send_first(client, value) or [
-                    client.produce(self.target.topic, value, partition=self.target.index)
-                ]
-                click.echo(offset)
+            with closing(ValueWriter(self.server, self.target)) as writer:
+                click.echo(writer.store_only(value))
         else:
             with RecordSender(self.server, self.target.topic, self.recipe, quiet=self.quiet) as sender:
                 for place in sender.send([1], [value]):
@@ -391,13 +385,14 @@ class ProduceJob:
     def _store_values(self, runs: Iterable[LineChunk], shown: ProgressListener, *, is_piped: bool) -> str:
         """Store messages that are only a value, in a known partition; returns a summary."""
         count, first, last = 0, None, None
-        with (
-            PipedClient(self.server) as client,
-            closing(RepeatingSender(self.server, self.target.topic, self.target.index, is_enabled=is_piped)) as sender,
-        ):
+        with closing(ValueWriter(self.server, self.target, is_piped=is_piped)) as writer:
             for size, _, lines in runs:
-                with reporting_loss(count + 1, count + len(lines)):
-                    stored = self._send_values(client, sender, lines, count) if lines else []
+                try:
+                    with _reporting_loss(count + 1, count + len(lines)):
+                        stored = writer.store(lines) if lines else []
+                except ProduceError as error:
+                    _report(error, writer.stored_count)
+                    raise SystemExit(1) from None
                 if self.prints_offsets and stored:
                     click.echo("\n".join(map(str, stored)))
                 if stored:
@@ -408,43 +403,13 @@ class ProduceJob:
         where = f", offsets {first} to {last}" if count > 1 else f", offset {first}" if count else ""
         return f"{_messages(count)} stored in {self.target}{where}"
 
-    def _send_values(
-        self, client: PipedClient, sender: RepeatingSender, lines: Sequence[bytes], before: int
-    ) -> list[int]:
-        """Store lines that follow `before` others, and return their offsets. Raises: SystemExit, if one is refused."""
-        stored = sender.store(len(lines), lambda: Messages([None] * len(lines), lines), client)
-        if len(stored) == len(lines):
-            return stored
-
-        if not before:
-            stored = self._send_first(client, lines[0])
-        try:
-            stored += client.produce_many(self.target.topic, lines[len(stored) :], partition=self.target.index)
-        except ProduceError as error:
-            _report(error, before + len(stored))
-            raise SystemExit(1) from None
-        sender.note_stored()
-        return stored
-
-    def _send_first(self, client: Client, value: bytes) -> list[int]:
-        """Store the first message with SEND, so that a new topic can also take keys. Returns its offset.
-
-        Returns nothing if it is refused or the broker is too old for SEND. PRODUCE then stores it, or says why not.
-        """
-        try:
-            return [client.send(self.target.topic, value, partition=self.target.index)]
-        except ServerError as error:
-            if error.code != "UNKNOWN_COMMAND" and not isinstance(error, RequestError):
-                raise
-            return []
-
     def _store_records(self, runs: Iterable[LineChunk], shown: ProgressListener, *, is_piped: bool) -> str:
         """Store messages that need more than the text protocol, such as keys or headers; returns a summary."""
         count = 0
         with RecordSender(self.server, self.target.topic, self.recipe, quiet=self.quiet, is_piped=is_piped) as sender:
             for size, numbers, lines in runs:
                 has_lines = lines and self.recipe.form is not MessageFormat.WHOLE
-                with reporting_loss(numbers[0], numbers[-1], self.recipe.unit) if has_lines else nullcontext():
+                with _reporting_loss(numbers[0], numbers[-1], self.recipe.unit) if has_lines else nullcontext():
                     places = sender.send(numbers, lines)
                 self._print_places(places)
                 count += len(places)
@@ -479,3 +444,17 @@ def _report(error: ProduceError, before: int) -> None:
     click.echo(f"logmq: line {refused:,} was refused{others}: {error.reason} ({error.code})", err=True)
     stored = f"the other lines up to {sent:,} are stored" if sent > count else "no line is stored"
     click.echo(f"logmq: {stored}, later ones were not sent", err=True)
+
+
+@contextmanager
+def _reporting_loss(first_number: int, last_number: int, unit: str = "line") -> Iterator[None]:
+    """If the broker is lost while the block sends these lines, say which are stored."""
+    try:
+        yield
+    except (CannotConnect, ConnectionLost, TimedOut) as error:
+        if first_number > 1 or not isinstance(error, CannotConnect):
+            stored = f"the {unit}s before {unit} {first_number:,} are stored; " if first_number > 1 else ""
+            is_one = first_number == last_number
+            sent = f"{unit} {first_number:,}" if is_one else f"{unit}s {first_number:,} to {last_number:,}"
+            click.echo(f"logmq: {stored}{sent} may or may not be stored, later ones were not sent", err=True)
+        raise

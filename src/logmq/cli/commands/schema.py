@@ -17,7 +17,6 @@ from logmq.cli.options.parameters import OutputFormat, argument, format_option
 from logmq.cli.options.passwords import existing_password
 from logmq.cli.output.terminal import print_json, print_table, visible_text
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.config.kinds import SITE
 from logmq.limits import REGISTRY_PAGE_COUNT_MAX
@@ -115,7 +114,7 @@ def import_schemas(url: str, password_file: str | None, ca: Path | None, server:
 
 
 async def _write(contents: Contents, server: Address) -> None:
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
+    async with HttpLink(server) as link:
         work = Import(link, lambda problem: click.echo(visible_text(problem), err=True))
         mode = await work.run(contents)
     version_count = len(contents.versions) + len(contents.unreadable)

@@ -13,7 +13,7 @@ from logmq.cli.output.terminal import print_json, print_table
 from logmq.client.address import Address
 from logmq.client.replies import TokenSummary
 from logmq.config import parse_duration
-from logmq.remote.retries import CommandClient
+from logmq.remote.calls import TextClient
 
 _name = argument("name", help="The token's name.")
 _user = click.option("--user", "-u", metavar="USER", help="The token's owner; by default the logged-in user.")
@@ -29,7 +29,7 @@ def token() -> None:
 @format_option
 def list_tokens(server: Address, output: OutputFormat) -> None:
     """List your tokens, or all tokens if you have the permission."""
-    with CommandClient(server) as client:
+    with TextClient(server) as client:
         tokens = client.tokens()
     if output is OutputFormat.JSON:
         print_json([_json_of(token) for token in tokens])
@@ -53,7 +53,7 @@ def list_tokens(server: Address, output: OutputFormat) -> None:
 def create(name: str, user: str | None, valid_ms: int | None, server: Address) -> None:
     """Create a token and print it. It is shown only once and stored nowhere."""
     owner = _owner(user, server)
-    with CommandClient(server) as client:
+    with TextClient(server) as client:
         text = client.add_token(owner, name, None if valid_ms is None else int(time.time() * 1000) + valid_ms)
     click.echo(text)
     click.echo(f"created token {name} for {owner}; save it now, it is not shown again", err=True)
@@ -66,7 +66,7 @@ def create(name: str, user: str | None, valid_ms: int | None, server: Address) -
 def revoke(name: str, user: str | None, server: Address) -> None:
     """Revoke a token. Requests that use it fail from now on."""
     owner = _owner(user, server)
-    with CommandClient(server) as client:
+    with TextClient(server) as client:
         client.drop_token(owner, name)
     click.echo(f"revoked token {name} of {owner}", err=True)
 

@@ -27,7 +27,6 @@ from logmq.cli.output.dashboard import (
 )
 from logmq.cli.output.terminal import print_table
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.errors import CannotConnect, ConnectionLost
 from logmq.client.http_link import HttpLink
 from logmq.runtime.interrupts import run
@@ -51,7 +50,7 @@ def top(interval_ms: int, server: Address) -> None:
 
 
 async def _print_once(server: Address, interval_s: float) -> None:
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
+    async with HttpLink(server) as link:
         before = await take_sample(link)
         await asyncio.sleep(interval_s)
         found = rates(before, await take_sample(link))
@@ -66,7 +65,7 @@ async def _watch(server: Address, interval_s: float) -> None:
     from rich.live import Live  # noqa: PLC0415 - needed only on a terminal
 
     order, title = "r", f"LogMQ at {server}"
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
+    async with HttpLink(server) as link:
         now = await take_sample(link)
         found = rates(now, now)
         with pressed_keys() as keys, Live(screen=True, auto_refresh=False) as live:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, cast
+from typing import Any
 
 import click
 import msgspec
@@ -20,24 +20,15 @@ from logmq.cli.options.parameters import (
     settings_option,
     yes_option,
 )
-from logmq.cli.output.details import count_cell, details_of, end_header, print_transactions
+from logmq.cli.output.details import count_cell, end_header, print_transactions
 from logmq.cli.output.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
-from logmq.client.listings import NoListing, listed_topics
 from logmq.errors import LogMQError
 from logmq.model import Format, asks_for_compression, plain_compression_warning
-from logmq.remote import admin as over_text
+from logmq.remote import admin
 from logmq.remote.calls import over_http
 from logmq.wire.http.topics import (
-    ALTER_TOPIC,
-    CREATE_TOPIC,
-    DELETE_TOPIC,
-    DESCRIBE_TOPIC,
     EMPTY_TOPIC,
-    NewTopic,
-    SettingAnswer,
-    TopicAnswer,
-    TopicChange,
 )
 
 
@@ -52,32 +43,13 @@ def topic() -> None:
 @format_option
 def list_topics(every: bool, server: Address, output: OutputFormat) -> None:
     """List the topics."""
-    topics = _listed(server, every=every)
+    topics = admin.list_topics(server, internal=every)
     if output is OutputFormat.JSON:
         print_json(topics)
     elif topics:
         _print_list(topics)
     else:
         click.echo("there are no topics yet; a topic is created by its first message", err=True)
-
-
-def _listed(server: Address, *, every: bool) -> list[dict[str, Any]]:
-    """The fields of each topic: without messages and size if the port accepts only the text protocol."""
-    try:
-        return [
-            {
-                "name": t.name,
-                "partitions": t.partition_count,
-                "format": t.format,
-                "messages": t.record_count,
-                "size_bytes": t.size_bytes,
-                "messages_exact": t.record_count_exact,
-                "compacted": t.compacted,
-            }
-            for t in over_http(server, lambda link: listed_topics(link, internal=every))
-        ]
-    except NoListing:
-        return over_text.topics(server, internal=every)
 
 
 @topic.command()
@@ -98,10 +70,7 @@ def create(
     partitions = _partition_count(partitions, chosen)
     if stored_as is not None:
         chosen["format"] = stored_as.value
-    others = {name: value for name, value in chosen.items() if name != "format"}
-    format = cast("Format", chosen.get("format", Format.BATCH))  # the broker checks it
-    body = NewTopic(topic, partitions, format, {**others})
-    over_text.change(server, lambda client: client.create(topic, partitions, chosen), lambda: CREATE_TOPIC(body))
+    admin.create_topic(server, topic, partitions, chosen)
     click.echo(f"created topic {topic}", err=True)
     _report_ignored(server, topic, chosen)
     if "format" not in chosen:
@@ -114,17 +83,12 @@ def create(
 @format_option
 def describe(topic: str, server: Address, output: OutputFormat) -> None:
     """Show a topic's settings, partitions and open transactions."""
-    document = _describe(server, topic)
+    document = admin.describe_topic(server, topic)
     if output is OutputFormat.JSON:
         print_json(msgspec.to_builtins(document))
     else:
         _print_description(document)
     _report_unused_codec(document, {name: one["value"] for name, one in document["settings"].items()})
-
-
-def _describe(server: Address, topic: str) -> dict[str, Any]:
-    details = details_of(server, DESCRIBE_TOPIC(topic=topic))
-    return over_text.topic(server, topic) if details is None else _document(details)
 
 
 @topic.command()
@@ -145,10 +109,7 @@ def alter(
     partitions = _partition_count(partitions, chosen)
     if partitions is None and not chosen:
         raise click.UsageError("nothing to change: give --set, --reset or --partitions")
-    body = TopicChange(partitions, {**chosen})
-    over_text.change(
-        server, lambda client: client.alter(topic, partitions, chosen), lambda: ALTER_TOPIC(body, topic=topic)
-    )
+    admin.alter_topic(server, topic, partitions, chosen)
     click.echo(f"altered topic {topic}", err=True)
     _report_ignored(server, topic, chosen)
 
@@ -173,7 +134,7 @@ def delete(topic: str, yes: bool, server: Address) -> None:
     """Permanently delete a topic and all its messages."""
     if not yes:
         ask_to_delete(f"topic {topic} with all its messages")
-    over_text.change(server, lambda client: client.drop(topic), lambda: DELETE_TOPIC(topic=topic))
+    admin.delete_topic(server, topic)
     click.echo(f"deleted topic {topic}", err=True)
 
 
@@ -192,7 +153,7 @@ def empty(topic: str, yes: bool, server: Address) -> None:
 def _explain_open_format(server: Address, topic: str) -> None:
     """Say what the first message will decide, for a new topic whose format nobody has chosen."""
     with suppress(LogMQError):  # the topic has been created, even if the user may not describe it
-        if _describe(server, topic)["format"] == Format.PLAIN:
+        if admin.describe_topic(server, topic)["format"] == Format.PLAIN:
             click.echo(
                 "Its first message decides its format. If that is only a value, as from send(value), the topic is plain"
                 " and refuses keys, headers and delays.\n"
@@ -209,7 +170,7 @@ def _report_ignored(server: Address, topic: str, settings: dict[str, str]) -> No
             click.echo(f"{name} has no effect: it is only stored for Kafka clients", err=True)
     if asks_for_compression(settings):
         with suppress(LogMQError):  # the change has been made, even if the user may not describe the topic
-            _report_unused_codec(_describe(server, topic), settings)
+            _report_unused_codec(admin.describe_topic(server, topic), settings)
 
 
 def _report_unused_codec(document: dict[str, Any], settings: dict[str, str]) -> None:
@@ -262,43 +223,3 @@ def _shown(name: str, value: int | str | None) -> str:
     if name in TOPIC_SETTINGS and isinstance(value, int):
         return TOPIC_SETTINGS[name].kind.show(value)
     return "none" if value is None else str(value)
-
-
-def _settings_json(settings: Sequence[SettingAnswer]) -> dict[str, object]:
-    """The settings that have an effect, with plain numbers instead of units."""
-    from logmq.config import TOPIC_SETTINGS  # noqa: PLC0415
-    from logmq.config.ignored_settings import IGNORED_SETTINGS  # noqa: PLC0415
-
-    found: dict[str, object] = {}
-    for one in settings:
-        value = one.value
-        with suppress(KeyError, ValueError):  # a newer broker may have other settings and values
-            value = TOPIC_SETTINGS[one.name].kind.parse(value)
-        text = "none" if value in (None, "") else str(value)
-        if one.name not in IGNORED_SETTINGS:
-            found[one.name] = {"value": over_text.setting_value(text), "from": one.source}
-    return found
-
-
-def _document(details: TopicAnswer) -> dict[str, Any]:
-    return {
-        "name": details.name,
-        "format": details.format,
-        "settings": _settings_json(details.settings),
-        "partitions": [
-            {
-                "partition": each.partition,
-                "log_start_offset": each.log_start_offset,
-                "last_stable_offset": each.last_stable_offset,
-                "log_end_offset": each.log_end_offset,
-                "high_watermark": each.last_stable_offset,
-                "size_bytes": each.size_bytes,
-                "segment_count": each.segment_count,
-                "messages": each.record_count,
-                "messages_exact": each.record_count_exact,
-            }
-            for each in details.partitions
-        ],
-        "compacted": details.compacted,
-        "open_transactions": details.open_transactions,
-    }

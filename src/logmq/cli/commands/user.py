@@ -25,7 +25,7 @@ from logmq.cli.options.passwords import new_password
 from logmq.cli.output.terminal import print_json, print_table
 from logmq.client.address import Address
 from logmq.client.replies import UserSummary
-from logmq.remote.retries import CommandClient
+from logmq.remote.calls import TextClient
 from logmq.runtime.clock import SYSTEM_CLOCK
 
 if TYPE_CHECKING:
@@ -62,7 +62,7 @@ def list_users(server: Address, data_dir: Path | None, cluster: str | None, outp
     if storage is not None:
         users = _with_users(storage, _summaries)
     else:
-        with CommandClient(server) as client:
+        with TextClient(server) as client:
             users = client.users()
     if output is OutputFormat.JSON:
         print_json([_json_of(user) for user in users])
@@ -94,7 +94,7 @@ def add(
     if storage is not None:
         _with_users(storage, lambda users: users.add(name, password, superuser=superuser))
     else:
-        with CommandClient(server) as client:
+        with TextClient(server) as client:
             client.add_user(name, password, superuser=superuser)
     click.echo(f"added {'superuser' if superuser else 'user'} {name}", err=True)
 
@@ -112,7 +112,7 @@ def rotate(name: str, password_file: str | None, server: Address, data_dir: Path
     if storage is not None:
         _with_users(storage, lambda users: users.set_password(name, password))
     else:
-        with CommandClient(server) as client:
+        with TextClient(server) as client:
             client.set_password(name, password)
     click.echo(f"user {name} has a new password", err=True)
 
@@ -131,7 +131,7 @@ def delete(name: str, yes: bool, server: Address, data_dir: Path | None, cluster
     if storage is not None:
         _with_users(storage, lambda users: users.delete(name))
     else:
-        with CommandClient(server) as client:
+        with TextClient(server) as client:
             client.drop_user(name)
     click.echo(f"deleted user {name}", err=True)
 

@@ -17,7 +17,6 @@ from logmq.api.arguments.settings import TIMEOUT_S
 from logmq.api.async_client import AsyncClient
 from logmq.api.worker.commands import Report, ReportWaiting
 from logmq.api.worker.driver import Driver
-from logmq.api.worker.entry import sources_on_loop
 from logmq.api.worker.first_process import run_under_init
 from logmq.api.worker.options import WorkOptions, work_options
 from logmq.api.worker.signals import Signals
@@ -31,9 +30,7 @@ from logmq.cli.working.job_command import JobCommand
 from logmq.client.address import Address
 from logmq.errors import StartupError
 from logmq.limits import JOB_LOCK_MAX_MS, JOB_LOCK_MIN_MS, JOBS_TAKEN_MAX
-from logmq.remote.http_source import HttpSource
-from logmq.remote.ports import is_http_only
-from logmq.remote.retries import retried
+from logmq.remote.working import choose_source
 
 _CONCURRENCY_MAX = 1_000
 _PREFETCH_MAX = JOBS_TAKEN_MAX - _CONCURRENCY_MAX
@@ -130,14 +127,7 @@ def work(
                 lock_time=_seconds(lock_ms),
                 name=name,
             )._replace(count_max=count, jobs_await_outcomes=True)
-            source: Source
-            if await retried(f"take jobs from {topic}", TIMEOUT_S, partial(is_http_only, server)):
-                options = options._replace(prefetch=0)
-                source = HttpSource(server, options.plan, TIMEOUT_S, options.idle_s)
-                if result_format is not None:
-                    await source.require_results()
-            else:
-                (source,) = sources_on_loop(options, jobs._session)
+            source, options = await choose_source(server, jobs, options, needs_results=result_format is not None)
 
             with closing(JobCommand(command, keeps_output=result_format is not None)) as job_command:
                 attempts = JobAttempts(

@@ -9,13 +9,12 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from logmq.cli.consuming.messages import Messages, RawRecord, header_pairs, keys, values
+from logmq.cli.consuming.messages import header_pairs, values
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.features import decodes_records
 from logmq.client.http_link import HttpLink
 from logmq.client.replies import Message
-from logmq.remote.reading import HttpRecord
+from logmq.remote.reading import HttpRecord, Messages, RawRecord, keys
 from logmq.wire.http.records import DecodedAnswer
 
 if TYPE_CHECKING:
@@ -40,7 +39,7 @@ class Decoding:
         """Whether the broker should decode: there is no local decoder, and the broker supports it."""
         if self._decoder is not None:
             return False
-        async with HttpLink(address, CONNECT_TIMEOUT_S) as link:
+        async with HttpLink(address) as link:
             return await decodes_records(link, topic)
 
     async def decode(self, messages: Messages) -> Messages:

@@ -17,7 +17,8 @@ from json.encoder import encode_basestring
 
 import msgspec
 
-from logmq.cli.consuming.messages import YEAR_10000_MS, Messages, header_pairs, keys, times_ms, values
+from logmq.cli.consuming.messages import YEAR_10000_MS, header_pairs, times_ms, values
+from logmq.remote.reading import Messages, keys
 
 _OWN_FIELDS = frozenset({"_partition", "_offset", "_time", "_key", "_headers", "_value", "_base64"})
 _EPOCH = datetime.fromtimestamp(0, UTC)

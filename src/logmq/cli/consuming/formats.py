@@ -17,10 +17,11 @@ from typing import NamedTuple
 import click
 
 from logmq.cli.consuming.flat_json import as_flat_json
-from logmq.cli.consuming.messages import YEAR_10000_MS, Messages, RawRecord, headers, keys, times_ms, values
+from logmq.cli.consuming.messages import YEAR_10000_MS, headers, times_ms, values
 from logmq.cli.options.parameters import unescaped
 from logmq.cli.output.terminal import visible
 from logmq.client.replies import Message
+from logmq.remote.reading import Messages, RawRecord, keys
 
 Render = Callable[[int, Messages], bytes]
 """The bytes to print for messages of a partition."""

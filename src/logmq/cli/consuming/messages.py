@@ -7,31 +7,21 @@ text protocol have no keys, headers or timestamps.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 import click
 
-from logmq.api.record import Record
 from logmq.cli.output.terminal import text_of
 from logmq.client.replies import Message
-
-RawRecord = Record[bytes | None]
-Messages = Sequence[Message | RawRecord]
-"""All of the same type."""
-
+from logmq.remote.reading import Messages, RawRecord
 
 YEAR_10000_MS = 253_402_300_800_000
 """The first timestamp that cannot be formatted as a date."""
 
 
 def values(messages: Messages) -> list[bytes | None]:
-    """The values."""
+    """The value of each message."""
     return [each.payload if isinstance(each, Message) else each.value for each in messages]
-
-
-def keys(messages: Messages) -> list[bytes | None]:
-    """The keys."""
-    return [None if isinstance(each, Message) else each.raw_key for each in messages]
 
 
 def header_pairs(message: Message | RawRecord) -> tuple[tuple[str, bytes | None], ...]:

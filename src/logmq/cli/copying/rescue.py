@@ -16,7 +16,6 @@ from logmq.broker.schedules.table import Definition, Entry, ScheduleTable
 from logmq.broker.schedules.timing import Cron
 from logmq.broker.transactions.ending import marker_append
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.http_link import HttpLink
 from logmq.client.schedules import set_request
 from logmq.config import TOPIC_SETTINGS, Config, parse_topic_settings, topic_settings
@@ -83,7 +82,7 @@ async def _load_schedules(engine: LocalEngine) -> ScheduleTable:
 
 
 async def _send_schedules(table: ScheduleTable, entries: Iterable[Entry], server: Address) -> None:
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
+    async with HttpLink(server) as link:
         for entry in entries:
             one = entry.definition
             if doubt := table.doubt_about(entry):
@@ -116,7 +115,7 @@ async def _send_topic(store: LogStore, topic: TopicMetadata, server: Address, ch
     repeats_moves = has_moved_keys and await _can_move_keys(server, topic.name)
     first_count = counts[0] if repeats_moves else topic.partition_count
     request = CREATE_TOPIC(NewTopic(topic.name, first_count, topic.format, {**settings}))
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:  # the client's `create_topic` takes no format
+    async with HttpLink(server) as link:  # the client's `create_topic` takes no format
         await link.call(request)
     try:
         async with AsyncClient(server) as client:
@@ -220,7 +219,7 @@ class _Replay:
 
     async def _fix_hash(self, key_hash: KeyHash) -> None:
         await self._client.alter_topic(self._topic.name, settings={"key.hash": key_hash})
-        async with HttpLink(self._server, CONNECT_TIMEOUT_S) as link:  # before 0.10, only this makes the boundary
+        async with HttpLink(self._server) as link:  # before 0.10, only this makes the boundary
             await link.call(PLACE_KEYS(KeysToPlace([]), topic=self._topic.name))
         self._fixed_hash = key_hash
 

@@ -33,6 +33,7 @@ from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_jobs, needing_http
 from logmq.client.older_brokers import needing_bookmarks, refused_as_too_old
 from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownTopic
+from logmq.remote.admin import STATES
 from logmq.remote.calls import call, over_http
 from logmq.wire.celery_messages import CELERY_HEADER, arguments_in
 from logmq.wire.http.decoding import decode_answer
@@ -58,7 +59,6 @@ from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import JobState, StalledTask, as_queue_word, as_task_word, run_count
 
-STATES = ("ready", "delayed", "running", "dead")
 _PREVIEW_SIZE = 40
 _TASK_SIZE = 80
 _ERROR_SIZE = 200

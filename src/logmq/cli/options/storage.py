@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import click
 
 from logmq.cli.options.parameters import PATH
@@ -18,14 +20,16 @@ data_dir_option = click.option(
     show_envvar=True,
     help="The data directory. Stop its broker first.",
 )
-cluster_option = click.option(
+_cluster_option = partial(
+    click.option,
     "--cluster",
     metavar="URL",
-    required=True,
     envvar="LOGMQ_CLUSTER",
     show_envvar=True,
     help="The cluster, such as postgresql://user@host/database or etcd://host:2379/name.",
 )
+cluster_option = _cluster_option(required=True)
+optional_cluster_option = _cluster_option()
 objects_option = click.option(
     "--objects",
     metavar="URL",

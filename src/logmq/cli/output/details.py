@@ -1,42 +1,16 @@
-"""What `topic describe` and `group describe` fetch over HTTP: counts, lag in messages or bytes, and open transactions.
-
-The text protocol does not provide these, so they are missing on a port without HTTP, and with older brokers.
-"""
+"""Formats counts, times and open transactions for the tables of several commands."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime
-from typing import TypeVar
 
 import click
-from msgspec import Raw
 
 from logmq.cli.output.terminal import print_table
-from logmq.client.address import Address
-from logmq.client.listings import NoListing
-from logmq.remote.calls import call
-from logmq.wire.http.call import HttpRequest
-from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.topics import OpenTransactionAnswer
 
-T = TypeVar("T")
-
 _YEAR_10000_MS = 253_402_214_400_000
-
-
-def details_of(server: Address, describe: HttpRequest[T]) -> T | None:
-    """Describe a topic or a group over HTTP; None if the broker does not provide the details. Raises: ClientError."""
-    try:
-        document = call(server, describe.with_answer(Raw))
-    except NoListing:
-        return None
-    if describe.answer is None or "open_transactions" not in decode_answer(document, dict[str, Raw]):
-        return None  # the counts were added together with this field
-    return decode_answer(document, describe.answer)
-
-
-# -- output ------------------------------------------------------------------------------------------------------------
 
 
 class _AtMost(int):

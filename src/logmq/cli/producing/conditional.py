@@ -13,7 +13,6 @@ import click
 from logmq.cli.producing.input_file import LineChunk, UnusableInput
 from logmq.cli.producing.new_records import Recipe, RecordMaker, UnusableLine
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.errors import too_old
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.records import key_in_base64, newest_record
@@ -66,7 +65,7 @@ async def store_if(
     server: Address, topic: str, recipe: Recipe, records: list[object], options: ConditionOptions
 ) -> list[Placed]:
     """Store records, at least one, if the condition holds. Raises: ServerError, CannotConnect, ConnectionLost."""
-    async with HttpLink(server, CONNECT_TIMEOUT_S) as link:
+    async with HttpLink(server) as link:
         if_last = options.if_last
         if if_last is not None and if_last != NO_RECORD:
             if_last = f"{await _partition_of_key(link, topic, recipe)}-{if_last}"

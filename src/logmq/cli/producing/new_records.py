@@ -1,11 +1,10 @@
-"""Turns input lines into records with keys, headers, partitions and timestamps, and sends them over HTTP.
+"""Turns input lines into records with keys, headers, partitions and timestamps, and sends them.
 
 If a record is rejected, the error names the line that it came from.
 """
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -23,13 +22,10 @@ from logmq.cli.options.parameters import MessageFormat
 from logmq.cli.producing.input_file import NOT_UTF8, USE_ARRAY, USE_WHOLE
 from logmq.cli.producing.split_keys import SplitKeys
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
-from logmq.client.errors import ServerError
-from logmq.client.http_link import HttpLink, RequestRefused
-from logmq.client.records import partition_count, produce_records
+from logmq.client.records import partition_count
 from logmq.errors import LogMQError
 from logmq.records.json_input import seconds_warning, syntax_problem
-from logmq.remote.writing import Messages, RepeatingSender, ensure_connected
+from logmq.remote.writing import RecordRefused, RecordWriter
 from logmq.wire.http.producing import NewRecord, Placed
 
 T = TypeVar("T")
@@ -248,11 +244,6 @@ def _text_or_base64(data: bytes) -> object:
         return {"base64": data}
 
 
-def _bytes_of(field: Any) -> bytes:
-    """The inverse of `_text_or_base64`."""
-    return field.encode() if isinstance(field, str) else bytes(field["base64"])
-
-
 _FIELDS_SHOWN = 20
 _EXPORTED_FIELDS = {"offset", "partition", "timestamp_ms", "key", "headers", "value", "base64", "size_bytes"}
 _ARRAY_OF_OBJECTS = re.compile(rb"\s*\[\s*(\{|$)")
@@ -267,7 +258,6 @@ _OBJECT = msgspec.json.Decoder(dict[str, Raw])
 
 _COUNT_MAX = 10_000
 """Records in one request, which stores all of them or none."""
-_FIELD = re.compile(r"records\[(\d+)\]\.?(.*)")
 _FIELD_NAMES = NewRecord.__struct_encode_fields__
 _END_OF_NAME = re.compile(r"[.\[]")
 
@@ -278,14 +268,9 @@ class RecordSender:
     def __init__(self, server: Address, topic: str, recipe: Recipe, *, quiet: bool, is_piped: bool = False) -> None:
         partition = recipe.partition if recipe.has_keys or recipe.spreads else recipe.partition or 0
         can_repeat = is_piped and recipe.form is not MessageFormat.JSON  # only the broker understands those records
-        self._repeating = RepeatingSender(server, topic, partition, is_enabled=can_repeat)
-        self._runner = asyncio.Runner()
-        self._link = HttpLink(server, CONNECT_TIMEOUT_S)
-        self._server = server
-        self._topic = topic
+        self._writer = RecordWriter(server, topic, partition, is_piped=can_repeat)
         self._recipe = recipe
         self._maker: RecordMaker | None = None
-        self._has_stored = False
         self._warns = not quiet
         self._creates = False
 
@@ -297,19 +282,8 @@ class RecordSender:
     ) -> None:
         if error is None and self._warns and self._maker is not None:
             with suppress(LogMQError):  # the records are stored, even if the topic cannot be described
-                self._warn(self._runner.run(self._maker.split_keys.final_warning(self._link, self._topic)))
-        self._repeating.close()
-        self._runner.run(self._link.close())
-        self._runner.close()
-
-    def ensure_connected(self) -> None:
-        """Return once a connection has just worked, unless the first one has yet to be opened. Raises: ClientError."""
-        if self._has_stored:
-            self._runner.run(ensure_connected(self._link))
-
-    def disconnect(self) -> None:
-        """Close the connection until it is needed again."""
-        self._runner.run(self._link.close())
+                self._warn(self._writer.ask(self._maker.split_keys.final_warning))
+        self._writer.close()
 
     def send(self, numbers: Sequence[int], lines: Sequence[bytes]) -> list[Placed]:
         """Store the lines with these numbers durably, in order; returns their places.
@@ -333,11 +307,12 @@ class RecordSender:
         except UnusableLine as error:
             raise self._refused(numbers, error.index, str(error)) from None
 
-        offsets = self._repeating.store(len(records), lambda: self._messages_of(records), self)
-        places = [Placed(self._recipe.partition or 0, offset) for offset in offsets]
-        if len(offsets) < len(records):
-            places += self._store(numbers[len(offsets) :], records[len(offsets) :])
-            self._repeating.note_stored()
+        before = self._writer.stored_count
+        try:
+            places = self._writer.store(records)
+        except RecordRefused as error:
+            unstored = numbers[self._writer.stored_count - before :]
+            raise self._refused(unstored, error.index, self._explained(error)) from None
 
         self._warn(maker.warning)
         return places
@@ -347,39 +322,14 @@ class RecordSender:
             self._warns = False
             click.echo(f"logmq: warning: {warning}", err=True)
 
-    def _messages_of(self, records: Sequence[Fields]) -> Messages:
-        keys = [_bytes_of(record["key"]) if "key" in record else None for record in records]
-        return Messages(keys, [_bytes_of(record["value"]) for record in records], self._recipe.headers)
-
-    def _store(self, numbers: Sequence[int], records: Sequence[Any]) -> list[Placed]:
-        try:
-            places = self._runner.run(produce_records(self._link, self._topic, records))
-        except RequestRefused as error:
-            if error.code == "BODY_TOO_LARGE":
-                return self._store_in_parts(numbers, records)
-            at_fault = _FIELD.fullmatch(error.field)
-            index, field = (0, "") if at_fault is None else (int(at_fault[1]), at_fault[2])
-            reason = f"{field}: {error}" if field else str(error)
-            if error.code == "UNKNOWN_PARTITION" and self._recipe.partition is None:
-                reason += "; add partitions, or choose among the existing ones with --spread"
-            if error.code == "INVALID_INPUT" and field and _END_OF_NAME.split(field)[0] not in _FIELD_NAMES:
-                reason += "; to store each line as it is, use --format jsonl"
-            raise self._refused(numbers, index, reason) from None
-        self._has_stored = True
-        return places
-
-    def _store_in_parts(self, numbers: Sequence[int], records: Sequence[Any]) -> list[Placed]:
-        """Store records that are too large for one request."""
-        if half := len(records) // 2:
-            return self._store(numbers[:half], records[:half]) + self._store(numbers[half:], records[half:])
-        from logmq.remote.large_record import store_large_record  # noqa: PLC0415 - slow to load, and rarely needed
-
-        try:
-            place = store_large_record(self._server, self._topic, records[0])
-        except ServerError as error:
-            raise self._refused(numbers, 0, error.reason) from None
-        self._has_stored = True
-        return [place]
+    def _explained(self, error: RecordRefused) -> str:
+        field = error.field
+        reason = f"{field}: {error.reason}" if field else error.reason
+        if error.code == "UNKNOWN_PARTITION" and self._recipe.partition is None:
+            reason += "; add partitions, or choose among the existing ones with --spread"
+        if error.code == "INVALID_INPUT" and field and _END_OF_NAME.split(field)[0] not in _FIELD_NAMES:
+            reason += "; to store each line as it is, use --format jsonl"
+        return reason
 
     def _refused(self, numbers: Sequence[int], index: int, reason: str) -> SystemExit:
         """Say which line cannot be stored and which lines were stored."""
@@ -389,7 +339,8 @@ class RecordSender:
 
         unit = self._recipe.unit
         click.echo(f"logmq: {unit} {numbers[index]:,} was refused: {reason}", err=True)
-        stored = f"the {unit}s before {unit} {numbers[0]:,} are stored" if self._has_stored else f"no {unit} is stored"
+        has_stored = self._writer.stored_count > 0
+        stored = f"the {unit}s before {unit} {numbers[0]:,} are stored" if has_stored else f"no {unit} is stored"
         click.echo(f"logmq: {stored}, later ones were not sent", err=True)
         return SystemExit(ExitCode.REFUSED)
 
@@ -398,7 +349,7 @@ class RecordSender:
         if not self._recipe.spreads:
             self._maker = RecordMaker(self._recipe, 1)
             return self._maker
-        count = self._runner.run(partition_count(self._link, self._topic))
+        count = self._writer.ask(partition_count)
         if count is None:
             self._creates = True
             return RecordMaker(self._recipe, 1)

@@ -1,4 +1,4 @@
-"""The source of `logmq work` for a port that serves only HTTP, where Kafka's protocol cannot be used."""
+"""Where `logmq work` gets its jobs: from the Python API, or by long polls if the port serves only HTTP."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from logmq.api.arguments.settings import TIMEOUT_S
+from logmq.api.async_topic import AsyncTopic
 from logmq.api.jobs.attempt import CONCLUDED, Attempt, note_locked
 from logmq.api.jobs.handles import JobHandle
 from logmq.api.jobs.locks import RENEWALS_PER_LOCK
@@ -18,15 +20,25 @@ from logmq.api.jobs.progress import INTERVAL_S
 from logmq.api.jobs.worker_state import WorkPlan
 from logmq.api.record import Record
 from logmq.api.waiting import Changes
-from logmq.api.worker.sources.contract import SourceListener
+from logmq.api.worker.entry import sources_on_loop
+from logmq.api.worker.options import WorkOptions
+from logmq.api.worker.sources.contract import Source, SourceListener
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.errors import ServerError, too_old
 from logmq.client.features import keeps_results
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.probe import probe
-from logmq.errors import InvalidJobRequest, JobFinished, LogMQError, TopicExists, UnknownTopic, WrongJobState
+from logmq.errors import (
+    InvalidJobRequest,
+    JobFinished,
+    LogMQError,
+    TopicExists,
+    UnknownTopic,
+    WrongJobState,
+)
 from logmq.limits import JOB_RESULT_SIZE_MAX
+from logmq.remote.ports import is_http_only
 from logmq.remote.reading import from_http
 from logmq.remote.retries import retried
 from logmq.runtime.background import Tasks
@@ -40,6 +52,19 @@ from logmq.wire.jobs import Ack, Outcome
 _POLL_S = 1.0
 """The longest wait in one request. A stopping worker lets it end, since the broker may already have sent a job."""
 _RESULT_REFUSALS = ("BAD_REQUEST", "INVALID_INPUT", "INVALID_JOB_REQUEST", "MESSAGE_TOO_LARGE")
+
+
+async def choose_source(
+    server: Address, topic: AsyncTopic[Any], options: WorkOptions, *, needs_results: bool
+) -> tuple[Source, WorkOptions]:
+    """A source of jobs that works on this port, and the options as far as it supports them. Raises: ClientError."""
+    if not await retried(f"take jobs from {topic.name}", TIMEOUT_S, partial(is_http_only, server)):
+        return sources_on_loop(options, topic._session)[0], options
+    options = options._replace(prefetch=0)
+    source = HttpSource(server, options.plan, TIMEOUT_S, options.idle_s)
+    if needs_results:
+        await source.require_results()
+    return source, options
 
 
 class _Lock(NamedTuple):

@@ -17,7 +17,7 @@ from logmq.runtime.loading import own_the_collector
 from logmq.runtime.loops import new_loop
 from logmq.server.banner import banner_lines
 from logmq.server.descriptors import descriptor_limit, raise_descriptor_limit, with_connections_that_fit
-from logmq.server.heap import return_freed_memory, share_one_heap
+from logmq.server.heap import keep_large_blocks_off_heap, return_freed_memory, share_one_heap
 from logmq.server.host import Started
 from logmq.server.saturation import Saturation
 from logmq.server.server import Server
@@ -62,6 +62,7 @@ class OwnProcess:
         own_the_collector()
         if _is_memory_scarce(config):
             share_one_heap()
+            keep_large_blocks_off_heap()
         return with_connections_that_fit(config, raise_descriptor_limit())
 
     def descriptors_max(self) -> int:

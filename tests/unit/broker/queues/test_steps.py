@@ -22,6 +22,7 @@ from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.storing.snapshots import snapshot_of
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.queues.tools import changing
+from logmq.limits import MIB
 from logmq.model import QUEUES_TOPIC, TopicPartition
 from logmq.wire.jobs import JobState, Outcome
 
@@ -124,7 +125,7 @@ async def test_many_locks_expire_in_steps(rig: Rig, monkeypatch: pytest.MonkeyPa
 async def test_queues_keep_changing_during_a_snapshot(rig: SingleRig) -> None:
     """Every change is stored once, whether or not the snapshot has reached its queue."""
     await rig.broker.queues.coordinators.open()
-    log = StateLog(rig.store, TopicPartition(QUEUES_TOPIC, 0))
+    log = StateLog(rig.store, TopicPartition(QUEUES_TOPIC, 0), MIB)
 
     def add_job(number: int) -> None:
         cursor = log.queues[number].partitions[0].cursor
@@ -140,10 +141,30 @@ async def test_queues_keep_changing_during_a_snapshot(rig: SingleRig) -> None:
         change_count += 1
         await asyncio.sleep(0)
     await log.flush()
-    loaded = StateLog(rig.store, TopicPartition(QUEUES_TOPIC, 0))
+    loaded = StateLog(rig.store, TopicPartition(QUEUES_TOPIC, 0), MIB)
     await loaded.load()
     assert change_count > 10
     assert list(map(_jobs_of, loaded.queues.values())) == list(map(_jobs_of, log.queues.values()))
+
+
+@on_one_broker
+async def test_many_changes_are_stored_in_small_commits(rig: SingleRig, monkeypatch: pytest.MonkeyPatch) -> None:
+    await rig.broker.queues.coordinators.open()
+    log, loaded = (StateLog(rig.store, TopicPartition(QUEUES_TOPIC, 0), 500) for _ in range(2))
+    sizes = []
+    append = rig.store.append
+
+    def measured(appends, **options):
+        sizes.append(len(appends[0].data))
+        return append(appends, **options)
+
+    monkeypatch.setattr(rig.store, "append", measured)
+    for number in range(9):
+        log.change(Created(number, "g" * 200, f"t{number}", 1, 1))
+    await log.flush()
+    await loaded.load()
+    assert list(loaded.queues) == list(range(9))
+    assert max(sizes) < 500
 
 
 def _jobs_of(state: QueueState) -> list[Any]:

@@ -145,7 +145,7 @@ class Queues:
         files do not come back while it runs.
         """
         while True:
-            log = StateLog(self._store, partition)
+            log = StateLog(self._store, partition, self._context.config.connection_queue_size_bytes)
             await log.load()
             if log.gap is None:
                 return log

@@ -18,9 +18,11 @@ them are kept, and a later load merges the two states (merging.py).
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
+from itertools import accumulate
 
 import msgspec
 
@@ -79,8 +81,8 @@ _SNAPSHOT_FACTOR = 6
 class StateLog:
     """Stores the changes of the queues of one partition, and loads them again. Not thread-safe."""
 
-    def __init__(self, store: LogStore, partition: TopicPartition) -> None:
-        """`store` must be this broker's own."""
+    def __init__(self, store: LogStore, partition: TopicPartition, write_size_max: int) -> None:
+        """`store` must be this broker's own. More than `write_size_max` bytes of changes take several commits."""
         self.queues: dict[int, QueueState] = {}
         """By their numbers."""
         self.damage: Damaged | None = None
@@ -89,6 +91,7 @@ class StateLog:
         """The last unreadable range that has not been given up, even if a provisional snapshot follows it."""
         self._store = store
         self._partition = partition
+        self._write_size_max = write_size_max
         self._loop = asyncio.get_running_loop()
         self._pending: list[bytes] = []
         self._waiting: list[Stored] = []
@@ -313,7 +316,7 @@ class StateLog:
             self._writer = self._loop.create_task(self._write_slowly(None))
         elif not rows:
             self._end_write(None)
-        elif self._store.backpressure() is not None:
+        elif self._store.backpressure() is not None or sum(map(len, rows)) > self._write_size_max:
             self._writer = self._loop.create_task(self._write_slowly(rows))
         else:
             self._start_append(rows, at_once=at_once).add_done_callback(self._appended)
@@ -330,11 +333,19 @@ class StateLog:
     async def _write_slowly(self, rows: list[bytes] | None) -> None:
         """Write rows once the store has capacity; or with None, a snapshot."""
         try:
-            await (self._write_snapshot() if rows is None else self._append(rows))
+            await (self._write_snapshot() if rows is None else self._write_in_pieces(rows))
         except LogMQError as error:
             self._end_write(error)
         else:
             self._end_write(None)
+
+    async def _write_in_pieces(self, rows: list[bytes]) -> None:
+        """Store rows, and empty the list. A commit is copied several times, and many large results can come at once."""
+        while rows:
+            ends = list(accumulate(map(len, rows)))
+            count = max(1, bisect_right(ends, self._write_size_max))
+            await self._append(rows[:count])
+            del rows[:count]
 
     def _end_write(self, error: LogMQError | None) -> None:
         if self.is_closed:

@@ -1030,9 +1030,6 @@ TRANSIT_SMALL_SIZE = 64 * KIB
 TRANSIT_PATIENCE_S = 1.0
 """How long others wait for the memory of one request or answer: a megabyte at 8 Mbit/s."""
 
-TRANSIT_OUTCOME_WAIT_MAX_S = 3.0
-"""How long a large result waits for others: well below the ten seconds after which a client gives up a connection."""
-
 MEMORY_SIZE_MIN = 64 * MIB
 """The smallest memory budget. The interpreter and its modules need most of it."""
 

@@ -27,7 +27,7 @@ from logmq.errors import RetriableError
 from logmq.limits import LOGIN_TIME_MAX_S
 from logmq.protocols.client_identity import client_name
 from logmq.runtime.background import shielded
-from logmq.runtime.transit import Transit, Unread
+from logmq.runtime.transit import Share, Transit
 from logmq.security.freshness import Freshness
 
 _log = logger(__name__)
@@ -101,7 +101,7 @@ class ClientConnection(asyncio.BaseProtocol):
         self._read_due = inf
         """By then, less than `_unread_size` bytes must be waiting for the client."""
         self._unread_size = 0
-        self._unread = Unread(transit)
+        self._unread = Share(transit.answers)
 
     # -- called by the transport -------------------------------------------------------------------------------------
 
@@ -119,14 +119,14 @@ class ClientConnection(asyncio.BaseProtocol):
     def pause_writing(self) -> None:
         """The client reads more slowly than it is answered."""
         self._is_stuck = True
-        self._unread.begin(self.transport.get_write_buffer_size(), self._now())
+        self._unread.hold_for_client(self.transport.get_write_buffer_size())
         self._watch_reader()
 
     def resume_writing(self) -> None:
         """The client has read most of its answers. One that is being closed has to read them all."""
         self._is_stuck = False
         self._busy_at = self._now()
-        self._unread.end(self._busy_at)
+        self._unread.release()
         if not self.transport.is_closing():
             self._read_due = inf
 

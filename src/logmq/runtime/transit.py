@@ -1,12 +1,13 @@
 """One account for the memory of all data in transit: requests, responses and results, of every protocol.
 
-    waiting --(its line has room)--> active --(TRANSIT_PATIENCE_S)--> overdue        until the share is released
+    waiting --(its line has room)--> active --(TRANSIT_PATIENCE_S)--> passive        until the share is released
 
-Requests, answers and large outcomes each have a line, which admits shares in turn while its active ones have less than
-half of the account. All shares make answers smaller, but only active ones make others wait. So neither a slow client
-nor a read that hangs can stop a line, and no two shares can wait for each other. Only what waits for the storage is
-never overdue, since admitting more would not help. But an outcome is admitted after TRANSIT_OUTCOME_WAIT_MAX_S even
-without room, because its lock is running out and heartbeats may be behind it.
+Requests and answers each have a line, which admits shares in turn while its active ones have less than half of the
+account. All shares make answers smaller, but only active ones make others wait. So a read that hangs cannot stop a
+line, and no two shares can wait for each other. Requests stay active while the storage is backed up, since admitting
+more would not help.
+
+What a client has yet to read is passive from the start. Outcomes are counted, but join no line.
 """
 
 from __future__ import annotations
@@ -14,9 +15,8 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
-from math import inf
 
-from logmq.limits import MIB, READ_SIZE, TRANSIT_OUTCOME_WAIT_MAX_S, TRANSIT_PATIENCE_S, TRANSIT_SMALL_SIZE
+from logmq.limits import MIB, READ_SIZE, TRANSIT_PATIENCE_S, TRANSIT_SMALL_SIZE
 
 COPY_COUNT = 3
 """A request that has to be decoded is in memory as it came, decoded, and as it is stored."""
@@ -37,8 +37,6 @@ class Transit:
         """How many bytes of records the next answer should have at most."""
         self.requests = Line(self, loop)
         self.answers = Line(self, loop)
-        self.outcomes = Line(self, loop, wait_max_s=TRANSIT_OUTCOME_WAIT_MAX_S)
-        """For outcomes with large results. These wait only for each other, as they would at the disk."""
         self.count_waiting_elsewhere: Callable[[], int] = int
         """The number of requests that have had their turn here, but wait for the memory of their protocol."""
         self.count(0)
@@ -46,8 +44,7 @@ class Transit:
     @property
     def waiting_count(self) -> int:
         """The requests and answers that wait for memory."""
-        in_lines = len(self.requests.waiting) + len(self.answers.waiting) + len(self.outcomes.waiting)
-        return in_lines + self.count_waiting_elsewhere()
+        return len(self.requests.waiting) + len(self.answers.waiting) + self.count_waiting_elsewhere()
 
     def count(self, growth: int) -> None:
         """Note that a share has grown or shrunk."""
@@ -58,28 +55,20 @@ class Transit:
 class Line:
     """The shares of one kind, first come, first served."""
 
-    def __init__(self, transit: Transit, loop: asyncio.AbstractEventLoop, wait_max_s: float = inf) -> None:
+    def __init__(self, transit: Transit, loop: asyncio.AbstractEventLoop) -> None:
         self.transit = transit
         self.is_full = False
         """Whether another share would have to wait."""
-        self.waiting: OrderedDict[Share, tuple[int, Callable[[], object], float]] = OrderedDict()
-        """Each with the size that it wants, what to call once it has that, and when its wait ends at the latest."""
+        self.waiting: OrderedDict[Share, tuple[int, Callable[[], object]]] = OrderedDict()
+        """Each with the size that it wants, and what to call once it has that."""
         self.is_backed_up: Callable[[], bool] = bool
         """Whether the storage takes no more for now."""
         self._loop = loop
-        self._wait_max_s = wait_max_s
         self._active: dict[Share, float] = {}
         """Each with the time at which it is overdue, the earliest first."""
-        self._pinned: set[Share] = set()
-        """Further active ones, which have no such time."""
         self._active_size = 0
         self._active_size_max = transit.size_max // 2
         self._timer: asyncio.TimerHandle | None = None
-
-    def join(self, share: Share, size: int, on_admitted: Callable[[], object]) -> None:
-        """Let a share wait. If it already does, it keeps its place and its deadline."""
-        due_s = self.waiting[share][2] if share in self.waiting else self._loop.time() + self._wait_max_s
-        self.waiting[share] = size, on_admitted, due_s
 
     def resize(self, share: Share, size: int, *, is_active: bool) -> None:
         """Give a share a new size, whether or not there is room. An active one has its whole time ahead."""
@@ -87,21 +76,11 @@ class Line:
         if self.is_full or self._active_size >= self._active_size_max:
             self._admit()
 
-    def pin(self, share: Share) -> None:
-        """Keep an active share from becoming overdue until it is resized."""
-        if self._active.pop(share, None) is not None:
-            self._pinned.add(share)
-
     def _is_overdue(self, share: Share) -> bool:
         return self._active[share] <= self._loop.time() and not self.is_backed_up()
 
-    def _may_admit_next(self) -> bool:
-        _, _, due_s = next(iter(self.waiting.values()))
-        return self._active_size < self._active_size_max or due_s <= self._loop.time()
-
     def _enter(self, share: Share, size: int, *, is_active: bool) -> None:
-        if self._active.pop(share, None) is not None or share in self._pinned:
-            self._pinned.discard(share)
+        if self._active.pop(share, None) is not None:
             self._active_size -= share.size
         self.transit.count(size - share.size)
         share.size = size
@@ -113,8 +92,8 @@ class Line:
         while self._active and self._is_overdue(oldest := next(iter(self._active))):
             self._enter(oldest, oldest.size, is_active=False)
 
-        while self.waiting and self._may_admit_next():
-            share, (size, on_admitted, _) = self.waiting.popitem(last=False)
+        while self.waiting and self._active_size < self._active_size_max:
+            share, (size, on_admitted) = self.waiting.popitem(last=False)
             self._enter(share, size, is_active=True)
             self._loop.call_soon(on_admitted)
 
@@ -147,7 +126,7 @@ class Share:
         if self.size:
             return True
         if self.line.is_full:
-            self.line.join(self, size, on_admitted)
+            self.line.waiting[self] = size, on_admitted
             return False
         self.line.resize(self, size, is_active=True)
         return True
@@ -178,10 +157,12 @@ class Share:
         elif self.size:
             self.release()
 
-    def hold_until_stored(self, size: int) -> None:
-        """As `hold`, for data that waits for nothing but the storage."""
-        self.hold(size)
-        self.line.pin(self)
+    def hold_for_client(self, size: int) -> None:
+        """As `hold`, for memory that stays in use for as long as a client takes. Nobody waits for it."""
+        if size > TRANSIT_SMALL_SIZE:
+            self.line.resize(self, size, is_active=False)
+        elif self.size:
+            self.release()
 
     def release(self) -> None:
         """Return its memory, or give up its place in the line."""
@@ -208,24 +189,3 @@ class Upload(Share):
         if 0 < self.size < received_size:
             self.hold(2 * received_size)
         return received_size <= TRANSIT_SMALL_SIZE or self.ask(_BATCH_SIZE, on_admitted)
-
-
-class Unread(Share):
-    """What a client has been sent but has not read. Nobody waits for a client that was slow the last time."""
-
-    __slots__ = ("_is_slow", "_since_s")
-
-    def __init__(self, transit: Transit) -> None:
-        super().__init__(transit.answers)
-        self._is_slow = False
-        self._since_s = 0.0
-
-    def begin(self, size: int, now_s: float) -> None:
-        """The transport keeps so many bytes."""
-        self._since_s = now_s
-        self.line.resize(self, size, is_active=size > 0 and not self._is_slow)
-
-    def end(self, now_s: float) -> None:
-        """The client has read them."""
-        self._is_slow = now_s - self._since_s >= TRANSIT_PATIENCE_S
-        self.release()

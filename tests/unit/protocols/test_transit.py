@@ -19,10 +19,11 @@ from tests.unit.protocols.text_session import ManualTime
 
 from logmq.api.kafka.link import framed
 from logmq.broker.queues.operations.job_watcher import JobWatcher
-from logmq.limits import KIB, MIB, READ_SIZE, TRANSIT_OUTCOME_WAIT_MAX_S, TRANSIT_PATIENCE_S
+from logmq.broker.queues.records.results import Results
+from logmq.limits import KIB, MIB, READ_SIZE, TRANSIT_PATIENCE_S
 from logmq.model import Format
 from logmq.protocols.kafka.intake import Intake
-from logmq.runtime.transit import Share, Transit, Unread
+from logmq.runtime.transit import Share, Transit
 from logmq.wire.job_messages import STREAM_JOBS, JobsRequest
 from logmq.wire.jobs import TakeRequest
 from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse, NewJobWatch
@@ -86,23 +87,12 @@ async def test_shares_are_admitted_in_turn_unless_they_leave(transit):
 
 async def test_what_waits_for_the_storage_is_never_overdue(transit, time):
     transit.requests.is_backed_up = lambda: True
-    with Share(transit.outcomes) as result, filling(transit.requests), filling(transit.answers):
-        result.hold_until_stored(SIZE)
+    with filling(transit.requests), filling(transit.answers):
         time.advance(10 * TRANSIT_PATIENCE_S)
-        assert (transit.outcomes.is_full, transit.requests.is_full, transit.answers.is_full) == (True, True, False)
-    assert not transit.outcomes.is_full
+        assert (transit.requests.is_full, transit.answers.is_full) == (True, False)
 
 
-async def test_nobody_waits_twice_for_a_slow_reader(transit):
-    unread = Unread(transit)
-    unread.begin(SIZE, 0)
-    assert transit.answers.is_full
-    unread.end(TRANSIT_PATIENCE_S)
-    unread.begin(SIZE, TRANSIT_PATIENCE_S)
-    assert (transit.answers.is_full, transit.size) == (False, SIZE)
-
-
-async def test_readers_that_do_not_read_get_less_and_hold_nobody_up(staged, transit, time):
+async def test_readers_that_do_not_read_get_less_and_hold_nobody_up(staged, transit):
     for _ in range(10):
         await send(staged, LARGE)
     stuck = [staged.session() for _ in range(30)]
@@ -110,7 +100,7 @@ async def test_readers_that_do_not_read_get_less_and_hold_nobody_up(staged, tran
     for session in stuck:
         session.transport.room = 1000
         sizes.append(await fetched_size(session))
-        time.advance(TRANSIT_PATIENCE_S)
+        assert not transit.answers.is_full
     assert sizes[0] > 3 * READ_SIZE
     assert 0 < await fetched_size(staged.session()) <= READ_SIZE
 
@@ -188,16 +178,46 @@ async def test_outcomes_heartbeats_and_empty_fetches_never_wait(http, staged, tr
     await eventually(lambda: transit.size == 0)
 
 
-async def test_large_results_take_turns_with_each_other_but_other_outcomes_do_not(http, staged, transit):
-    await send(staged, b"a", b"b")
-    worker = await Worker(staged.session()).start(1)
+async def test_results_that_wait_for_the_disk_hold_up_no_other_outcome(http, staged, transit, time):
+    staged.intake = Intake(600 * KIB, time, time.loop, transit)
+    await send(staged, *[b"job"] * 13)
+    workers = [await Worker(staged.session()).start(1) for _ in range(12)]
     (job,) = (await http.client.post(f"{QUEUE}/take")).json()["jobs"]
-    with filling(transit.outcomes):
-        body = {"receipt": job["receipt"], "result": LARGE.decode()}
-        finishing = asyncio.create_task(http.client.post(f"{QUEUE}/done", json=body))
-        await eventually(lambda: transit.outcomes.waiting)
-        assert (await worker.ask(worker.done(0), limit=1)).refusals == [None]
+    staged.broker.held = True
+    for worker in workers:
+        worker.session.transport.pause_reading = lambda: pytest.fail("an outcome had to wait")
+        worker.send(replace(worker.done(0), json=b'"%b"' % (2 * LARGE)), limit=1)
+    size = transit.size
+    assert size > SIZE
+
+    body = {"receipt": job["receipt"], "result": LARGE.decode()}
+    finishing = asyncio.create_task(http.client.post(f"{QUEUE}/done", json=body))
+    await eventually(lambda: transit.size > size or transit.waiting_count)
+    assert not transit.waiting_count
+    staged.broker.held = False
+    await staged.broker.commit()
     assert (await finishing).is_success
+
+
+async def test_few_jobs_start_until_large_results_are_moved(http, staged, monkeypatch):
+    may_move = asyncio.Event()
+    move = Results._move
+
+    async def held_move(results):
+        await may_move.wait()
+        return await move(results)
+
+    async def taken_count(**options):
+        return len((await http.client.post(f"{QUEUE}/take", params={"count": 100, **options})).json()["jobs"])
+
+    monkeypatch.setattr(Results, "_move", held_move)
+    await send(staged, *[b"job"] * 51)
+    worker = await Worker(staged.session()).start(1)
+    await worker.ask(replace(worker.done(0), json=RESULT), limit=1)
+    assert await taken_count() == SIZE // 2 // len(RESULT) - 1 == 19
+
+    may_move.set()
+    assert await taken_count(timeout_ms=20_000) == 31
 
 
 async def test_a_stream_starts_at_once_and_gets_its_jobs_in_turn(staged, transit):
@@ -241,7 +261,7 @@ async def test_a_client_gets_large_results_a_few_at_a_time(staged, transit):
     await eventually(lambda: transit.size == 0)
 
 
-async def test_slow_uploads_make_way_and_are_still_received(http, staged, transit, time):
+async def test_slow_uploads_are_overtaken_and_still_received(http, staged, transit, time):
     staged.clock = time
     staged.intake = Intake(600 * KIB, time, time.loop, transit)
     request = encode_request("produce", 9, produce_fields("t", batch(LARGE)))
@@ -258,27 +278,38 @@ async def test_slow_uploads_make_way_and_are_still_received(http, staged, transi
     assert (waiting_count, staged.intake.reserved_bytes, transit.size) == (1, 0, 0)
 
 
-async def test_a_result_waits_only_briefly_even_if_the_storage_hangs(transit, time):
-    shares = [Share(transit.outcomes) for _ in range(3)]
-    Share(transit.outcomes).hold_until_stored(SIZE)
-    for _ in range(2):
-        assert not any(share.ask(SIZE, bool) for share in shares)
-        time.advance(0.6 * TRANSIT_OUTCOME_WAIT_MAX_S)
-    assert all(share.size for share in shares)
+@pytest.mark.parametrize("size", [MIB, 5 * MIB])
+async def test_any_number_of_slow_uploads_is_overtaken(staged, transit, time, size):
+    staged.clock = time
+    staged.intake = Intake(32 * MIB, time, time.loop, transit)
+    settings = {"max.message.bytes": str(SIZE), "message.timestamp.type": "LogAppendTime"}
+    await staged.broker.topics.create("u", format=Format.BATCH, overrides=settings)
+    request = encode_request("produce", 9, produce_fields("u", batch(bytes(size))))
+    for _ in range(200):
+        staged.session().receive(request[:20_000])
+    time.advance(TRANSIT_PATIENCE_S)
+
+    quick = staged.session()
+    quick.transport.pause_reading = lambda: pytest.fail("it had to wait")
+    response = await quick.ask("produce", 9, **produce_fields("u", batch(bytes(size))))
+    assert not response.responses[0].partition_responses[0].error_code
 
 
-async def test_a_wait_for_memory_does_not_count_as_a_workers_silence(staged, transit, monkeypatch):
+async def test_a_wait_for_memory_does_not_count_as_a_workers_silence(staged, transit, time, monkeypatch):
+    staged.intake = Intake(len(LARGE), time, time.loop, transit)
     loop = asyncio.get_running_loop()
     real_time = loop.time
     await send(staged, b"a")
     worker = await Worker(staged.session()).start(1, wait_ms=60_000)
     body = msgspec.msgpack.encode(JobsRequest("g", [replace(worker.done(0), json=RESULT)], None, limit=1))
-    with filling(transit.outcomes):
-        worker.session.receive(framed(STREAM_JOBS, 0, 1, b"test", body)[:1000])
-        monkeypatch.setattr(loop, "time", lambda: real_time() + 61)
-        await worker.values(1)
-        assert worker.deliveries == []
+    slow = staged.session()
+    for session in (slow, worker.session):
+        session.receive(framed(STREAM_JOBS, 0, 1, b"test", body)[:1000])
+    monkeypatch.setattr(loop, "time", lambda: real_time() + 61)
+    await worker.values(1)
+    assert worker.deliveries == []
 
+    slow.transport.lose()
     await eventually(lambda: worker.session.transport.reading)
     monkeypatch.setattr(loop, "time", lambda: real_time() + 122)
     await worker.until(lambda: worker.deliveries)

@@ -178,7 +178,7 @@ class KeyWatcher:
         self._news.append((watch.feed.name, news))
         self._news_size += _NEWS_SIZE
         if not self._is_closed:
-            self._share.hold(self._news_size)
+            self._share.hold_for_client(self._news_size)
         self.has_news.set()
 
     def _start_lookups(self) -> None:

@@ -63,7 +63,8 @@ _FETCHES = frozenset({FETCH, SHARE_FETCH, WATCH_KEYS})
 _ENDED_BY_NEXT_REQUEST = frozenset({TAKE_JOBS, WATCH_KEYS})
 _ENDED_BY_DRAIN = _LONG_POLLS | {JOIN_GROUP, SYNC_GROUP}
 """These wait for other clients and leave nothing half done, so a broker that stops cancels them."""
-_URGENT = frozenset({ACKNOWLEDGE_JOBS, STREAM_JOBS, SHARE_ACKNOWLEDGE, SHARE_FETCH, OFFSET_COMMIT})
+_WITH_RESULTS = frozenset({ACKNOWLEDGE_JOBS, STREAM_JOBS})
+_URGENT = _WITH_RESULTS | {SHARE_ACKNOWLEDGE, SHARE_FETCH, OFFSET_COMMIT}
 """These carry outcomes and renewals, and can be large enough to need a reservation."""
 
 TURN_REQUEST_COUNT = 64
@@ -81,6 +82,9 @@ _SCRATCH = memoryview(bytearray(READ_SIZE))
 _BEGINNING = _SCRATCH[: 4 * KIB]
 """For what is probably the beginning of a large request, so that little of it has to be copied."""
 
+_PIECE = _SCRATCH[:KAFKA_SMALL_REQUEST_SIZE]
+"""For a large request that overtakes others, and so has no memory for a buffer of its whole size."""
+
 _QUOTA_WAIT_MAX_S = 30.0
 """The longest time before a wait for a quota is worked out again, as the quota may have changed."""
 
@@ -92,6 +96,7 @@ class _Pending(Struct, frozen=True):
     """A request that is being answered."""
 
     frame: Frame
+    size: int
     began: float
     response: Later | Response | None
 
@@ -139,8 +144,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._frames = Frames(self._request_size_max, intake.buffers)
         self._buffers = intake.buffers
         self._reservation = Reservation(intake, self._on_admitted, self._evict, self._is_parked)
-        self._results = Share(intake.transit.outcomes)
-        """For large outcomes of jobs, until they are answered."""
+        self._results = Share(intake.transit.requests)
+        """For large outcomes of jobs, until they are answered. Large requests of producers wait for these."""
         self._requests: deque[Frame] = deque()
         self._in_flight: deque[_Pending] = deque()
         """Requests that are being answered, in order; `_in_flight_size` is their size in bytes."""
@@ -174,13 +179,13 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
     def get_buffer(self, sizehint: int) -> memoryview:
         """The buffer for the next bytes; those of a large request go straight to their place."""
         if self._frames.is_large and not self._closing:
-            return self._frames.rest()
+            return _PIECE if self._reservation.is_waiting else self._frames.rest()
         may_have_to_wait = self._context.broker.transit.requests.is_full
         return _BEGINNING if self._frames.expects_large or may_have_to_wait else _SCRATCH
 
     def buffer_updated(self, nbytes: int) -> None:
         """Process the bytes that were received into the buffer."""
-        if self._frames.is_large:
+        if self._frames.is_large and not self._reservation.is_waiting:
             self._receive(self._frames.received, nbytes)
         else:
             self.data_received(_SCRATCH[:nbytes].tobytes())
@@ -220,7 +225,9 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._finish(error)
             return
         if whole:
-            if self._reservation.size:
+            if self._reservation.size and whole[0].key in _WITH_RESULTS:
+                self._reservation.leave()  # or other outcomes would wait until this one is stored
+            elif self._reservation.size:
                 self._reservation.arrived()
             self._requests += whole
         if self._frames.failure is not None:
@@ -387,10 +394,12 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
                 later.add_done_callback(self._answered)
 
     def _enqueue(self, frame: Frame, response: Later | Response | None) -> None:
-        self._in_flight.append(_Pending(frame, self._heard_at, response))
-        self._in_flight_size += len(frame.data)
-        if self._reservation.size and frame.key in {STREAM_JOBS, ACKNOWLEDGE_JOBS}:
-            self._results.hold_until_stored(COPY_COUNT * self._in_flight_size)
+        size = len(frame.data)
+        self._in_flight_size += size
+        if size > KAFKA_SMALL_REQUEST_SIZE and frame.key in _WITH_RESULTS:
+            self._results.hold(COPY_COUNT * self._in_flight_size)
+            frame = replace(frame, data=b"")  # the response needs only its header
+        self._in_flight.append(_Pending(frame, size, self._heard_at, response))
 
     def _answered(self, _: object) -> None:
         self._write_answers()
@@ -409,9 +418,9 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
                 response = self._result(frame, response)
             if self._in_flight:  # a failure drops them all
                 self._in_flight.popleft()
-                self._in_flight_size -= len(frame.data)
+                self._in_flight_size -= pending.size
                 if self._results.size:
-                    self._results.hold_until_stored(COPY_COUNT * self._in_flight_size)
+                    self._results.hold(COPY_COUNT * self._in_flight_size)
                 self._write(frame, pending.began, response)
                 if frame.key == PRODUCE and type(frame.data) is bytearray:
                     self._buffers.give(frame.data)
@@ -480,10 +489,12 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             return True
         if self._task is not None:  # its request may be large, and keeps its reservation
             return self._frames.pending_size <= KAFKA_SMALL_REQUEST_SIZE
-        is_urgent = self._frames.pending_key in _URGENT
-        is_admitted = self._reservation.admits(self._frames.pending_size, self._heard_at, is_urgent=is_urgent)
-        if not is_admitted:
-            self._context.outlet.unheard_until_s = inf
+        frames = self._frames
+        is_admitted = self._reservation.admits(
+            frames.pending_size, frames.received_size, self._heard_at, is_urgent=frames.pending_key in _URGENT
+        )
+        outlet = self._context.outlet
+        outlet.unheard_until_s = min(outlet.unheard_until_s, self._loop.time()) if is_admitted else inf
         return is_admitted
 
     # -- the end -----------------------------------------------------------------------------------------------------

@@ -133,6 +133,11 @@ class Frames:
         """Whether no request has begun."""
         return self._have == 0
 
+    @property
+    def received_size(self) -> int:
+        """How many bytes of the incomplete request have arrived."""
+        return self._have
+
     def whole(self, chunk: bytes) -> Frame | None:
         """The request in a chunk, if that has exactly one small and valid one, as most do. Otherwise call `feed`."""
         size = len(chunk)

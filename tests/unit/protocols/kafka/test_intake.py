@@ -40,9 +40,9 @@ class Client:
         self.dropped = reason
         self.place.leave()
 
-    def begin(self, size: int) -> bool:
+    def begin(self, size: int, received_size: int = 0) -> bool:
         """Receive the first bytes of a request of this size, or more of it."""
-        return self.place.admits(size, self.time.now)
+        return self.place.admits(size, received_size, self.time.now)
 
 
 class Hall:
@@ -127,28 +127,47 @@ async def test_who_keeps_room_and_sends_nothing_makes_way(hall: Hall) -> None:
     assert sending.begin(5 * MIB)
     hall.time.advance(2)
     assert "kafka_receive_queue_size_bytes" in silent.dropped
-    assert waiting.goes_on and not sending.dropped
+    assert not waiting.place.is_waiting and waiting.goes_on and not sending.dropped
 
 
 async def test_who_keeps_room_for_too_long_makes_way(hall: Hall) -> None:
     """Sending a byte now and then does not keep the room for ever."""
     *dripping, waiting = hall.begun(5 * MIB, 3)
     for _ in range(int(KAFKA_RECEIVE_TIME_MAX_S)):
-        assert not waiting.goes_on
+        assert waiting.place.is_waiting
         for client in dripping:
             client.begin(5 * MIB)
         hall.time.advance(1)
-    assert waiting.goes_on and all(client.dropped for client in dripping)
+    assert not waiting.place.is_waiting and waiting.goes_on and all(client.dropped for client in dripping)
 
 
-async def test_the_overflow_for_slow_requests_is_bounded(hall: Hall) -> None:
-    clients = hall.begun(MIB, 60)
-    for _ in range(10):
+async def test_slow_requests_leave_spare_memory_to_quick_ones(hall: Hall) -> None:
+    clients = sending = hall.begun(MIB, 60)
+    for second in range(50):
         hall.time.advance(1)
-        for client in clients:
-            client.begin(MIB)
-    assert (hall.intake.reserved_bytes, hall.intake.waiting_count) == (50 * MIB, 10)
+        sending = [client for client in sending if client.begin(MIB, second * 20 * KIB)]
+    assert 14 * MIB < hall.intake.reserved_bytes <= 15 * MIB
+    assert hall.client().begin(4 * MIB, 3 * MIB)
     assert not any(client.dropped for client in clients)
+
+
+async def test_requests_that_overtake_together_are_bounded_and_all_finish(hall: Hall) -> None:
+    hall.begun(MIB, 10)
+    hall.time.advance(1)
+    received = dict.fromkeys(hall.begun(MIB, 100), 0)
+    while sending := [client for client in received if client.goes_on]:
+        for client in sending:
+            client.goes_on = client.begin(MIB, received[client])
+            received[client] += 64 * KIB * client.goes_on
+            assert hall.intake.reserved_bytes <= 20 * MIB
+            if received[client] == MIB:
+                del received[client]
+                client.place.leave()
+    assert not received
+
+
+async def test_an_outcome_overtakes_at_once(hall: Hall) -> None:
+    assert all(hall.client().place.admits(MIB, KIB, hall.time.now, is_urgent=True) for _ in range(100))
 
 
 async def test_nobody_is_dropped_while_there_is_room(hall: Hall) -> None:
@@ -174,8 +193,7 @@ async def topic(staged: Stage) -> str:
 @pytest.fixture
 def narrow(staged: Stage) -> Stage:
     """A broker with room for a single request of 256 KiB."""
-    time = ManualTime()
-    staged.intake = Intake(600 * KIB, time, time.loop, staged.broker.transit)
+    staged.intake = Intake(600 * KIB, staged.clock, ManualTime().loop, staged.broker.transit)
     return staged
 
 

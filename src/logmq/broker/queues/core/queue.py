@@ -62,6 +62,7 @@ from logmq.limits import (
     JOB_RESULTS_UNMOVED_SIZE,
     JOBS_FAILED_MAX,
     KIB,
+    TRANSIT_SMALL_SIZE,
 )
 from logmq.model import TopicMetadata
 from logmq.runtime.sources import RANDOM
@@ -89,6 +90,8 @@ _LOCK_WEIGHT = 10
 _SUSPECT_ATTEMPTS = 2
 _LASTING_PROBLEMS = frozenset({"damage", "dead letters", "lost letters", "results", "conditions"})
 """These end when their cause is removed. The others tell of something that has happened, and stay until a restart."""
+_RESULTS_SAMPLED = 8
+"""Large results alternate with the records of other jobs, so the very last one says too little."""
 _RESULT_RETRY_MS = 1_000
 _DEADLINE_RECHECK_MS = 1_000
 """A job that is running at its deadline may still be given back."""
@@ -488,10 +491,26 @@ class Queue:
         if self.settings.never_skips and self._has_unreadable_jobs:
             return 0  # they may have any key
         count = NEVER if self._rate is None else self._rate.allowed(self._clock.monotonic())
+        if self.state.unmoved_size > TRANSIT_SMALL_SIZE:
+            count = min(count, self._room_for_results())
         if self.settings.running_max is None:
             return count
-        running_count = sum([len(jobs.running) for jobs in self.state.partitions.values()])
-        return min(count, self.settings.running_max - running_count)
+        return min(count, self.settings.running_max - self._running_count())
+
+    def _running_count(self) -> int:
+        return sum([len(jobs.running) for jobs in self.state.partitions.values()])
+
+    def _room_for_results(self) -> int:
+        """How many more jobs may start while large results wait to be moved, if theirs are as large as the newest.
+
+        Outcomes never wait for memory, so this is the last point at which their number can be limited.
+        """
+        values = (result.value for result in reversed(self.state.unmoved_results.values()))
+        size = max(map(len, filter(None, itertools.islice(values, _RESULTS_SAMPLED))), default=0)
+        if size <= TRANSIT_SMALL_SIZE:
+            return NEVER
+        room = self.context.logs.transit.size_max // 2 - self.state.unmoved_size
+        return max(1, room // size) - self._running_count()
 
     @property
     def _has_unreadable_jobs(self) -> bool:
@@ -518,6 +537,8 @@ class Queue:
             return problems[0]
         if settings.never_skips and self._has_unreadable_jobs:
             return "its queue never skips a job, and some of its messages cannot be read"
+        if self._room_for_results() <= 0:
+            return "the broker has no memory for more large results until earlier ones are stored (memory_bytes)"
         if self.capacity() <= 0:
             return f"its queue is at its limit of running jobs ({settings.running_max})"
         if not self._capacity_of(self.state.partitions[index]):

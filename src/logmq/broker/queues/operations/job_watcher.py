@@ -184,7 +184,7 @@ class JobWatcher:
         self.close(watch.id)
         self._news.append((watch.queue, JobNews(watch.id, job)))
         self._news_size += size
-        self._share.hold(self._news_size)
+        self._share.hold_for_client(self._news_size)
         self._has_news.set()
 
     # -- polling -----------------------------------------------------------------------------------------------------

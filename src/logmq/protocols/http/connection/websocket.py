@@ -22,7 +22,7 @@ from logmq.diagnostics.log_relay import logger
 from logmq.limits import HTTP_SOCKET_CLOSE_TIME_MAX_S, HTTP_SOCKET_MESSAGE_SIZE_MAX, HTTP_SOCKET_PING_INTERVAL_S
 from logmq.protocols.http.access.tunnels import HAND_OVER
 from logmq.protocols.http.connection.output import EXTENSION, HttpOutput
-from logmq.runtime.transit import Transit, Unread, Upload
+from logmq.runtime.transit import Share, Transit, Upload
 
 LIBRARY_LOG = logger("logmq.protocols.http.uvicorn").logger
 """Replaces the loggers of uvicorn and websockets, which belong to the program that the broker may run in."""
@@ -48,7 +48,7 @@ class SocketConnection(asyncio.Protocol):
         self._scope = scope
         self._loop = loop
         self._on_lost = on_lost
-        self._unread = Unread(transit)
+        self._unread = Share(transit.answers)
         self._upload = Upload(transit)
         self._frame_size = 0
         """About the bytes that have arrived of an unfinished frame."""
@@ -125,12 +125,12 @@ class SocketConnection(asyncio.Protocol):
     def pause_writing(self) -> None:
         """Apply backpressure until the client has read more."""
         self.writable.clear()
-        self._unread.begin(self.transport.get_write_buffer_size(), self._loop.time())
+        self._unread.hold_for_client(self.transport.get_write_buffer_size())
 
     def resume_writing(self) -> None:
         """End the backpressure."""
         self.writable.set()
-        self._unread.end(self._loop.time())
+        self._unread.release()
         if self._held_pong and self.is_open():
             self._write(self._held_pong)
             self._held_pong = b""

@@ -130,8 +130,11 @@ async def _read(request: Request) -> bytes:
 
 
 async def _count(request: Request, size: int) -> None:
-    """Count a large body as data in transit. The first call waits for its turn."""
+    """Count a large body as data in transit. The first call waits for its turn, unless the body is urgent."""
     share = share_of(request)
+    if claim_of(request).is_urgent:
+        share.hold_for_client(COPY_COUNT * size)
+        return
     await share.wait(COPY_COUNT * size)
     if share.size < COPY_COUNT * size // 2:
         share.hold(COPY_COUNT * size)

@@ -76,6 +76,5 @@ def share_of(request: HTTPConnection) -> Share:
     """The share of the request's body in the account for data in transit. It is released with the response."""
     claim = claim_of(request)
     if claim.share is None:
-        transit = context_of(request).broker.transit
-        claim.share = Share(transit.outcomes if claim.is_urgent else transit.requests)
+        claim.share = Share(context_of(request).broker.transit.requests)
     return claim.share

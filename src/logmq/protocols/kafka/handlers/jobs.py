@@ -120,6 +120,8 @@ def stream_jobs_frame(frame: Frame, context: KafkaContext) -> Answer:
         raise
     except LogMQError as error:
         return respond(frame, _ENCODER.encode(_failure(frame.key, context, error)))
+    if len(frame.data) > KAFKA_SMALL_REQUEST_SIZE:
+        frame = replace(frame, data=b"")  # or its results would be in memory once more until they are stored
     return stream.update(frame, request)
 
 

@@ -19,6 +19,8 @@ class Scenario(NamedTuple):
     module: str
     rounds: int
     summary: str
+    needs_idle_machine: bool = True
+    """False if it counts bytes instead of measuring time."""
 
 
 SCENARIOS = {
@@ -74,8 +76,12 @@ SCENARIOS = {
     "small-container": Scenario("small_container", 1, "the peak memory of one broker on PostgreSQL"),
     "scaling": Scenario("scaling", 3, "the processor time of one broker and of four, on PostgreSQL"),
     "scaling-etcd": Scenario("scaling", 3, "the same on etcd with a bucket"),
-    "transit": Scenario("transit", 1, "the peak memory of a small broker with many consumers, or large jobs"),
-    "reads": Scenario("transit", 1, "the bytes that a broker reads for a wide backlog, and for due jobs"),
+    "transit": Scenario(
+        "transit", 1, "the peak memory of a small broker with many consumers, or large jobs", needs_idle_machine=False
+    ),
+    "reads": Scenario(
+        "transit", 1, "the bytes that a broker reads for a wide backlog, and for due jobs", needs_idle_machine=False
+    ),
     "postgresql-guest": Scenario("postgresql", 1, "its idle load, size, and a long transaction; takes 15 minutes"),
 }
 
@@ -114,7 +120,8 @@ def measure(name: str, options: argparse.Namespace, end_s: float = inf) -> None:
     run.directory.mkdir(parents=True, exist_ok=True)
     machine.check_real_disk(run.directory)
     round_count = options.rounds or SCENARIOS[name].rounds
-    with machine.observed(run.directory, allow_busy=options.allow_busy) as facts:
+    needs_idle = SCENARIOS[name].needs_idle_machine
+    with machine.observed(run.directory, allow_busy=options.allow_busy or not needs_idle) as facts:
         rounds = repeat(load(name), run, round_count, end_s)
     if options.no_fill:
         facts["no_fill"] = True
@@ -122,7 +129,7 @@ def measure(name: str, options: argparse.Namespace, end_s: float = inf) -> None:
     print(results.table(figures, [name, *results.columns(figures)], figures, ranges=True))
 
     path = results.DIRECTORY / f"{name}.json"
-    if machine.was_busy(facts) or run.scale != 1 or len(rounds) < min(round_count, 2):
+    if (needs_idle and machine.was_busy(facts)) or run.scale != 1 or len(rounds) < min(round_count, 2):
         path = path.with_stem(f"trial-{name}")
     results.save(path, {"machine": facts, "versions": run.versions, "rounds": len(rounds), "figures": figures})
     print(f"saved in {path}")

@@ -56,7 +56,7 @@ def observed(directory: Path, *, allow_busy: bool) -> Iterator[dict[str, Any]]:
     facts["stolen_during"] = round(spent[_STOLEN] / max(sum(spent), 1), 3)
     during = (others_cpu_s() - others_s) / (time.monotonic() - start_s) / facts["cores"]
     facts["busy_during"] = round(max(0.0, during), 3)
-    verdict = "NOT VALID" if was_busy(facts) else "undisturbed"
+    verdict = "TIMES NOT VALID" if was_busy(facts) else "undisturbed"
     print(f"{verdict}: the machine was {busy_words(facts)}", file=sys.stderr)
 
 

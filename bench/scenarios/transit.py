@@ -53,11 +53,13 @@ def small_broker(run: Run, engine: str) -> Iterator[LogMQServer]:
         flags = ["--memory-bytes", "256MB"]
         if engine == ON_POSTGRESQL:
             flags += ["--cluster", stack.enter_context(new_database(run)).url, "--checkpoint-interval-ms", "5s"]
+            flags += ["--cluster-lease-ms", "60s"]  # the machine may be busy
         yield stack.enter_context(LogMQServer(stack.enter_context(run.temporary()), flags))
 
 
 def catch_up(run: Run, broker: LogMQServer, consumer_count: int) -> None:
-    count = _fill(run, broker, 24)
+    """More than 24 consumers stop early, so that together they read as much as 24 do."""
+    count = _fill(run, broker, 24) * 24 // max(24, consumer_count)
     with ThreadPoolExecutor(consumer_count) as pool:
         list(pool.map(lambda _: _consume(broker, 24, count), range(consumer_count)))
 
@@ -81,7 +83,7 @@ def _fill(run: Run, broker: LogMQServer, partition_count: int) -> int:
 
 
 def _consume(broker: LogMQServer, partition_count: int, count: int) -> None:
-    settings = {"queued.max.messages.kbytes": 1000, "fetch.max.bytes": 50 * MIB}
+    settings = {"queued.max.messages.kbytes": 1000, "fetch.max.bytes": 50 * MIB, "fetch.queue.backoff.ms": 100}
     with closing(kafka.consumer(broker.address, **settings)) as consumer:
         consumer.assign([TopicPartition("t", index, 0) for index in range(partition_count)])
         while count > 0:

@@ -59,6 +59,29 @@ def reader(view: View, applies_to: Callable[[Topic], bool] = lambda _: True) -> 
     return lambda read: READERS.update({read.__name__: Reader(read, view, applies_to)})
 
 
+class Progress:
+    """Tells the end of the log from a wait for memory, for a reader to which both are a silence."""
+
+    def __init__(self, place: Place, view: View) -> None:
+        self._hosts = place.simulation.hosts
+        self._missing = view(place.topic, place.partition, place.offset)
+        self._was_short = self._is_short_of_memory()
+
+    def note(self, record: Seen) -> Seen:
+        self._missing = [one for one in self._missing if one.offset > record.offset]
+        self._was_short = self._is_short_of_memory()
+        return record
+
+    def excuses_silence(self) -> bool:
+        """Whether records are missing, and answers had to wait when the silence began, or have to now."""
+        was_short = self._was_short
+        self._was_short = self._is_short_of_memory()
+        return bool(self._missing) and (was_short or self._was_short)
+
+    def _is_short_of_memory(self) -> bool:
+        return any(host.broker.transit.answers.is_full for host in self._hosts)
+
+
 # -- views -----------------------------------------------------------------------------------------------------------
 
 
@@ -121,17 +144,11 @@ async def text_consume(place: Place) -> AsyncIterator[Seen]:
 
 @reader(without_keys)
 async def text_follow(place: Place) -> AsyncIterator[Seen]:
-    """Silence is not the end while records are missing and the broker's answers wait in line for memory."""
-    host = place.any_host()
-    missing = records(place.topic, place.partition, place.offset)
-    async with connected(host) as (lines, writer):
+    progress = Progress(place, records)
+    async with connected(place.any_host()) as (lines, writer):
         writer.write(f"FOLLOW {TOPIC}/{place.partition} {place.offset}\n".encode())
-        while True:
-            async for line in _until_silence(lines):
-                yield (message := _message(line))
-                missing = [one for one in missing if one.offset > message.offset]
-            if not missing or not host.broker.transit.answers.waiting:
-                return
+        async for line in _until_silence(lines, progress):
+            yield progress.note(_message(line))
 
 
 def _message(line: bytes) -> Seen:
@@ -140,11 +157,24 @@ def _message(line: bytes) -> Seen:
     return seen(int(offset), None, value)
 
 
-async def _until_silence(items: AsyncIterator[Any]) -> AsyncIterator[Any]:
+async def _until_silence(items: AsyncIterator[Any], progress: Progress) -> AsyncIterator[Any]:
+    loop = asyncio.get_running_loop()
+
+    def on_silence() -> None:
+        nonlocal timer
+        if progress.excuses_silence():
+            timer = loop.call_later(SILENCE_S, on_silence)
+        else:
+            timeout.reschedule(loop.time())
+
     with suppress(TimeoutError):
         while True:
-            async with asyncio.timeout(SILENCE_S):
-                item = await anext(items)
+            timer = loop.call_later(SILENCE_S, on_silence)
+            try:
+                async with asyncio.timeout(None) as timeout:
+                    item = await anext(items)
+            finally:
+                timer.cancel()
             yield item
 
 
@@ -173,11 +203,12 @@ async def event_stream(place: Place) -> AsyncIterator[Seen]:
         head = await anext(response)
         assert head.status_code == 200, head
         rest = b""
-        async for part in _until_silence(response):
+        progress = Progress(place, records)
+        async for part in _until_silence(response, progress):
             *lines, rest = (rest + part.data).split(b"\n")
             for line in lines:
                 if line.startswith(b"data:"):
-                    yield _from_json(json.loads(line.removeprefix(b"data:")))
+                    yield progress.note(_from_json(json.loads(line.removeprefix(b"data:"))))
 
 
 def can_be_a_stream(topic: Topic) -> bool:
@@ -296,6 +327,7 @@ async def _messages(subscription: logmq.AsyncSubscription[str]) -> AsyncIterator
 @reader(shared)
 async def share_fetch(place: Place) -> AsyncIterator[Seen]:
     group, topic_id = await _new_queue(place)
+    progress = Progress(place, shared)
     async with connected(place.any_host()) as connection:
         for epoch in count():
             limits = {"max_wait": timedelta(seconds=SILENCE_S), "max_records": place.any_of([1, 3, 100])}
@@ -305,19 +337,22 @@ async def share_fetch(place: Place) -> AsyncIterator[Seen]:
             (answer,) = response.responses[0].partitions
             assert not answer.error_code, answer
             if not answer.acquired_records:
+                if progress.excuses_silence():
+                    continue
                 return
             for record in records_of(answer.records):
                 if any(one.first_offset <= record.offset <= one.last_offset for one in answer.acquired_records):
-                    yield record
+                    yield progress.note(record)
 
 
 @reader(jobs)
 async def queue(place: Place) -> AsyncIterator[Seen]:
     group, _ = await _new_queue(place)
+    progress = Progress(place, jobs)
     async with place.mq.worker(group, [place.mq.topic(TOPIC, str)]) as worker:
-        while taken := await worker.take(place.any_of([1, 3, 100]), timeout=SILENCE_S):
+        while (taken := await worker.take(place.any_of([1, 3, 100]), timeout=SILENCE_S)) or progress.excuses_silence():
             for job in taken:
-                yield Seen(job.offset, job.key, job.value)
+                yield progress.note(Seen(job.offset, job.key, job.value))
 
 
 async def _new_queue(place: Place) -> tuple[str, Any]:

@@ -65,7 +65,7 @@ class StorageMetrics:
         "problems", "read_bytes", "reads", "records", "span_bytes", "sync_seconds",
     )  # fmt: skip
 
-    def __init__(self) -> None:
+    def __init__(self, problems: Problems | None = None) -> None:
         self.commits = 0
         self.appends = 0
         """One for each partition in a request."""
@@ -85,7 +85,7 @@ class StorageMetrics:
         self.catch_up_wait_seconds = 0.0
         """Time that reads have waited to give way to commits."""
         self.read_bytes = 0
-        self.problems = Problems()
+        self.problems = Problems() if problems is None else problems
         """The lasting problems of the whole broker, whose parts can all reach the store."""
 
     @property
@@ -103,11 +103,16 @@ class ClusterMetrics:
         "transaction_seconds",
     )  # fmt: skip
 
-    def __init__(self) -> None:
+    def __init__(
+        self,
+        object_requests: dict[str, int] | None = None,
+        downloaded_size: Callable[[], int] = lambda: 0,
+        database_bytes: int | None = None,
+    ) -> None:
         self.put_seconds = Histogram(COMMIT_BUCKETS_S)
         """Time of the successful attempt to write an object."""
         self.transaction_seconds = Histogram(COMMIT_BUCKETS_S)
-        self.downloaded_size: Callable[[], int] = lambda: 0
+        self.downloaded_size = downloaded_size
         self.put_bytes = 0
         self.put_retries = 0
         """Objects written again, because the outcome of the first attempt was unknown."""
@@ -117,9 +122,9 @@ class ClusterMetrics:
         """Lanes taken over."""
         self.lanes_given = 0
         """Lanes handed over."""
-        self.object_requests = {"put": 0, "get": 0, "list": 0}
+        self.object_requests = {"put": 0, "get": 0, "list": 0} if object_requests is None else object_requests
         """Empty if the objects are in a database."""
-        self.database_bytes: int | None = None
+        self.database_bytes = database_bytes
         """None on etcd."""
         self.etcd_used_bytes = 0
         self.etcd_quota_bytes = 0

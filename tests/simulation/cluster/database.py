@@ -14,7 +14,8 @@ from typing import Any
 from tests.simulation.cluster.world import Faults, Link, LinkPresence, World
 from tests.simulation.parties import Party, current_party
 
-from logmq.diagnostics.problems import Problems
+from logmq.diagnostics.problems import ProblemKind
+from logmq.storage.cluster.services.lease import DATABASE_RENEWALS
 from logmq.storage.cluster.services.postgresql.pool import KeptConnections, Pool, Purpose
 from logmq.storage.cluster.services.services import Run, ServiceRefused, ServiceTimeout
 
@@ -108,6 +109,10 @@ async def _for(purpose: Purpose, call: Callable[..., Awaitable[Any]], *arguments
 class DatabaseLink(Link):
     """`DatabaseKeys`, with the real pool."""
 
+    can_hold_objects = True
+    renewals = DATABASE_RENEWALS
+    problem_kind = ProblemKind.DATABASE
+
     def __init__(
         self, database: Database, random: Random, faults: Faults, address: str, kept: KeptConnections | None = None
     ) -> None:
@@ -118,7 +123,6 @@ class DatabaseLink(Link):
         self.run = Run(str(database.run), str(database.timeline), self.world.revision, (place,), user, project)
         self.seen_revision = self.world.revision
         self.is_broken = False
-        self.problems = Problems()
         self._database = database
         self._on_break: Callable[[], None] = lambda: None
         self._kept = kept

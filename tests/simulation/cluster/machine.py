@@ -40,9 +40,7 @@ def make_member(
 ) -> ClusterMember:
     """Create a member as the engine does, after announcing itself."""
     leadership = Leadership(link, incarnation, presence)
-    member = ClusterMember(leadership, LinkObjects(link), Node(node_id, incarnation, 1), CONFIG, clock, on_failure)
-    member.store.partitions.metadata_version = member.meta.seen_version
-    return member
+    return ClusterMember(leadership, LinkObjects(link), Node(node_id, incarnation, 1), CONFIG, clock, on_failure)
 
 
 class Machine:

@@ -11,8 +11,10 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, TypeVar
 
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.model import Octets
 from logmq.storage.cluster.formats import WAL
+from logmq.storage.cluster.services.lease import RENEWALS
 from logmq.storage.cluster.services.services import TRANSACTION_SIZE_MAX, ObjectMissing, ServiceTimeout, StoredValue
 
 T = TypeVar("T")
@@ -122,9 +124,14 @@ class Faults:
 class Link:
     """One broker's connection to the services: `Keys` and `Objects`."""
 
+    can_hold_objects = False
+    renewals = RENEWALS
+    problem_kind = ProblemKind.ETCD
+
     def __init__(self, world: World, random: Random, faults: Faults) -> None:
         self.world = world
         self.name = "etcd"
+        self.problems = Problems()
         self.identity = world.identity
         self.random = random
         self.faults = faults

@@ -311,6 +311,9 @@ class _ClusterHost(Host):
 class _Etcd(Link):
     """Adds what only a whole engine asks of etcd."""
 
+    def on_break(self, callback: object) -> None:
+        pass
+
     async def status(self) -> EtcdStatus:
         return EtcdStatus()
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.errors import LogMQError, StartupError, Unavailable
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.runtime.sources import uuid4
@@ -30,11 +31,11 @@ from logmq.storage.cluster.metadata.view import announcement
 from logmq.storage.cluster.monitoring.database_watch import watch_size, watch_split
 from logmq.storage.cluster.monitoring.etcd_space import watch_space
 from logmq.storage.cluster.monitoring.reports import publish_problems, publish_rates
-from logmq.storage.cluster.recovery.database_rollback import Continuity, Witness
+from logmq.storage.cluster.recovery.database_rollback import RollbackGuard, Witness, open_guard
 from logmq.storage.cluster.recovery.restoring import bring_up_to_date
 from logmq.storage.cluster.services.connecting import connect_keys, connect_objects, shown_address
 from logmq.storage.cluster.services.counting import CountedObjects
-from logmq.storage.cluster.services.lease import DATABASE_RENEWALS, RENEWALS, renew
+from logmq.storage.cluster.services.lease import renew
 from logmq.storage.cluster.services.own_address import own_address
 from logmq.storage.cluster.services.refusals import WatchedObjects
 from logmq.storage.cluster.services.services import (
@@ -118,15 +119,13 @@ class ClusterEngine:
             raise StartupError(f"node_id is {config.node_id}, but a cluster assigns its brokers' ids: leave it out")
         keys = await _connect(config.cluster, witness, creates=True)
         stack.push_async_callback(keys.close)
-        continuity = None
-        if isinstance(keys, DatabaseKeys):
-            keys.on_break(partial(on_lost, Unavailable(_BROKEN)))
-            with _failing_the_start("the cluster cannot be read"):
-                continuity = await answered_within(_ELECTION_TIMEOUT_S, partial(Continuity.open, keys, witness))
-                await answered_within(_ELECTION_TIMEOUT_S, partial(continuity.accept_address, config, SYSTEM_CLOCK))
-            continuity.check_objects(config.objects)
+        keys.on_break(partial(on_lost, Unavailable(_BROKEN)))
+        with _failing_the_start("the cluster cannot be read"):
+            guard = await answered_within(_ELECTION_TIMEOUT_S, partial(open_guard, keys, witness))
+            await answered_within(_ELECTION_TIMEOUT_S, partial(guard.accept_address, config, SYSTEM_CLOCK))
+        guard.check_objects(config.objects)
         counted = CountedObjects(await connect_objects(keys, config.objects))
-        objects = WatchedObjects(counted, store_name(keys, config.objects))
+        objects = WatchedObjects(counted, keys.problems, store_name(keys, config.objects))
         life = life or Life()
         life.has_reached_services = True
 
@@ -135,16 +134,15 @@ class ClusterEngine:
             address = await own_address(config.cluster, has_ipv6=any(":" in host for host in hosts)), address[1]
         with _failing_the_start("this broker cannot be announced"):
             async with objects.failing_on_refusal():
-                joining = _Joining(keys, objects, config, address, continuity)
+                joining = _Joining(keys, objects, config, address, guard)
                 node, leadership, presence = await joining.join(introducer, life)
-        member = ClusterMember(leadership, objects, node, config, SYSTEM_CLOCK, on_lost)
-        member.salvages = salvages
-        if isinstance(keys, DatabaseKeys):
-            keys.on_break(partial(_end_membership, member.store))
-            keys.problems = member.store.metrics.problems
-        member.store.partitions.metadata_version = member.meta.seen_version
-        member.store.cluster_metrics.downloaded_size = lambda: counted.downloaded_size
-        objects.problems = member.store.metrics.problems
+
+        requests = {} if config.objects is None else counted.counts
+        metrics = ClusterMetrics(requests, lambda: counted.downloaded_size, 0 if config.is_on_postgresql else None)
+        member = ClusterMember(
+            leadership, objects, node, config, SYSTEM_CLOCK, on_lost, salvages=salvages, metrics=metrics
+        )
+        keys.on_break(partial(_end_membership, member.store))
         renewing = asyncio.create_task(_keep(presence, config.cluster_lease_ms / 1000, member.store))
         stack.push_async_callback(_withdraw, leadership, presence, renewing)
         for work in (member.keep_watch(), publish_problems(leadership, member.store.metrics.problems)):
@@ -162,7 +160,7 @@ class ClusterEngine:
         dropped = {log_id for topic, _ in member.meta.drops() for log_id in topic.log_ids}
         for work in (member.run(), until_answered(partial(member.store.report_missing, dropped))):
             stack.callback(asyncio.create_task(work).cancel)
-        for work in _measurements(keys, member.store, None if config.objects is None else counted):
+        for work in _measurements(keys, member.store):
             stack.callback(asyncio.create_task(work).cancel)
         return cls(member, objects, config)
 
@@ -185,14 +183,11 @@ async def check_services(config: Config, witness: Witness | None = None) -> None
     assert config.cluster is not None
     keys = await _connect(config.cluster, witness, creates=False)
     try:
-        if isinstance(keys, DatabaseKeys):  # the first commit of a new run shows whether its standby is there
-            with _failing_the_start("the cluster cannot be read"):
-                await Continuity.open(keys, witness)
-            if witness is None or witness.keys is None:
-                return  # this may be a copy, which must not touch the bucket before the start has judged its address
+        with _failing_the_start("the cluster cannot be read"):
+            guard = await open_guard(keys, witness)  # the first commit of a new run shows whether its standby is there
     finally:
         await keys.close()
-    if config.objects is None:
+    if config.objects is None or guard.may_be_copy:
         return
     try:
         async with asyncio.timeout(_PROBE_TIMEOUT_S):
@@ -206,9 +201,8 @@ async def open_meta(config: Config, stack: AsyncExitStack) -> ClusterMeta:
     assert config.cluster is not None
     keys = await connect_keys(config.cluster)
     stack.push_async_callback(keys.close)
-    if isinstance(keys, DatabaseKeys):
-        with _failing_the_start("the cluster cannot be read"):
-            await Continuity.open(keys)
+    with _failing_the_start("the cluster cannot be read"):
+        await open_guard(keys)
     meta = ClusterMeta(keys, f"command-{uuid4().hex}", {}, config, SYSTEM_CLOCK)
     stack.push_async_callback(meta.forget)
     stack.push_async_callback(wait_for_brokers, keys)
@@ -257,13 +251,13 @@ class _Joining:
     """The steps up to the announcement. They raise StartupError, ServiceTimeout, LogMQError, ForeignObjects."""
 
     def __init__(
-        self, keys: Keys, objects: Objects, config: Config, address: tuple[str, int], continuity: Continuity | None
+        self, keys: Keys, objects: Objects, config: Config, address: tuple[str, int], guard: RollbackGuard
     ) -> None:
         self._keys = keys
         self._objects = objects
         self._config = config
         self._address = address
-        self._continuity = continuity
+        self._guard = guard
         self._lease_s = config.cluster_lease_ms / 1000
         self._machine = f"{this_machine()}/{config.host}:{config.port}"  # what is advertised may be a proxy of several
         self._network = this_network()
@@ -283,8 +277,7 @@ class _Joining:
 
     async def _prepare(self, incarnation: str) -> set[int]:
         """Make sure that the keys are current and name no predecessor; returns the node ids of the other brokers."""
-        if self._continuity is not None:
-            await self._continuity.settle(incarnation, self._objects, self._config, SYSTEM_CLOCK)
+        await self._guard.settle(incarnation, self._objects, self._config, SYSTEM_CLOCK)
         await bring_up_to_date(self._keys, self._objects, self._config, SYSTEM_CLOCK)
         return await evict_predecessor(self._keys, self._address, self._machine, self._network)
 
@@ -299,8 +292,7 @@ class _Joining:
 
         node = Node(await meta.take_node_id(place_of(self._address, self._machine), others), *self._address)
         presence = await keys.announce(BROKERS + incarnation, self._announcement(node), self._lease_s)
-        if self._continuity is not None:
-            await self._continuity.confirm_joining(self._config)
+        await self._guard.confirm_joining(self._config)
         return _Announced(node, Leadership(keys, incarnation, presence), presence)
 
     async def _new_incarnation(self) -> str:
@@ -315,16 +307,12 @@ class _Joining:
         return announcement(node, __version__, self._machine, self._network)
 
 
-def _measurements(
-    keys: EtcdKeys | DatabaseKeys, store: ClusterStore, bucket: CountedObjects | None
-) -> Iterator[Coroutine[None, None, None]]:
+def _measurements(keys: EtcdKeys | DatabaseKeys, store: ClusterStore) -> Iterator[Coroutine[None, None, None]]:
     """The background work that watches the services, and how much of them this broker uses."""
     metrics = store.cluster_metrics
-    metrics.object_requests = {} if bucket is None else bucket.counts
-    if bucket is not None:
-        yield publish_rates(store.leadership, bucket.counts)
+    if metrics.object_requests:
+        yield publish_rates(store.leadership, metrics.object_requests)
     if isinstance(keys, DatabaseKeys):
-        metrics.database_bytes = 0
         yield watch_size(keys, metrics)
         yield watch_split(keys, store.metrics.problems)
     else:
@@ -337,7 +325,7 @@ def _end_membership(store: ClusterStore) -> None:
 
 
 async def _keep(presence: Presence, lease_s: float, store: ClusterStore) -> None:
-    await renew(presence, lease_s, DATABASE_RENEWALS if isinstance(store.leadership.keys, DatabaseKeys) else RENEWALS)
+    await renew(presence, lease_s, store.leadership.keys.renewals)
     store.lose_presence()
 
 

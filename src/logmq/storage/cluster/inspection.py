@@ -30,7 +30,7 @@ from logmq.storage.cluster.metadata.identity import ForeignObjects, check, check
 from logmq.storage.cluster.metadata.meta import ClusterMeta, dropped_logs_in, topics_in
 from logmq.storage.cluster.monitoring.overview import overview, with_contents
 from logmq.storage.cluster.recovery import backup, restoring
-from logmq.storage.cluster.recovery.database_rollback import Continuity
+from logmq.storage.cluster.recovery.database_rollback import open_guard
 from logmq.storage.cluster.services.connecting import connect_keys, connect_objects, shown_address
 from logmq.storage.cluster.services.services import (
     DatabaseKeys,
@@ -67,8 +67,7 @@ async def connected(cluster: str, *, creates: bool = False) -> AsyncIterator[Etc
     keys = await connect_keys(cluster, creates=creates)
     try:
         with _explained():
-            if isinstance(keys, DatabaseKeys):
-                await Continuity.open(keys)
+            await open_guard(keys)
             yield keys
     finally:
         await keys.close()
@@ -81,10 +80,9 @@ async def _with_objects(cluster: str, objects_url: str | None) -> AsyncIterator[
     if objects_url is not None and not is_postgresql(cluster):  # a database may be a copy, so it is asked first
         objects = await _connect(objects_url, to_read=True)
     async with connected(cluster) as keys:
-        if isinstance(keys, DatabaseKeys):
-            continuity = await Continuity.open(keys)
-            continuity.check_address()
-            continuity.check_objects(objects_url)
+        guard = await open_guard(keys)
+        guard.check_address()
+        guard.check_objects(objects_url)
         yield keys, objects or await _objects_of(keys, objects_url, to_read=True)
 
 
@@ -105,11 +103,6 @@ def _explained() -> Iterator[None]:
 async def _connect(url: str, *, to_read: bool = False) -> ScannableObjects:
     """An object store whose requests are retried for a while, and then raise StartupError."""
     return CommandObjects(await connect(url, to_read=to_read), url)
-
-
-async def has_bucket(keys: Keys) -> bool:
-    """Whether the cluster keeps its objects apart from its keys. Raises: ServiceTimeout."""
-    return not isinstance(keys, DatabaseKeys) or (await Continuity.open(keys)).has_bucket
 
 
 def no_such_cluster(cluster: str) -> str:
@@ -145,7 +138,7 @@ async def lanes_of(cluster: str, objects_url: str | None) -> list[LaneOverview]:
     """
     if objects_url is None:
         async with connected(cluster) as keys:
-            if await has_bucket(keys):
+            if (await open_guard(keys)).has_bucket:
                 return (await overview(keys)).lanes
     async with _with_objects(cluster, objects_url) as (keys, objects):
         found = (await overview(keys)).lanes
@@ -253,11 +246,11 @@ async def recover(
     config = Config(cluster=cluster, objects=objects_url)
     source_url = backup_url or objects_url
     async with connected(cluster, creates=source_url is not None) as keys:
-        continuity = await Continuity.open(keys) if isinstance(keys, DatabaseKeys) else None
-        if continuity is not None and is_copy:
-            continuity.check_copy(config)
-        elif continuity is not None and not is_replacement:
-            continuity.check_address()
+        guard = await open_guard(keys)
+        if is_copy:
+            guard.check_copy(config)
+        elif not is_replacement:
+            guard.check_address()
 
         if source_url is not None:
             await _check_marked(source_url)
@@ -265,12 +258,7 @@ async def recover(
         if backup_url is not None:
             await backup.copy_back(await _connect(backup_url, to_read=True), keys, objects)
 
-        if continuity is None:
-            recovered = await restoring.recover(keys, objects, config, SYSTEM_CLOCK, accepts_loss=accepts_loss)
-        else:
-            recovered = await continuity.recover(
-                objects, config, SYSTEM_CLOCK, accepts_loss=accepts_loss, is_copy=is_copy
-            )
+        recovered = await guard.recover(objects, config, SYSTEM_CLOCK, accepts_loss=accepts_loss, is_copy=is_copy)
         stored = await keys.under("")
         lanes = [one for one in (await _load(objects, heads_in(stored))).values() if isinstance(one, Lane)]
         dropped = dropped_logs_in(metadata_in(stored))

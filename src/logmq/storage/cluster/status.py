@@ -11,12 +11,12 @@ from msgspec import UNSET, UnsetType
 from logmq.diagnostics.problems import Problem, ProblemKind
 from logmq.errors import StartupError, Unavailable
 from logmq.storage.cluster.formats import COUNTERS, STALLED
-from logmq.storage.cluster.inspection import confirm, connected, has_bucket, no_such_cluster, orphaned_lanes
+from logmq.storage.cluster.inspection import confirm, connected, no_such_cluster, orphaned_lanes
 from logmq.storage.cluster.metadata.doubts import read_doubts
 from logmq.storage.cluster.monitoring.etcd_space import space_problem, space_warning
 from logmq.storage.cluster.monitoring.overview import overview
 from logmq.storage.cluster.monitoring.reports import LOAD_KINDS, read_problems, request_rates
-from logmq.storage.cluster.recovery.database_rollback import Continuity
+from logmq.storage.cluster.recovery.database_rollback import open_guard
 from logmq.storage.cluster.services.services import DatabaseKeys, Keys
 from logmq.wire.cluster_status import ClusterStatus, DatabaseStatus, EtcdStatus, Overview
 
@@ -51,23 +51,24 @@ async def status_of(cluster: str) -> ClusterStatus:
     async with connected(cluster) as keys:
         found = await overview(keys)
         incarnations = {broker.incarnation for broker in found.brokers}
-        requests = await request_rates(keys, incarnations) if await has_bucket(keys) else UNSET
+        guard = await open_guard(keys)
+        requests = await request_rates(keys, incarnations) if guard.has_bucket else UNSET
         etcd: EtcdStatus | UnsetType = UNSET
         database: DatabaseStatus | UnsetType = UNSET
-        address_problem = None
+        split = None
         if isinstance(keys, DatabaseKeys):
-            address_problem = (await Continuity.open(keys)).address_problem()
+            split = await keys.split_problem()
             database = DatabaseStatus(await keys.size())
         else:
             etcd = await keys.status()
         exists = bool(found.lanes) or await keys.get(COUNTERS) is not None
         problems = await problems_of(keys, found, etcd)
-        if isinstance(keys, DatabaseKeys) and (split := await keys.split_problem()):
+        if split:
             problems = [split, *(one for one in problems if not one.endswith(split))]
 
     if not exists:
         problems.insert(0, no_such_cluster(cluster))
-    elif address_problem:
+    elif address_problem := guard.address_problem():
         problems.insert(0, address_problem)
     elif orphaned := orphaned_lanes(found):
         problems.insert(0, f"{orphaned} lanes have no leader: their partitions cannot be written or read")

@@ -82,13 +82,16 @@ class ClusterStore:
         config: Config,
         clock: Clock,
         on_failure: Callable[[BaseException], None],
+        *,
+        metrics: ClusterMetrics | None = None,
+        metadata_version: Callable[[], int] = lambda: 0,
     ) -> None:
         """`on_failure` is called on the loop if this broker was declared dead: it should stop and start anew."""
-        self.metrics = StorageMetrics()
-        self.cluster_metrics = ClusterMetrics()
+        self.metrics = StorageMetrics(leadership.keys.problems)
+        self.cluster_metrics = metrics or ClusterMetrics()
         self.format_gate = FormatGate(leadership.keys, objects)
         cache = ExtentCache(config.scaled(CLUSTER_CACHE_SIZE_MAX), clock.monotonic())
-        self.partitions = partitions = Partitions(specs, cache)
+        self.partitions = partitions = Partitions(specs, cache, metadata_version)
         self.pipeline = Pipeline(partitions, leadership, objects, config, clock, self.cluster_metrics, self)
         self.pages = Pages(objects, config)
         self._reader = ExtentReader(partitions, leadership, objects, self.pages, self.metrics)

@@ -10,7 +10,7 @@ from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import LinkObjects, World
 from tests.unit.storage.cluster.recoveries import link_to, with_topic, write
 
-from logmq.diagnostics.problems import ProblemKind
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import StartupError
 from logmq.storage.cluster.formats import HOLDS
 from logmq.storage.cluster.services.refusals import WatchedObjects
@@ -58,7 +58,7 @@ def test_denied_deletes_are_a_problem_until_they_end(end: str) -> None:
 
     async def scenario() -> None:
         store = Refusing(link_to(World()))
-        objects = WatchedObjects(store)
+        objects = WatchedObjects(store, Problems())
         with pytest.raises(ServiceRefused):
             await objects.delete(["wal/1"])
         await objects.delete(["wal/2"])
@@ -76,7 +76,7 @@ def test_denied_deletes_are_a_problem_until_they_end(end: str) -> None:
 
 def test_a_refused_read_ends_a_start_that_waits_for_it() -> None:
     async def scenario() -> None:
-        objects = WatchedObjects(Refusing(link_to(World())))
+        objects = WatchedObjects(Refusing(link_to(World())), Problems())
         reading = asyncio.create_task(until_answered(lambda: objects.get("wal/1", 0, 1)))
         with pytest.raises(StartupError, match="wal/1: denied"):
             async with objects.failing_on_refusal():

@@ -19,7 +19,9 @@ from logmq.storage.engine import LogSpec
 class Partitions:
     """Maps partitions to logs, and logs to lanes. Belongs to the event loop."""
 
-    def __init__(self, specs: Iterable[LogSpec], cache: ExtentCache) -> None:
+    def __init__(
+        self, specs: Iterable[LogSpec], cache: ExtentCache, metadata_version: Callable[[], int] = lambda: 0
+    ) -> None:
         self.lanes: dict[int, Lane] = {}
         """The lanes that this broker leads, in their state after the last commit."""
         self.unreadable: set[int] = set()
@@ -29,7 +31,7 @@ class Partitions:
         self.cache = cache
         self.has_records: Callable[[int], bool] = lambda _: True
         """Whether the log of this id has ever had records, including those that are being committed."""
-        self.metadata_version: Callable[[], int] = lambda: 0
+        self.metadata_version = metadata_version
         """The newest version of topics and entries that this broker has seen. Objects are marked with it."""
         self.leader_epoch = 0
         """What new batches are marked with. It is 0 until the cluster loses data (metadata/epochs.py)."""

@@ -18,6 +18,7 @@ from typing import Any
 
 from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError
 from logmq.limits import CLUSTER_DATABASE_SEGMENT_SIZE
@@ -49,7 +50,6 @@ from logmq.storage.cluster.metadata.view import ClusterView, look
 from logmq.storage.cluster.services.hedging import HedgedObjects
 from logmq.storage.cluster.services.refusals import DATABASE_FULL
 from logmq.storage.cluster.services.services import (
-    DatabaseKeys,
     KeysWithObjects,
     Objects,
     ServiceTimeout,
@@ -86,6 +86,9 @@ class ClusterMember:
         config: Config,
         clock: Clock,
         on_lost: Callable[[BaseException], None],
+        *,
+        salvages: bool = True,
+        metrics: ClusterMetrics | None = None,
     ) -> None:
         """A broker that has announced itself as `node`, and leads nothing yet.
 
@@ -96,14 +99,16 @@ class ClusterMember:
         self._catalog = CatalogWriter(leadership, hedged, config.objects, clock, self._stop_writing)
         self.meta = meta = ClusterMeta(keys, incarnation, leadership.alive, config, clock, self._catalog)
         fenced = FencedObjects(hedged, self._catalog.fence, self._catalog.wait_until_saved)
-        self.store = ClusterStore(leadership, fenced, (), config, clock, on_lost)
+        self.store = ClusterStore(
+            leadership, fenced, (), config, clock, on_lost, metrics=metrics, metadata_version=meta.seen_version
+        )
         if config.objects is None and isinstance(keys, KeysWithObjects):
             self.store.pipeline.joint = JointCommits(keys, self._catalog.wait_until_saved)
             self.store.maintenance.segment_size = CLUSTER_DATABASE_SEGMENT_SIZE
         self.suspicions = Suspicions(leadership, lambda: self.store.failure is None)
         self._store_watch = StoreWatch(leadership, hedged, self.store.lose_presence, config)
         self.membership = ClusterMembership(node, self.store, self.suspicions, self._store_watch)
-        self.salvages = True
+        self._salvages = salvages
         """Whether readers get what is left of lanes with missing objects."""
         self._leadership = leadership
         self._clock = clock
@@ -201,7 +206,7 @@ class ClusterMember:
         if not self.membership.are_keys_silent:
             _log.warning(message, extra={"reason": reason})
         self.membership.are_keys_silent = True
-        kind = ProblemKind.DATABASE if isinstance(keys, DatabaseKeys) else ProblemKind.ETCD
+        kind = keys.problem_kind
         self.store.metrics.problems.report(kind, message, lasts=lambda: self.membership.are_keys_silent)
 
     def _report_store_outage(self) -> None:
@@ -331,7 +336,7 @@ class ClusterMember:
         await self._lead(lanes)
         partitions = self.store.partitions
         broken = {lane: lanes[lane] for lane in lanes if lane in partitions.unreadable - partitions.salvaged.keys()}
-        if broken and self.salvages:
+        if broken and self._salvages:
             with suppress(ServiceTimeout):  # the lanes are read again soon
                 await self.store.salvage(broken)
 

@@ -27,7 +27,6 @@ from logmq.storage.cluster.metadata.catalog import list_catalogs
 from logmq.storage.cluster.metadata.leadership import Leadership
 from logmq.storage.cluster.services.hedging import HedgedObjects
 from logmq.storage.cluster.services.services import (
-    DatabaseKeys,
     ObjectMissing,
     ServiceTimeout,
     follow,
@@ -63,7 +62,7 @@ class StoreWatch:
         self._keys = leadership.keys
         self._objects = objects
         self.store_name = store_name(self._keys, config.objects)
-        is_in_database = config.objects is None and isinstance(self._keys, DatabaseKeys)
+        is_in_database = config.objects is None and self._keys.can_hold_objects
         self._test_s = _DATABASE_TEST_LEASES * config.cluster_lease_ms / 1000 if is_in_database else TEST_S
         self._on_resigned = on_resigned
         self._numbers = count()

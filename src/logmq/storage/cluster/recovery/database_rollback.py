@@ -37,7 +37,7 @@ from logmq.storage.cluster.metadata.meta import ClusterMeta
 from logmq.storage.cluster.recovery import restoring
 from logmq.storage.cluster.recovery.backup_ancestry import MOVE, MOVE_KIND, MOVE_NAME
 from logmq.storage.cluster.services.postgresql.pool import KeptConnections
-from logmq.storage.cluster.services.services import RETRY_S, DatabaseKeys, Objects, ServiceRefused, ServiceTimeout
+from logmq.storage.cluster.services.services import RETRY_S, DatabaseKeys, Keys, Objects, ServiceRefused, ServiceTimeout
 
 _log = logger("logmq.storage.cluster.continuity")
 
@@ -102,11 +102,65 @@ class Witness:
         return None
 
 
-class Continuity:
+async def open_guard(keys: Keys, witness: Witness | None = None) -> RollbackGuard:
+    """The guard that this store needs. Ordering: as `DatabaseGuard.open`. Raises: ServiceTimeout."""
+    return await DatabaseGuard.open(keys, witness) if isinstance(keys, DatabaseKeys) else RollbackGuard(keys)
+
+
+class RollbackGuard:
+    """Keeps brokers and commands from using an outdated store, or a copy. On etcd, the bucket alone shows that."""
+
+    def __init__(self, keys: Keys) -> None:
+        self._keys = keys
+
+    @property
+    def has_bucket(self) -> bool:
+        """Whether the brokers keep their objects in an object store."""
+        return True
+
+    @property
+    def may_be_copy(self) -> bool:
+        """Whether this process must leave the bucket alone until `accept_address` has judged the store's address."""
+        return False
+
+    def check_address(self) -> None:
+        """Refuse a store that may be a copy. Raises: StartupError."""
+        if problem := self.address_problem():
+            raise StartupError(problem)
+
+    def address_problem(self) -> str | None:
+        """A message if the store may be a copy."""
+        return None
+
+    def check_objects(self, url: str | None) -> None:
+        """Refuse a bucket that the cluster does not have, or the lack of one. Raises: StartupError."""
+
+    def check_copy(self, config: Config) -> None:
+        """Refuse a copy that would take over the bucket of its original. Raises: StartupError."""
+
+    async def accept_address(self, config: Config, clock: Clock) -> None:
+        """As `check_address`, for a broker."""
+
+    async def settle(self, incarnation: str, objects: Objects, config: Config, clock: Clock) -> None:
+        """Return when this broker may announce itself."""
+
+    async def confirm_joining(self, config: Config) -> None:
+        """Check that this broker may stay, after it has announced itself."""
+
+    async def recover(
+        self, objects: Objects, config: Config, clock: Clock, *, accepts_loss: bool = False, is_copy: bool = False
+    ) -> restoring.Recovered:
+        """Rebuild the store from the objects, for the operator."""
+        return await restoring.recover(self._keys, objects, config, clock, accepts_loss=accepts_loss)
+
+
+class DatabaseGuard(RollbackGuard):
     """Reads and changes the `Record` of one database. All methods raise ServiceTimeout."""
 
+    _keys: DatabaseKeys
+
     def __init__(self, keys: DatabaseKeys, witness: Witness) -> None:
-        self._keys = keys
+        super().__init__(keys)
         self._witness = witness
         self._record = Record(_new_identity(), keys.run.name, keys.run.timeline)
         self._revision = 0
@@ -114,18 +168,18 @@ class Continuity:
         """For other brokers. Time in which the database did not answer is not held against them."""
 
     @classmethod
-    async def open(cls, keys: DatabaseKeys, witness: Witness | None = None) -> Continuity:
+    async def open(cls, keys: DatabaseKeys, witness: Witness | None = None) -> DatabaseGuard:
         """Record a new run. Ordering: before any other commit, whose revision would hide a lost one."""
-        continuity = cls(keys, witness or Witness())
-        continuity._witness.timeline = keys.run.timeline
-        while (record := await continuity._read()).run != keys.run.name:
+        guard = cls(keys, witness or Witness())
+        guard._witness.timeline = keys.run.timeline
+        while (record := await guard._read()).run != keys.run.name:
             awaited = {key.removeprefix(BROKERS) for key in await keys.under(BROKERS)}
             if record.timeline != keys.run.timeline:  # leases end, but heads still say who could have written last
                 awaited |= {head.owner for head in heads_in(await keys.under(LANES)).values()}
             ends = [*record.ends.items(), (record.run, keys.run.revision)][-_KEPT_MAX:]
             begun = replace(record, run=keys.run.name, ends=dict(ends), awaited=sorted(awaited), is_mere_doubt=False)
-            await continuity._write(begun)
-        return continuity
+            await guard._write(begun)
+        return guard
 
     async def _read(self) -> Record:
         if (stored := await self._keys.get(_KEY)) is not None:
@@ -144,10 +198,10 @@ class Continuity:
         """Whether the brokers keep their objects outside the database."""
         return bool(self._record.objects)
 
-    def check_address(self) -> None:
-        """Raises: StartupError, with the `address_problem`."""
-        if problem := self.address_problem():
-            raise StartupError(problem)
+    @property
+    def may_be_copy(self) -> bool:
+        """Whether this process has never been a member on this database."""
+        return self._witness.keys is None
 
     def address_problem(self, *, any_user_counts: bool = False) -> str | None:
         """A message if this may be a copy, whose peers and bucket are those of its original.

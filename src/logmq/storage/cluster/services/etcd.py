@@ -14,10 +14,12 @@ from etcd3aio._protobuf import Compare  # a comparison of a key's revision has n
 from etcd3aio.kv import KVService, prefix_range_end
 from etcd3aio.maintenance import AlarmType
 
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import StartupError
 from logmq.limits import MIB
 from logmq.storage.cluster.services.etcd_nodes import TIMEOUT_S, EtcdAddress, EtcdNode, Nodes, TooLarge
 from logmq.storage.cluster.services.etcd_presence import EtcdPresence
+from logmq.storage.cluster.services.lease import RENEWALS
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, StoredValue
 from logmq.wire.cluster_status import EtcdStatus
 
@@ -35,8 +37,13 @@ _WATCH_S = 10.0
 class EtcdKeys:
     """Created by `connect`."""
 
+    can_hold_objects = False
+    renewals = RENEWALS
+    problem_kind = ProblemKind.ETCD
+
     def __init__(self, nodes: Nodes, prefix: str) -> None:
         self.name = "etcd"
+        self.problems = Problems()
         self.identity = ""
         self._nodes = nodes
         self._prefix = prefix
@@ -75,6 +82,9 @@ class EtcdKeys:
     async def _header(self) -> Any:
         answer = await self._nodes.ask(lambda node: node.kv.get(self._prefix + "probe", timeout=TIMEOUT_S))
         return answer.header
+
+    def on_break(self, callback: Callable[[], None]) -> None:
+        """Do nothing, since etcd never goes back in time while it is in use."""
 
     async def close(self) -> None:
         """Close the connections."""

@@ -33,10 +33,9 @@ class _Refusal(NamedTuple):
 class WatchedObjects:
     """`Objects` that report a problem for each kind of request and of object that the store refuses."""
 
-    def __init__(self, objects: Objects, store_name: str = OBJECT_STORE) -> None:
+    def __init__(self, objects: Objects, problems: Problems, store_name: str = OBJECT_STORE) -> None:
         self._store_name = store_name
-        self.problems = Problems()
-        """To be replaced by those of the broker, once it has them."""
+        self.problems = problems
         self._objects = objects
         self._refusals: dict[str, _Refusal] = {}
         self._interruption: asyncio.Timeout | None = None

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
 
-from logmq.diagnostics.problems import Problems
+from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.storage.objects.contract import ObjectMissing, Objects, ScannableObjects, ServiceRefused, ServiceTimeout
 
 # The part of this contract that backups use, too.
@@ -66,6 +66,18 @@ class Keys(Protocol):
     """Of the service, for messages."""
     identity: str
     """16 hexadecimal digits that tell these keys from a copy in another etcd cluster, or under another name."""
+    can_hold_objects: bool
+    """Whether a cluster on this service can do without a bucket."""
+    renewals: int
+    """How often a member renews its lease in the time that the lease lasts."""
+    problem_kind: ProblemKind
+    """How an outage of the service is reported."""
+    problems: Problems
+    """Where the store reports that it is full. The broker that uses it adds its own problems."""
+
+    def on_break(self, callback: Callable[[], None]) -> None:
+        """Replace the function to call if the store may have gone back in time, as only a database can."""
+        ...
 
     async def get(self, key: str) -> StoredValue | None:
         """The key, including the effect of every transaction that finished before this call. Raises: ServiceTimeout."""
@@ -132,8 +144,6 @@ class DatabaseKeys(Keys, Protocol):
     """
 
     run: Run
-    problems: Problems
-    """Where they report a full database. To be replaced by those of the broker, once it has them."""
 
     @property
     def seen_revision(self) -> int:
@@ -143,10 +153,6 @@ class DatabaseKeys(Keys, Protocol):
     @property
     def is_broken(self) -> bool:
         """Whether they have broken."""
-        ...
-
-    def on_break(self, callback: Callable[[], None]) -> None:
-        """Call `callback` when they break, instead of the one that was given before."""
         ...
 
     async def split_problem(self) -> str | None:
@@ -175,7 +181,7 @@ class KeysWithObjects(Protocol):
 
 def store_name(keys: Keys, objects_url: str | None) -> str:
     """What messages call the place of a cluster's objects."""
-    return keys.name if objects_url is None and isinstance(keys, DatabaseKeys) else OBJECT_STORE
+    return keys.name if objects_url is None and keys.can_hold_objects else OBJECT_STORE
 
 
 async def until_answered(

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.runtime.clock import monotonic
+from logmq.storage.cluster.services.lease import DATABASE_RENEWALS
 from logmq.storage.cluster.services.postgresql.connection import Connection
 from logmq.storage.cluster.services.postgresql.database import Database
 from logmq.storage.cluster.services.postgresql.gathering import Gathering
@@ -36,6 +37,10 @@ _WAS_STANDBY = "select where pg_last_wal_receive_lsn() is not null"
 class PostgresKeys:
     """Created by `connect`."""
 
+    can_hold_objects = True
+    renewals = DATABASE_RENEWALS
+    problem_kind = ProblemKind.DATABASE
+
     def __init__(self, database: Database) -> None:
         server, address = database.server, database.address
         assert server is not None
@@ -45,7 +50,7 @@ class PostgresKeys:
         self.run = Run(f"{server.token} {server.timeline}", server.timeline, server.revision, addresses, user, project)
         self.name = "PostgreSQL"
         self.identity = "0" * 16
-        """`Continuity` replaces it with the stored one."""
+        """`DatabaseGuard` replaces it with the stored one."""
         self.database = database
         self.problems = Problems()
         self._refused_keys: set[str] = set()
@@ -206,7 +211,7 @@ class PostgresKeys:
         return self.database.is_broken
 
     def on_break(self, callback: Callable[[], None]) -> None:
-        """See `DatabaseKeys.on_break`."""
+        """See `Keys.on_break`."""
         self.database.on_break = callback
 
     async def split_problem(self) -> str | None:

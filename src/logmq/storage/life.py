@@ -10,6 +10,7 @@ Every phase can end in *leaving*. A single broker only joins, serves, and leaves
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable
 from enum import Enum, auto
 
@@ -48,6 +49,13 @@ _NEXT: dict[Phase, set[Phase]] = {
     Phase.LEAVING: {Phase.FAILED},
     Phase.FAILED: set(),
 }
+_TOO_LATE: dict[Phase, set[Phase]] = {
+    Phase.EVICTED: {Phase.JOINING, Phase.STANDING_BY, Phase.SERVING},  # a start goes on until it notices
+    Phase.WAITING: {Phase.EVICTED},  # the services of an attempt that has already failed
+    Phase.LEAVING: {Phase.JOINING, Phase.STANDING_BY, Phase.SERVING, Phase.EVICTED, Phase.WAITING},
+    Phase.FAILED: {Phase.SERVING, Phase.LEAVING},
+}
+"""The events that each phase ignores, because it has overtaken them."""
 _STATUS = {
     Phase.JOINING: Status.UNAVAILABLE,
     Phase.STANDING_BY: Status.STANDING_BY,
@@ -78,10 +86,12 @@ class Life:
         return self.phase in {Phase.EVICTED, Phase.WAITING}
 
     def enter(self, phase: Phase) -> None:
-        """Move on, unless the event comes too late, as does an eviction for a broker that is leaving."""
+        """Move on, unless the event is repeated or late. Any other is a bug, whose warning fails the tests."""
         if phase in _NEXT[self.phase]:
             self.phase = phase
             self.has_met_cluster |= phase in {Phase.STANDING_BY, Phase.EVICTED}
             if phase in {Phase.STANDING_BY, Phase.SERVING}:
                 self.was_standby = phase is Phase.STANDING_BY
             self.on_change()
+        elif phase is not self.phase and phase not in _TOO_LATE.get(self.phase, ()):
+            warnings.warn(f"a broker cannot go from {self.phase.name} to {phase.name}", RuntimeWarning, stacklevel=2)

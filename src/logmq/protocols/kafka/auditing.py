@@ -5,7 +5,7 @@ from __future__ import annotations
 from kio.schema.errors import ErrorCode
 
 from logmq.protocols.kafka.api import APIS
-from logmq.protocols.kafka.context import KafkaContext
+from logmq.protocols.kafka.client_context import ClientContext
 from logmq.protocols.kafka.messages import Fields
 from logmq.runtime.turns import in_turns
 from logmq.security.audit import ActorBefore
@@ -21,7 +21,7 @@ _REFUSALS = frozenset(
 )
 
 
-async def audit_done(key: int, request: object, fields: Fields, context: KafkaContext, principal: Principal) -> None:
+async def audit_done(key: int, request: object, fields: Fields, context: ClientContext, principal: Principal) -> None:
     """Log the changes that a principal made by a request, according to its response's fields."""
     audited = APIS[key].audited
     if audited is None or getattr(request, "validate_only", False):
@@ -49,7 +49,7 @@ def _target(item: Fields, name: str) -> str:
     return str(item[name])
 
 
-def audit_error(key: int, code: ErrorCode, context: KafkaContext, count: int = 1) -> None:
+def audit_error(key: int, code: ErrorCode, context: ClientContext, count: int = 1) -> None:
     """Log `count` equal errors in a response if they are authorization errors."""
     if code in _REFUSALS:
         api = APIS.get(key)

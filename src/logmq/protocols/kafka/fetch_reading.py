@@ -15,7 +15,7 @@ from logmq.errors import LogMQError, NotLeader, OffsetOutOfRange
 from logmq.limits import SHOWN_BATCH_SIZE_MAX
 from logmq.model import OFFSETS_TOPIC, Bounds, Format, TopicMetadata, TopicPartition
 from logmq.protocols.kafka.api import FETCH
-from logmq.protocols.kafka.context import KafkaContext
+from logmq.protocols.kafka.client_context import ClientContext
 from logmq.protocols.kafka.counting import count_error
 from logmq.protocols.kafka.errors import check_epoch, code_of
 from logmq.protocols.kafka.fetch_request import FetchRequest
@@ -93,7 +93,7 @@ class WouldWait(Exception):
     """A read needs the disk or a thread, but its caller has no task."""
 
 
-async def requested_partitions(request: FetchRequest, context: KafkaContext) -> list[Requested | None]:
+async def requested_partitions(request: FetchRequest, context: ClientContext) -> list[Requested | None]:
     """All partitions in order, with None for those whose topic id is unknown."""
     turns = Turns(TURN_PARTITION_COUNT)
     requested: list[Requested | None] = []
@@ -113,7 +113,7 @@ async def requested_partitions(request: FetchRequest, context: KafkaContext) -> 
 
 
 async def read_all(
-    requested: Sequence[Requested | None], size_max: int, options: ReadOptions, context: KafkaContext
+    requested: Sequence[Requested | None], size_max: int, options: ReadOptions, context: ClientContext
 ) -> Reading:
     """Read one partition after another, up to `size_max` bytes.
 
@@ -132,7 +132,7 @@ async def read_all(
 
 
 async def _read_each(
-    requested: Sequence[Requested | None], size_max: int, options: ReadOptions, context: KafkaContext
+    requested: Sequence[Requested | None], size_max: int, options: ReadOptions, context: ClientContext
 ) -> Reading:
     reading = Reading()
     left = size_max
@@ -162,7 +162,7 @@ async def _read_each(
     return reading
 
 
-def _planned(context: KafkaContext, requested: Requested | None) -> PlannedRead | None:
+def _planned(context: ClientContext, requested: Requested | None) -> PlannedRead | None:
     if requested is None:
         return None
     if not context.access.may(Operation.READ, ResourceType.TOPIC, requested.partition.topic):
@@ -171,7 +171,7 @@ def _planned(context: KafkaContext, requested: Requested | None) -> PlannedRead 
 
 
 async def _read(
-    requested: Requested, size_max: int, at_least_one: bool, options: ReadOptions, context: KafkaContext
+    requested: Requested, size_max: int, at_least_one: bool, options: ReadOptions, context: ClientContext
 ) -> Fetched:
     committed_only = options.committed_only
     broker = context.broker

@@ -29,7 +29,7 @@ from logmq.protocols.kafka.fetch_request import IDS_SINCE, FetchPartition, Fetch
 from logmq.runtime.turns import in_turns
 
 if TYPE_CHECKING:
-    from logmq.protocols.kafka.context import KafkaContext
+    from logmq.protocols.kafka.client_context import ClientContext
     from logmq.protocols.kafka.fetch_reading import Requested
     from logmq.protocols.kafka.fetch_response import Fetched
 
@@ -90,7 +90,7 @@ class FetchSession:
     A request calls `due_topics` and `watch` before each read, and `report` after the last.
     """
 
-    def __init__(self, id: int, context: KafkaContext, *, has_topic_ids: bool) -> None:
+    def __init__(self, id: int, context: ClientContext, *, has_topic_ids: bool) -> None:
         self.id = id
         self.has_topic_ids = has_topic_ids
         self.next_epoch = _INITIAL_EPOCH
@@ -219,11 +219,11 @@ class FetchSessions:
 
     def __init__(self) -> None:
         self.size = 0
-        self._sessions: dict[KafkaContext, FetchSession] = {}
+        self._sessions: dict[ClientContext, FetchSession] = {}
         self._last_id = 0
         self._evicted_s = -inf
 
-    async def begin(self, request: FetchRequest, version: int, context: KafkaContext) -> FetchSession | None:
+    async def begin(self, request: FetchRequest, version: int, context: ClientContext) -> FetchSession | None:
         """Apply a request to its session, which may be new. None if it gets none. Raises: SessionRefused."""
         has_topic_ids = version >= IDS_SINCE
         if _is_incremental(request):
@@ -248,7 +248,7 @@ class FetchSessions:
             return None  # others have taken the memory meanwhile
         return session
 
-    def _find(self, request: FetchRequest, context: KafkaContext, has_topic_ids: bool) -> FetchSession:
+    def _find(self, request: FetchRequest, context: ClientContext, has_topic_ids: bool) -> FetchSession:
         session = self._sessions.get(context)
         if session is None or session.id != request.session_id:
             raise SessionRefused(ErrorCode.fetch_session_id_not_found)
@@ -258,7 +258,7 @@ class FetchSessions:
             raise SessionRefused(ErrorCode.fetch_session_topic_id_error)
         return session
 
-    def _open(self, request: FetchRequest, context: KafkaContext, has_topic_ids: bool) -> FetchSession | None:
+    def _open(self, request: FetchRequest, context: ClientContext, has_topic_ids: bool) -> FetchSession | None:
         self._close(context)
         size = sum([_size_of(topic.name_or_id) * len(topic.partitions) for topic in request.topics])
         if not (_may_open(request) and context.outlet.is_open() and self._make_room(size, context)):
@@ -269,12 +269,12 @@ class FetchSessions:
         context.on_close[FetchSession] = lambda _: self._close(context)
         return session
 
-    def _close(self, context: KafkaContext) -> None:
+    def _close(self, context: ClientContext) -> None:
         if (session := self._sessions.pop(context, None)) is not None:
             self.size -= session.size
             session.close()
 
-    def _make_room(self, size: int, context: KafkaContext) -> bool:
+    def _make_room(self, size: int, context: ClientContext) -> bool:
         """Whether so many more bytes fit, if need be after closing the unused sessions."""
         size_max = context.config.scaled(FETCH_SESSIONS_SIZE_MAX)
         if self.size + size > size_max:

@@ -28,8 +28,9 @@ from logmq.broker.queues.core.demand import Demand
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.limits import JOBS_TAKEN_MAX
 from logmq.protocols.jobs import give_back, require_work, returns_of, with_payer
-from logmq.protocols.kafka.context import KafkaContext
+from logmq.protocols.kafka.client_context import ClientContext
 from logmq.protocols.kafka.framing import Frame, respond
+from logmq.protocols.kafka.kept_locks import KeptLocks
 from logmq.wire.failures import failure_of
 from logmq.wire.job_messages import DELIVERY, END_OF_STREAM, JobsRequest, JobsResponse
 from logmq.wire.jobs import Prefetch, Taken, TakeRequest
@@ -69,14 +70,17 @@ class Update:
 class JobStream(Demand):
     """The jobs that one connection has asked for. Not thread-safe."""
 
-    def __init__(self, start: JobsRequest, context: KafkaContext, take: Take, failure: Failure) -> None:
+    def __init__(
+        self, start: JobsRequest, context: ClientContext, locks: KeptLocks, take: Take, failure: Failure
+    ) -> None:
         """`take` takes jobs with the client's rights. `failure` counts an error, and makes its response."""
         assert start.take is not None
         super().__init__(start.take)
         self.group = start.group
         self._wanted = replace(start.take, unanswered=[], unanswered_ranges=[])
         """For all takes after the first."""
-        self._kept_locks = context.shared.kept_locks if start.keeps_locks else None
+        self._limit_locks = locks.limit
+        self._kept_locks = locks if start.keeps_locks else None
         self._keep_ms = start.keep_ms
         self._context = context
         self._take = take
@@ -257,7 +261,7 @@ class JobStream(Demand):
         self._follow_up_due_s = inf
         context = self._context
         if request.time_limits:
-            context.shared.kept_locks.limit(self.group, request.time_limits, context, self._hold_jobs_back)
+            self._limit_locks(self.group, request.time_limits, context, self._hold_jobs_back)
         if request.problem != self._wanted.profile.problem:
             self._wanted = replace(self._wanted, profile=replace(self._wanted.profile, problem=request.problem))
             self.request = replace(self.request, profile=self._wanted.profile)

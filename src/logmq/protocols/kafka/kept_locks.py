@@ -28,7 +28,7 @@ from msgspec import Struct
 from logmq.errors import InvalidJobRequest, JobFinished, LockLost, LogMQError, RequestError
 from logmq.limits import JOB_LOCK_MIN_MS, JOB_TIME_LIMITS_KEPT_MAX, JOBS_KEPT_MAX
 from logmq.protocols.jobs import require_work
-from logmq.protocols.kafka.context import KafkaContext
+from logmq.protocols.kafka.client_context import ClientContext
 from logmq.runtime.background import Tasks
 from logmq.wire.job_messages import TimeLimit
 from logmq.wire.jobs import LOCK_AND_OUTCOME, Ack, Outcome, Taken
@@ -51,7 +51,7 @@ class _LockId(Struct, frozen=True):
 class _Kept(Struct):
     """The unfinished jobs of one lock."""
 
-    context: KafkaContext
+    context: ClientContext
     lock_ms: int
     deadlines_s: dict[int, float]
     """By offset, the loop's time at which each job reaches its time limit."""
@@ -71,7 +71,7 @@ class KeptLocks:
         self._own_limits_ms: OrderedDict[tuple[_LockId, int], int] = OrderedDict()
         """The time limits of the jobs that have started last, by lock and offset. They outlast `_locks`."""
         self._is_arming = False
-        self._probed: dict[KafkaContext, int] = {}
+        self._probed: dict[ClientContext, int] = {}
         """The connections that may keep locks, each with the shortest lock time that it has had."""
         self._renewing = Tasks()
 
@@ -80,7 +80,7 @@ class KeptLocks:
         group: str,
         taken: Sequence[Taken],
         keep_ms: int | None,
-        context: KafkaContext,
+        context: ClientContext,
         on_lapse: Callable[[], None] | None = None,
     ) -> None:
         """Keep the locks of jobs that are about to be sent on this connection. See `_Kept` for `on_lapse`."""
@@ -89,7 +89,7 @@ class KeptLocks:
             self._keep(id, one.offsets, one.lock_ms, keep_ms, context, on_lapse)
 
     def acknowledged(
-        self, group: str, acks: Sequence[Ack], errors: Sequence[LogMQError | None], context: KafkaContext
+        self, group: str, acks: Sequence[Ack], errors: Sequence[LogMQError | None], context: ClientContext
     ) -> None:
         """Note acknowledgements and their errors. An accepted renewal moves its lock to this connection.
 
@@ -123,7 +123,11 @@ class KeptLocks:
             kept.deadlines_s[offset] = min(kept.deadlines_s[offset], now_s + limit_s)
 
     def limit(
-        self, group: str, limits: Iterable[TimeLimit], context: KafkaContext, on_lapse: Callable[[], None] | None = None
+        self,
+        group: str,
+        limits: Iterable[TimeLimit],
+        context: ClientContext,
+        on_lapse: Callable[[], None] | None = None,
     ) -> None:
         """Note the time limits of single jobs that start now. A renewal may have moved them to another connection."""
         now_s = asyncio.get_running_loop().time()
@@ -145,7 +149,7 @@ class KeptLocks:
         offsets: list[int],
         lock_ms: int,
         keep_ms: int | None,
-        context: KafkaContext,
+        context: ClientContext,
         on_lapse: Callable[[], None] | None = None,
     ) -> None:
         if not self._watch(context, lock_ms):
@@ -188,7 +192,7 @@ class KeptLocks:
         if self._young.pop(id, None) is None and kept.timer is not None:
             kept.timer.cancel()
 
-    def _watch(self, context: KafkaContext, lock_ms: int) -> bool:
+    def _watch(self, context: ClientContext, lock_ms: int) -> bool:
         """Make sure that the broker notices in time if this connection's peer goes away. False if it cannot."""
         if lock_ms < self._probed.get(context, lock_ms + 1):
             if not _start_probes(context.socket, lock_ms):
@@ -197,7 +201,7 @@ class KeptLocks:
             context.on_close[self] = partial(self._closed, context)
         return True
 
-    def _closed(self, context: KafkaContext, is_by_broker: bool) -> None:
+    def _closed(self, context: ClientContext, is_by_broker: bool) -> None:
         del self._probed[context], context.on_close[self]
         for id in cast(list[_LockId], list(context.kept_locks)):
             kept = self._locks[id]

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from logmq.errors import LogMQError
 from logmq.limits import GROUPS_SIZE_MAX, KIB
 from logmq.model import TopicMetadata, TopicPartition
-from logmq.protocols.kafka.context import KafkaContext
+from logmq.protocols.kafka.client_context import ClientContext
 from logmq.protocols.kafka.errors import ApiError
 from logmq.protocols.kafka.share_messages import ShareRequest
 from logmq.protocols.kafka.topic_ids import find_topic
@@ -37,7 +37,7 @@ _PARTITION_SIZE = 100
 class ShareSession:
     """One consumer's session with this broker."""
 
-    def __init__(self, group: str, member: str, context: KafkaContext) -> None:
+    def __init__(self, group: str, member: str, context: ClientContext) -> None:
         self.group = group
         self.member = member
         self.context = context
@@ -93,7 +93,7 @@ class ShareSessions:
         self._sessions: dict[tuple[str, str], ShareSession] = {}
         self._size = 0
 
-    def open(self, request: ShareRequest, context: KafkaContext) -> ShareSession:
+    def open(self, request: ShareRequest, context: ClientContext) -> ShareSession:
         """Open a session. It replaces an earlier one of the member, whose jobs stay locked. Raises: ApiError."""
         session = ShareSession(request.group, request.member, context)
         if (earlier := self._sessions.get((request.group, request.member))) is not None:

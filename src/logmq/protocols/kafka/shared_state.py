@@ -13,7 +13,7 @@ from logmq.protocols.kafka.share_sessions import ShareSessions
 if TYPE_CHECKING:
     from logmq.broker.consuming.key_watcher import KeyWatcher
     from logmq.broker.queues.operations.job_watcher import JobWatcher
-    from logmq.protocols.kafka.context import KafkaContext
+    from logmq.protocols.kafka.client_context import ClientContext
     from logmq.protocols.kafka.job_stream import JobStream
 
 
@@ -25,8 +25,8 @@ class SharedState:
     fetch_responses: dict[object, bytes] = field(default_factory=dict)
     """The latest small ones, by their requests and the bounds of their partitions."""
     fetch_sessions: FetchSessions = field(default_factory=FetchSessions)
-    job_streams: dict[KafkaContext, JobStream] = field(default_factory=dict)
-    job_watchers: dict[KafkaContext, JobWatcher] = field(default_factory=dict)
+    job_streams: dict[ClientContext, JobStream] = field(default_factory=dict)
+    job_watchers: dict[ClientContext, JobWatcher] = field(default_factory=dict)
     kept_locks: KeptLocks = field(default_factory=KeptLocks)
-    key_watchers: dict[KafkaContext, KeyWatcher] = field(default_factory=dict)
+    key_watchers: dict[ClientContext, KeyWatcher] = field(default_factory=dict)
     share_sessions: ShareSessions = field(default_factory=ShareSessions)

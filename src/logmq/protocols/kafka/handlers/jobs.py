@@ -132,7 +132,7 @@ async def _start_stream(frame: Frame, request: JobsRequest, context: KafkaContex
         response = JobsResponse(error=_NOT_SERVED)
     elif response.coordinator is None:
         take = partial(_take, request.group, context=context)
-        stream = JobStream(request, context, take, partial(_failure, frame.key, context))
+        stream = JobStream(request, context, context.shared.kept_locks, take, partial(_failure, frame.key, context))
         context.shared.job_streams[context] = stream
         context.on_close[JobStream] = lambda _: _end_stream(context)
         try:

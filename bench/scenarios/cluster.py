@@ -24,7 +24,7 @@ from logmq.records import batches
 from logmq.records.records import BatchRecord, encode
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.cluster.formats import BROKERS
-from logmq.storage.cluster.services.etcd import EtcdKeys
+from logmq.storage.cluster.services.etcd import EtcdKV
 from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.engine import Append, Appended, LogSpec
 from logmq.storage.objects.connecting import connect
@@ -101,7 +101,7 @@ async def large(store: ClusterStore, seconds: float) -> tuple[float, list[float]
 async def measure(etcd: EtcdNodes, url: str, seconds: float) -> Figures:
     """A leader, taken through both loads."""
     config = Config(cluster_linger_ms=5)
-    keys = await EtcdKeys.connect(f"etcd://{etcd.address}/{uuid4().hex}")
+    keys = await EtcdKV.connect(f"etcd://{etcd.address}/{uuid4().hex}")
     objects = await connect(url)
     presence = await keys.announce(BROKERS + "bench", b"", 600)
     settings = topic_settings(config, {})

@@ -22,7 +22,7 @@ from logmq.storage.cluster.formats import BROKERS, LANE_COUNT
 from logmq.storage.cluster.log.takeover import take
 from logmq.storage.cluster.metadata.leadership import Leadership
 from logmq.storage.cluster.metadata.view import look
-from logmq.storage.cluster.services.services import Keys, Objects, Presence
+from logmq.storage.cluster.services.services import KVStore, Objects, Presence
 from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.engine import Append, LogSpec, LogStore
 from logmq.storage.local.files import Directory, Files
@@ -100,13 +100,13 @@ class SimulatedBackend:
 
 
 async def lead_all(
-    keys: Keys, objects: Objects, incarnation: str, presence: Presence, bench: Bench, clock: Clock | None = None
+    kv: KVStore, objects: Objects, incarnation: str, presence: Presence, bench: Bench, clock: Clock | None = None
 ) -> ClusterStore:
     """Open the store of an announced broker of a cluster, which takes all lanes; no living broker may lead any."""
-    leadership = Leadership(keys, incarnation, presence)
+    leadership = Leadership(kv, incarnation, presence)
     store = ClusterStore(leadership, objects, bench.specs, bench.config, clock or bench.clock, bench.failures.append)
     store.format_gate.is_open = True
-    taken = await take(leadership, (await look(keys)).orphans())
+    taken = await take(leadership, (await look(kv)).orphans())
     assert len(taken) == LANE_COUNT, "a broker that lives leads lanes"
     await store.begin(taken)
     return store

@@ -1,6 +1,6 @@
 """Whether the broker accepts requests, and if not, why: the answer to `GET /readyz`.
 
-A broker that has not opened its storage has no `Health`. In a cluster, server/lobby.py answers for it.
+A broker that has not opened its storage has no `Health`. In a cluster, server/fallback.py answers for it.
 """
 
 from __future__ import annotations

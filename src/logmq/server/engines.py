@@ -21,8 +21,8 @@ from logmq.storage.local.file_systems import shared_type
 from logmq.storage.local.files import Directory, SyncFailed
 
 if TYPE_CHECKING:
-    from logmq.storage.cluster.membership.admission import Introducer
-    from logmq.storage.cluster.recovery.database_rollback import Witness
+    from logmq.storage.cluster.membership.admission import Prober
+    from logmq.storage.cluster.recovery.database_rollback import LastSeen
 
 _log = logger("logmq.server")
 
@@ -40,14 +40,14 @@ Fail = Callable[[BaseException, int], None]
 class Memory:
     """What a process keeps of its engine when it rejoins a cluster."""
 
-    witness: Witness | None = None
+    last_seen: LastSeen | None = None
     is_drained = False
     """Whether an operator has asked it to lead nothing."""
 
     def close(self) -> None:
         """Close the connections that were kept for the next membership."""
-        if self.witness is not None:
-            self.witness.connections.close()
+        if self.last_seen is not None:
+            self.last_seen.connections.close()
 
 
 def lock_directory(config: Config, stack: AsyncExitStack, descriptors: int | None = None) -> Directory | None:
@@ -81,7 +81,7 @@ async def open_engine(
     *,
     memory: Memory,
     life: Life,
-    introducer: Introducer | None = None,
+    prober: Prober | None = None,
 ) -> Engine | None:
     """The engine for these settings, with what `lock_directory` returned; None if `stopping` is set first.
 
@@ -113,9 +113,9 @@ async def open_engine(
     if directory is not None:
         return await local.LocalEngine.open(directory, config, address, stack, on_failure, clock)
     from logmq.storage.cluster.engine import ClusterEngine  # noqa: PLC0415
-    from logmq.storage.cluster.recovery.database_rollback import Witness  # noqa: PLC0415 - an extra
+    from logmq.storage.cluster.recovery.database_rollback import LastSeen  # noqa: PLC0415 - an extra
 
-    witness = memory.witness = memory.witness or Witness()
+    last_seen = memory.last_seen = memory.last_seen or LastSeen()
     opening = ClusterEngine.open(
         config,
         address,
@@ -123,9 +123,9 @@ async def open_engine(
         on_lost,
         drained=memory.is_drained,
         salvages=True,
-        witness=witness,
+        last_seen=last_seen,
         life=life,
-        introducer=introducer,
+        prober=prober,
     )
     return await unless_stopped(opening, stopping)
 
@@ -175,7 +175,7 @@ async def check_cluster_services(config: Config, memory: Memory) -> None:
     """Check that the cluster's etcd and object store can be used. Raises: StartupError."""
     from logmq.storage.cluster import engine as cluster  # noqa: PLC0415 - an extra
 
-    await cluster.check_services(config, memory.witness)
+    await cluster.check_services(config, memory.last_seen)
 
 
 async def unless_stopped(opening: Coroutine[Any, Any, T], stopping: asyncio.Event) -> T | None:

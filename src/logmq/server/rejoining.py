@@ -2,7 +2,7 @@
 
 A broker that has lost its membership cannot trust anything that it has in memory. So it shuts down completely, waits
 until it reaches the cluster's services, and starts again in the same process, on a new event loop. Its sockets stay
-open all the while, and lobby.py answers them.
+open all the while, and fallback.py answers them.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, StartupError, Unavailable
 from logmq.peers.introduction import Introduction
 from logmq.server.engines import Memory, check_cluster_services
+from logmq.server.fallback import Fallback, service_names
 from logmq.server.handshakes import Handshakes
 from logmq.server.listener import Listener
-from logmq.server.lobby import Lobby, service_names
 from logmq.server.peering import peer_context
 from logmq.server.reception import wires_of
 from logmq.server.tls import TlsContext
@@ -33,11 +33,11 @@ _PAUSE_S = 0.5
 
 
 class Entrance:
-    """Leads the clients of the process's sockets into a lobby, between `open` and `pause`."""
+    """Leads the clients of the process's sockets to the fallback, between `open` and `pause`."""
 
     def __init__(self, life: Life, config: Config, sockets: Sequence[socket.socket], tls: TlsContext | None) -> None:
         self.introduction = Introduction(partial(peer_context, tls))
-        self.lobby = Lobby(life, config, self.introduction.name)
+        self.fallback = Fallback(life, config, self.introduction.name)
         self._listeners = [Listener(asyncio.get_running_loop(), each.dup()) for each in sockets]
         self._wires = wires_of(config)
         self._connect = None if tls is None else Handshakes(tls, silence_s=config.idle_timeout_ms / 1000).connect
@@ -45,7 +45,7 @@ class Entrance:
     def open(self) -> None:
         """Accept connections."""
         for listener, wire in zip(self._listeners, self._wires, strict=True):
-            listener.start(partial(self.lobby.new, wire), self.lobby.refuse, self._connect)
+            listener.start(partial(self.fallback.new, wire), self.fallback.refuse, self._connect)
 
     def pause(self) -> None:
         """Leave further connections to whoever else listens."""
@@ -55,7 +55,7 @@ class Entrance:
     async def close(self) -> None:
         """End all connections. The process's sockets stay open."""
         self.pause()
-        await self.lobby.close()
+        await self.fallback.close()
         for listener in self._listeners:
             listener.close()
 

@@ -116,7 +116,7 @@ class Server:
     def _admit(self, clients: Clients) -> None:
         if self._entrance is not None:
             self._entrance.pause()
-            self._entrance.lobby.admit = clients.adopt
+            self._entrance.fallback.admit = clients.adopt
         self.life.enter(Phase.SERVING)
         clients.admit()
 
@@ -173,7 +173,7 @@ class Server:
             self._fail,
             clock,
             life=self.life,
-            introducer=None if self._entrance is None else self._entrance.introduction,
+            prober=None if self._entrance is None else self._entrance.introduction,
             memory=self._memory,
         )
         if engine is None:

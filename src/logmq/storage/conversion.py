@@ -88,8 +88,8 @@ def specs_with_copies(topic: TopicMetadata) -> list[LogSpec]:
 # -- frames as batches -------------------------------------------------------------------------------------------------
 
 
-def stretches(chunk: Chunk, starts: Sequence[int]) -> list[tuple[int, int]]:
-    """Divide frames by the times of their commits: where each stretch ends in `starts`, and its time or `NO_TIME`."""
+def runs_by_time(chunk: Chunk, starts: Sequence[int]) -> list[tuple[int, int]]:
+    """Divide frames by the times of their commits: where each run ends in `starts`, and its time or `NO_TIME`."""
     found: list[tuple[int, int]] = []
     done = 0
     for mark in chunk.marks:
@@ -112,7 +112,7 @@ def _as_batches(partition: TopicPartition, chunk: Chunk, offset: int, default_ms
     positions = []
     offsets = []
     first = base = latest_ms = 0
-    for stop, known_ms in stretches(chunk, starts):
+    for stop, known_ms in runs_by_time(chunk, starts):
         latest_ms = max(latest_ms, default_ms if known_ms == NO_TIME else known_ms)
         own = starts[first:stop]
         own_end = starts[stop] if stop < len(starts) else end

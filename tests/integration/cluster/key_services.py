@@ -10,7 +10,7 @@ from uuid import uuid4
 from tests.integration.cluster.tcp_proxy import Direction, TcpProxy
 from tests.simulation.cluster.world import Faults, Link, World
 
-from logmq.storage.cluster.services.connecting import connect_keys
+from logmq.storage.cluster.services.connecting import connect_kv
 
 
 class RealService:
@@ -22,18 +22,18 @@ class RealService:
 
     @asynccontextmanager
     async def connected(self, host=None):
-        keys = await connect_keys(self._url.format(host or self._host))
+        kv = await connect_kv(self._url.format(host or self._host))
         try:
-            yield keys
+            yield kv
         finally:
-            await keys.close()
+            await kv.close()
 
     @asynccontextmanager
     async def disturbed(self):
         """Keys, and their network."""
         with _RealNetwork(self._target) as network:
-            async with self.connected(network.address) as keys:
-                yield keys, network
+            async with self.connected(network.address) as kv:
+                yield kv, network
 
 
 class _RealNetwork(TcpProxy):

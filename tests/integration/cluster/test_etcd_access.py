@@ -26,7 +26,7 @@ from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import StartupError
 from logmq.storage.cluster.monitoring import etcd_space
-from logmq.storage.cluster.services.etcd import EtcdKeys
+from logmq.storage.cluster.services.etcd import EtcdKV
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, until_answered
 from logmq.storage.cluster.status import status_of
 
@@ -53,9 +53,9 @@ async def test_etcd_with_certificates(tls_etcd: Etcd, authority: Authority) -> N
     query = f"ca={authority.file}&cert={client.certificate}&key={client.key}"
     port = tls_etcd.address.rpartition(":")[2]
     for hosts in (tls_etcd.address, f"localhost:{port}", f"{refusing_address()},localhost:{port}"):
-        keys = await EtcdKeys.connect(f"etcd://{hosts}/tls?{query}")
-        assert await keys.commit({}, {"a": b"1"}) is not None
-        await keys.close()
+        kv = await EtcdKV.connect(f"etcd://{hosts}/tls?{query}")
+        assert await kv.commit({}, {"a": b"1"}) is not None
+        await kv.close()
 
 
 @pytest.mark.needs("etcd")
@@ -71,11 +71,11 @@ async def test_certificates_that_are_not_accepted(tls_etcd: Etcd, authority: Aut
         f"?{foreign}": "etcd rejected the client certificate",
     }.items():
         with pytest.raises(StartupError, match=words):
-            await EtcdKeys.connect(f"etcd://{tls_etcd.address}/tls{query}")
+            await EtcdKV.connect(f"etcd://{tls_etcd.address}/tls{query}")
     with pytest.raises(StartupError, match="cannot be read"):
-        await EtcdKeys.connect(f"etcd://{tls_etcd.address}/tls?ca={tmp_path}/nothing")
+        await EtcdKV.connect(f"etcd://{tls_etcd.address}/tls?ca={tmp_path}/nothing")
     with pytest.raises(StartupError, match="etcd's address takes ca, cert and key, not cacert"):
-        await EtcdKeys.connect(f"etcd://{tls_etcd.address}/tls?cacert=x")
+        await EtcdKV.connect(f"etcd://{tls_etcd.address}/tls?cacert=x")
 
 
 @pytest.mark.needs("etcd")
@@ -85,14 +85,14 @@ async def test_renewed_certificates_are_used_for_the_next_connection(tmp_path: P
     client = authority.sign("broker")
     with Etcd(tmp_path / "etcd", tls=(authority, authority.sign("etcd"))) as etcd:
         query = f"ca={authority.file}&cert={client.certificate}&key={client.key}"
-        keys = await EtcdKeys.connect(f"etcd://{etcd.address}/tls?{query}")
+        kv = await EtcdKV.connect(f"etcd://{etcd.address}/tls?{query}")
         renewed = Authority(tmp_path)
         renewed.sign("etcd")
         assert renewed.sign("broker") == client
         etcd.kill()
         etcd.start()
-        await until_answered_again(keys)
-        await keys.close()
+        await until_answered_again(kv)
+        await kv.close()
 
 
 # -- user and password -----------------------------------------------------------------------------------------------
@@ -143,28 +143,28 @@ def test_a_broker_logs_in_and_stays_logged_in(guarded_etcd: Etcd, tmp_path: Path
 @pytest.mark.needs("etcd")
 async def test_a_watch_is_logged_in_too(guarded_etcd: Etcd) -> None:
     """etcd accepts it with the user's token, and ends it at once with another."""
-    keys = await EtcdKeys.connect(f"etcd://logmq:{QUOTED}@{guarded_etcd.address}/watched")
+    kv = await EtcdKV.connect(f"etcd://logmq:{QUOTED}@{guarded_etcd.address}/watched")
     begun = asyncio.Event()
-    watching = asyncio.create_task(keys.watch("a", begun.set))
+    watching = asyncio.create_task(kv.watch("a", begun.set))
     async with asyncio.timeout(60):
         await begun.wait()
     watching.cancel()
-    keys._nodes._set_token("forgotten.1")
+    kv._nodes._set_token("forgotten.1")
     with pytest.raises(ServiceTimeout):
-        await keys.watch("a", pytest.fail)
-    await keys.close()
+        await kv.watch("a", pytest.fail)
+    await kv.close()
 
 
-async def until_answered_again(keys: EtcdKeys) -> None:
+async def until_answered_again(kv: EtcdKV) -> None:
     async with asyncio.timeout(60):
-        await until_answered(lambda: keys.get("a"))
+        await until_answered(lambda: kv.get("a"))
 
 
 @pytest.mark.needs("etcd")
 async def test_a_login_that_fails_is_tried_again(guarded_etcd: Etcd, monkeypatch: pytest.MonkeyPatch) -> None:
     """A restarted etcd has forgotten its tokens, and cannot give new ones while it elects a leader."""
-    keys = await EtcdKeys.connect(f"etcd://logmq:{QUOTED}@{guarded_etcd.address}/again")
-    keys._nodes._set_token("forgotten.1")
+    kv = await EtcdKV.connect(f"etcd://logmq:{QUOTED}@{guarded_etcd.address}/again")
+    kv._nodes._set_token("forgotten.1")
     asked = asyncio.Event()
 
     async def authenticate(*_: object, **__: object) -> None:
@@ -174,10 +174,10 @@ async def test_a_login_that_fails_is_tried_again(guarded_etcd: Etcd, monkeypatch
     with monkeypatch.context() as electing:
         electing.setattr(AuthService, "authenticate", authenticate)
         with pytest.raises(ServiceTimeout):
-            await keys.get("a")
+            await kv.get("a")
         await asked.wait()
-    await until_answered_again(keys)
-    await keys.close()
+    await until_answered_again(kv)
+    await kv.close()
 
 
 @pytest.mark.needs("etcd")
@@ -189,13 +189,13 @@ async def test_users_of_etcd_change(authority: Authority, tmp_path: Path) -> Non
     public.write_bytes(private.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo))
     with Etcd(tmp_path / "etcd", f"--auth-token=jwt,pub-key={public},priv-key={key},sign-method=ES256") as etcd:
         guard(etcd)
-        keys = await EtcdKeys.connect(f"etcd://logmq:{QUOTED}@{etcd.address}/jwt")
+        kv = await EtcdKV.connect(f"etcd://logmq:{QUOTED}@{etcd.address}/jwt")
         async with grpc.aio.insecure_channel(etcd.address) as channel:
             root = AuthService(channel)
             root.set_token((await root.authenticate("root", "root")).token)
             await root.user_add("somebody", "else")
-        await until_answered_again(keys)
-        await keys.close()
+        await until_answered_again(kv)
+        await kv.close()
 
 
 @pytest.mark.parametrize(
@@ -219,28 +219,28 @@ def test_a_login_that_does_not_do_is_explained(guarded_etcd: Etcd, login: str, w
 
 @pytest.mark.needs("etcd")
 async def test_an_expired_token_fails_no_call(guarded_etcd: Etcd) -> None:
-    keys = await EtcdKeys.connect(f"etcd://logmq:{QUOTED}@{guarded_etcd.address}/expired")
-    keys._nodes._set_token("forgotten.1")
-    assert await keys.commit({"a": 0}, {"a": b"1"}) is not None
-    assert not (await keys.status()).is_full
-    await keys.close()
+    kv = await EtcdKV.connect(f"etcd://logmq:{QUOTED}@{guarded_etcd.address}/expired")
+    kv._nodes._set_token("forgotten.1")
+    assert await kv.commit({"a": 0}, {"a": b"1"}) is not None
+    assert not (await kv.status()).is_full
+    await kv.close()
 
 
 @pytest.mark.needs("etcd")
 async def test_authentication_is_turned_on_and_off_without_a_failed_call(tmp_path: Path) -> None:
     with Etcd(tmp_path, "--bcrypt-cost=4") as etcd:
-        keys = await EtcdKeys.connect(f"etcd://logmq:{QUOTED}@{etcd.address}/x")
-        presence = await keys.announce("broker", b"", 60)
+        kv = await EtcdKV.connect(f"etcd://logmq:{QUOTED}@{etcd.address}/x")
+        presence = await kv.announce("broker", b"", 60)
         guard(etcd)
         assert await presence.renew()
-        assert await keys.commit({"broker": presence.revision}, {"a": b"1"}) is not None
+        assert await kv.commit({"broker": presence.revision}, {"a": b"1"}) is not None
 
         async with grpc.aio.insecure_channel(etcd.address) as channel:
             root = AuthService(channel)
             root.set_token((await root.authenticate("root", "root")).token)
             await root.auth_disable()
-        assert await keys.commit({"broker": presence.revision}, {"a": b"2"}) is not None
-        await keys.close()
+        assert await kv.commit({"broker": presence.revision}, {"a": b"2"}) is not None
+        await kv.close()
 
 
 # -- full ------------------------------------------------------------------------------------------------------------
@@ -322,11 +322,11 @@ async def test_a_full_etcd_is_noticed_without_the_right_to_its_status(
         raise ServiceRefused("permission denied")
 
     monkeypatch.setattr(MaintenanceService, "status", refuse)
-    keys = await EtcdKeys.connect(f"etcd://{etcd.address}/alarms")
+    kv = await EtcdKV.connect(f"etcd://{etcd.address}/alarms")
     for action in ("ACTIVATE", "DEACTIVATE"):
         etcd.call("maintenance/alarm", action=action, memberID=1, alarm="NOSPACE")
-        assert (await keys.status()).is_full == (action == "ACTIVATE")
-    await keys.close()
+        assert (await kv.status()).is_full == (action == "ACTIVATE")
+    await kv.close()
 
 
 async def test_status_warns_long_before_etcd_is_full(etcd: Etcd, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -340,13 +340,13 @@ async def test_status_warns_long_before_etcd_is_full(etcd: Etcd, monkeypatch: py
     assert "--auto-compaction-mode" in warning
     assert warning in status.problems
 
-    keys, problems = await EtcdKeys.connect(address), Problems()
-    watching = asyncio.create_task(etcd_space.watch_space(keys, ClusterMetrics(), problems))
+    kv, problems = await EtcdKV.connect(address), Problems()
+    watching = asyncio.create_task(etcd_space.watch_space(kv, ClusterMetrics(), problems))
     await eventually(lambda: problems.count(ProblemKind.ETCD_SPACE))
     monkeypatch.undo()
     await eventually(lambda: not problems.count(ProblemKind.ETCD_SPACE))
     watching.cancel()
-    await keys.close()
+    await kv.close()
 
 
 def test_status_says_that_a_mistyped_cluster_does_not_exist(etcd: Etcd) -> None:
@@ -369,14 +369,14 @@ async def test_the_database_of_etcd_stays_flat(tmp_path: Path) -> None:
     flags = ("--auto-compaction-mode=periodic", "--auto-compaction-retention=2s")
     commits, step = 14_400, 100
     with Etcd(tmp_path, *flags) as etcd:
-        keys = await EtcdKeys.connect(f"etcd://{etcd.address}/flat")
+        kv = await EtcdKV.connect(f"etcd://{etcd.address}/flat")
         sizes: list[int] = []
         for number in range(0, commits, step):
             for one in range(number, number + step):
                 head = b"wal/01a20de5babe-5873deab/%012d" % one * 3
-                assert await keys.commit({}, {f"lanes/{lane:04d}": head for lane in range(one % 4, 64, 4)}) is not None
+                assert await kv.commit({}, {f"lanes/{lane:04d}": head for lane in range(one % 4, 64, 4)}) is not None
             sizes.append(int(etcd.call("maintenance/status")["dbSizeInUse"]))
-        await keys.close()
+        await kv.close()
         print("bytes in use:", sizes[:: len(sizes) // 12], "file:", etcd.call("maintenance/status")["dbSize"])
     quarter = len(sizes) // 4
     assert max(sizes[-quarter:]) < 1.5 * max(sizes[quarter : 2 * quarter]), "no larger at the end than before"

@@ -18,7 +18,7 @@ from tests.integration.cluster.processes import call_etcd
 from tests.integration.cluster.tcp_proxy import TcpProxy
 
 from logmq.config import Config
-from logmq.storage.cluster.services.etcd import EtcdKeys
+from logmq.storage.cluster.services.etcd import EtcdKV
 from logmq.storage.cluster.services.lease import _ATTEMPTS, RENEWALS
 from logmq.storage.cluster.services.services import ServiceTimeout
 
@@ -47,9 +47,9 @@ async def test_a_lease_outlasts_two_nodes_that_say_nothing(nodes: EtcdNodes) -> 
     nodes.await_agreement()
     with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
         silent = ",".join([f"127.0.0.1:{one.getsockname()[1]}" for one in (first, second)])
-        keys = await EtcdKeys.connect(f"etcd://{nodes.address.split(',')[0]},{silent}/any")
-        presence = await keys.announce("broker", b"", 600)
-        keys._nodes._leave(0)
+        kv = await EtcdKV.connect(f"etcd://{nodes.address.split(',')[0]},{silent}/any")
+        presence = await kv.announce("broker", b"", 600)
+        kv._nodes._leave(0)
 
         # The loop's timers fire in their order however late it runs, so a busy machine does not count here.
         presence._ttl_s = LEASE_S
@@ -63,8 +63,8 @@ async def test_a_lease_outlasts_two_nodes_that_say_nothing(nodes: EtcdNodes) -> 
         presence._ttl_s = 600
         async with asyncio.timeout(50):  # less than any call waits for a silent node
             assert await presence.renew()
-            assert await keys.get("broker") is not None
-        await keys.close()
+            assert await kv.get("broker") is not None
+        await kv.close()
 
 
 @pytest.mark.usefixtures("patient_etcd_calls")
@@ -73,28 +73,28 @@ async def test_a_former_leader_of_etcd_cannot_revoke_a_brokers_lease(nodes: Etcd
     nodes.await_agreement()
     leader = nodes.leader()
     address = nodes.addresses[leader]
-    keys = await EtcdKeys.connect(f"etcd://{address}/moved")
-    presence = await keys.announce("broker", b"here", 60)
-    evicted = await keys.announce("evicted", b"", 60)
-    await keys.commit({}, {}, ["evicted"])
+    kv = await EtcdKV.connect(f"etcd://{address}/moved")
+    presence = await kv.announce("broker", b"here", 60)
+    evicted = await kv.announce("evicted", b"", 60)
+    await kv.commit({}, {}, ["evicted"])
     (known,) = presence._leases
 
     successor = nodes.status((leader + 1) % COUNT)["header"]["member_id"]
     call_etcd(address, "maintenance/transfer-leadership", targetID=successor)
-    await keys.commit({}, {"a": b""})  # the node has applied an entry of the new term
+    await kv.commit({}, {"a": b""})  # the node has applied an entry of the new term
     for one in (presence, evicted):
         await one.renew()
         await one._moving
     call_etcd(address, "lease/revoke", ID=known.id)
 
     assert await presence.renew()
-    assert await keys.get("broker") == (b"here", presence.revision)
-    assert await keys.commit({"broker": presence.revision}, {"a": b"1"}) is not None
+    assert await kv.get("broker") == (b"here", presence.revision)
+    assert await kv.commit({"broker": presence.revision}, {"a": b"1"}) is not None
     assert not await evicted.renew()
-    assert await keys.get("evicted") is None
+    assert await kv.get("evicted") is None
     await presence.withdraw()
-    assert await keys.commit({"broker": presence.revision}, {"a": b"2"}) is None
-    await keys.close()
+    assert await kv.commit({"broker": presence.revision}, {"a": b"2"}) is None
+    await kv.close()
 
 
 def test_the_leader_of_etcd_is_killed(nodes: EtcdNodes, brokers: Brokers) -> None:
@@ -141,7 +141,7 @@ async def test_a_broker_starts_with_any_two_nodes(nodes: EtcdNodes) -> None:
             else:
                 node.kill()
             try:
-                nodes_left = await EtcdKeys.connect(f"etcd://{nodes.address}/any")
+                nodes_left = await EtcdKV.connect(f"etcd://{nodes.address}/any")
                 assert await nodes_left.commit({}, {"a": b"1"}) is not None
                 await nodes_left.close()
             finally:
@@ -229,15 +229,15 @@ def test_a_leader_whose_way_to_etcd_is_cut(nodes: EtcdNodes, brokers: Brokers) -
 async def test_a_connection_that_a_proxy_has_forgotten_is_replaced(nodes: EtcdNodes) -> None:
     async def answers() -> bool:
         with suppress(ServiceTimeout):
-            return await keys.get("missing") is None
+            return await kv.get("missing") is None
         return False
 
     nodes.await_agreement()
     with TcpProxy(nodes.address.split(",")[0]) as proxy:
-        keys = await EtcdKeys.connect(f"etcd://{proxy.address}/forgotten")
+        kv = await EtcdKV.connect(f"etcd://{proxy.address}/forgotten")
         proxy.forget()
         assert not await answers()
         async with asyncio.timeout(60):
             while not await answers():
                 pass
-        await keys.close()
+        await kv.close()

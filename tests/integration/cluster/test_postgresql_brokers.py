@@ -21,7 +21,7 @@ from tests.support.postgresql_fixtures import create_database, new_url, run_sql
 from tests.support.waiting import until
 
 from logmq import Client
-from logmq.storage.cluster.services.connecting import connect_keys
+from logmq.storage.cluster.services.connecting import connect_kv
 
 pytestmark = pytest.mark.needs("postgresql")
 
@@ -161,6 +161,6 @@ async def test_a_stored_schema_equals_a_new_one(postgresql_directory, restored):
     """
     definitions = []
     for name, url in (restored, new_database(postgresql_directory)):
-        await (await connect_keys(url)).close()
+        await (await connect_kv(url)).close()
         definitions.append(run_sql(postgresql_directory, query, name))
     assert definitions[0] == definitions[1]

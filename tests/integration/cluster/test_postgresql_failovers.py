@@ -25,7 +25,7 @@ from tests.support.standbys import postgresql_servers
 from tests.support.waiting import until
 
 import logmq
-from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
+from logmq.storage.cluster.services.postgresql.kv import PostgresKV
 
 pytestmark = pytest.mark.needs("postgresql")
 
@@ -321,13 +321,13 @@ def test_a_copy_that_inherits_the_cluster_id_leaves_its_original_alone(servers, 
 
 async def test_a_promotion_is_told_from_a_restore(servers):
     """Both begin the next timeline."""
-    first = await PostgresKeys.connect(url_of(servers.address, "logmq"))
+    first = await PostgresKV.connect(url_of(servers.address, "logmq"))
     await first.close()
     restored = servers.restored_backup()
     servers.fail_over(servers.synchronous_standby())
 
     for server in (restored, servers.primary):
-        keys = await PostgresKeys.connect(url_of(server, "logmq"))
+        keys = await PostgresKV.connect(url_of(server, "logmq"))
         was_promoted = await keys.was_promoted_from(first.run.timeline)
         await keys.close()
         assert "/00000002/" in keys.run.timeline

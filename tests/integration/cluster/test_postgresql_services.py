@@ -23,7 +23,7 @@ from tests.support.waiting import eventually, turns, until
 from logmq.errors import StartupError
 from logmq.limits import MIB
 from logmq.storage.cluster.services.postgresql import database
-from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
+from logmq.storage.cluster.services.postgresql.kv import PostgresKV
 from logmq.storage.cluster.services.postgresql.objects import PostgresObjects
 from logmq.storage.cluster.services.postgresql.pool import KeptConnections
 from logmq.storage.cluster.services.services import ObjectMissing, ServiceRefused, ServiceTimeout, until_answered
@@ -83,9 +83,9 @@ async def connect():
     async with AsyncExitStack() as stack:
 
         async def connect(url):
-            keys = await PostgresKeys.connect(url)
-            stack.push_async_callback(keys.close)
-            return keys
+            kv = await PostgresKV.connect(url)
+            stack.push_async_callback(kv.close)
+            return kv
 
         yield connect
 
@@ -102,7 +102,7 @@ async def test_several_create_the_schema_and_commit_at_once(connect, url, isolat
     """Whatever the default isolation is. Their revisions have no gaps."""
     url = with_setting(url, "default_transaction_isolation", isolation)
     brokers = await asyncio.gather(*(connect(url) for _ in range(5)))
-    revisions = await asyncio.gather(*(until_answered(partial(keys.commit, {}, {"a": b""})) for keys in brokers * 4))
+    revisions = await asyncio.gather(*(until_answered(partial(kv.commit, {}, {"a": b""})) for kv in brokers * 4))
     assert sorted(revisions) == list(range(1, 21))
 
 
@@ -125,8 +125,8 @@ async def test_clusters_share_a_database(connect, server):
 )
 async def test_the_urls_of_providers_work(connect, server, query):
     """With TLS, also for objects that fill the socket's buffers."""
-    keys = await connect(f"postgres://guarded:p%40ss-word@127.0.0.1:{server.port}/app?{query.format(server.directory)}")
-    objects, data = PostgresObjects(keys.database), os.urandom(8 * MIB)
+    kv = await connect(f"postgres://guarded:p%40ss-word@127.0.0.1:{server.port}/app?{query.format(server.directory)}")
+    objects, data = PostgresObjects(kv.database), os.urandom(8 * MIB)
     await objects.put("large", data)
     for size in (8_100, 16_300, 16_400, 32_700, 70_000, len(data)):
         assert await objects.get("large", 0, size) == data[:size]
@@ -167,19 +167,19 @@ async def test_foreign_tables_and_newer_versions_are_left_alone(connect, server,
 async def test_two_ways_to_one_server_are_no_split(connect, server, schema):
     """As with two poolers. If the one in use fails, the other takes its place."""
     with TcpProxy(f"127.0.0.1:{server.port}") as proxy:
-        keys = await connect(f"postgresql://app@127.0.0.1:{server.port},{proxy.address}/app?schema={schema}")
-        assert await keys.split_problem() is None
-    assert await until_answered(partial(keys.commit, {}, {"a": b""}))
+        kv = await connect(f"postgresql://app@127.0.0.1:{server.port},{proxy.address}/app?schema={schema}")
+        assert await kv.split_problem() is None
+    assert await until_answered(partial(kv.commit, {}, {"a": b""}))
 
 
 async def test_a_provider_may_hide_the_timeline(connect, server, url):
     """Then each run of the server counts as another timeline."""
     server.sql("revoke execute on function pg_control_system from public")
     try:
-        keys = await connect(url)
+        kv = await connect(url)
     finally:
         server.sql("grant execute on function pg_control_system to public")
-    assert keys.database.server.timeline.startswith(keys.database.server.token)
+    assert kv.database.server.timeline.startswith(kv.database.server.token)
 
 
 # -- durability --------------------------------------------------------------------------------------------------------
@@ -190,7 +190,7 @@ async def test_a_provider_may_hide_the_timeline(connect, server, url):
 )
 async def test_commits_are_synchronous(connect, server, url, schema, default, used):
     """A deferred trigger notes the setting at the moment of each commit."""
-    keys = await connect(with_setting(url, "synchronous_commit", default))
+    kv = await connect(with_setting(url, "synchronous_commit", default))
     server.sql(f"""
         set role app; set search_path = {schema};
         create table used (setting text);
@@ -199,24 +199,24 @@ async def test_commits_are_synchronous(connect, server, url, schema, default, us
         create constraint trigger noting after insert on keys initially deferred for each row execute function note();
         create constraint trigger noting after insert on objects initially deferred for each row execute function note()
     """)
-    await keys.commit({}, {"a": b""})
-    await PostgresObjects(keys.database).put("a", b"")
+    await kv.commit({}, {"a": b""})
+    await PostgresObjects(kv.database).put("a", b"")
     assert server.sql(f"select * from {schema}.used") == [(used,)] * 2
 
 
 async def test_a_commit_that_the_standby_lacks_is_not_reported(connect, server, url):
     """If its wait is cancelled, PostgreSQL reports success and shows it to readers."""
-    keys = await connect(with_setting(url, "client_min_messages", "error"))
+    kv = await connect(with_setting(url, "client_min_messages", "error"))
     server.set("synchronous_standby_names", "absent")
     try:
         server.sql("checkpoint")  # the checkpointer puts the setting into effect
-        committing = asyncio.create_task(keys.commit({}, {"a": b"1"}))
+        committing = asyncio.create_task(kv.commit({}, {"a": b"1"}))
         await eventually(server.waiting_for_standby, 0.02)
         server.sql("select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'")
         with pytest.raises(ServiceTimeout):
             await committing
 
-        reading = asyncio.create_task(until_answered(lambda: keys.get("a")))
+        reading = asyncio.create_task(until_answered(lambda: kv.get("a")))
         await eventually(lambda: reading.done() or server.waiting_for_standby(), 0.02)
         assert not reading.done()
     finally:
@@ -226,10 +226,10 @@ async def test_a_commit_that_the_standby_lacks_is_not_reported(connect, server, 
 
 async def test_an_object_is_stored_with_its_commit_or_not_at_all(connect, url):
     """So no head can name a missing object."""
-    keys = await connect(url)
-    objects = PostgresObjects(keys.database)
-    assert await keys.commit_with_object({"head": 0}, {"head": b"1"}, "first", b"1")
-    assert not await keys.commit_with_object({"head": 0}, {"head": b"2"}, "second", b"2")
+    kv = await connect(url)
+    objects = PostgresObjects(kv.database)
+    assert await kv.commit_with_object({"head": 0}, {"head": b"1"}, "first", b"1")
+    assert not await kv.commit_with_object({"head": 0}, {"head": b"2"}, "second", b"2")
     assert await objects.get("first", 0, 10) == b"1"
     with pytest.raises(ObjectMissing):
         await objects.get("second", 0, 10)
@@ -240,10 +240,10 @@ async def test_an_object_is_stored_with_its_commit_or_not_at_all(connect, url):
 
 async def test_a_frozen_broker_holds_no_lock(connect, server, url):
     """Whether it stops in the middle of a request or of an answer. This test blocks its loop."""
-    keys = await connect(url)
-    objects, data = PostgresObjects(keys.database), bytes(4 * MIB)
+    kv = await connect(url)
+    objects, data = PostgresObjects(kv.database), bytes(4 * MIB)
     await objects.put("large", data)
-    ((pid,),) = await keys.database.query("select pg_backend_pid()")
+    ((pid,),) = await kv.database.query("select pg_backend_pid()")
     stuck = f"""
         select backend_xid, (select count(*) from pg_locks where pid = {pid} and locktype <> 'virtualxid')
         from pg_stat_activity where pid = {pid} and state = 'active' and wait_event = '{{}}'
@@ -260,50 +260,50 @@ async def test_a_frozen_broker_holds_no_lock(connect, server, url):
 
 async def test_a_change_that_finds_no_space_is_a_problem_until_it_is_made(connect, server, url, schema):
     """Such as a new topic. Other changes may still fit."""
-    keys = await connect(url)
+    kv = await connect(url)
     server.sql(f"""
         set search_path = {schema};
         create function refuse() returns trigger language plpgsql as $$ begin raise disk_full; end $$;
         create trigger quota before insert on keys for each row when (new.key = 'topic') execute function refuse()
     """)
     with pytest.raises(ServiceRefused):
-        await keys.commit({}, {"topic": b""})
-    await keys.commit({}, {"other": b""})
-    assert keys.problems.messages() == ["PostgreSQL is full: give it more space (disk_full)"]
+        await kv.commit({}, {"topic": b""})
+    await kv.commit({}, {"other": b""})
+    assert kv.problems.messages() == ["PostgreSQL is full: give it more space (disk_full)"]
 
     server.sql(f"drop trigger quota on {schema}.keys")
-    await keys.commit({}, {"topic": b""})
-    assert keys.problems.messages() == []
+    await kv.commit({}, {"topic": b""})
+    assert kv.problems.messages() == []
 
 
 async def test_a_server_that_turns_read_only_is_noticed(connect, server, url):
     """Even by reads, which could be stale. Afterwards it is used again."""
-    keys = await connect(url)
+    kv = await connect(url)
     server.set("default_transaction_read_only", "on")
     try:
         for _ in range(2):  # on the old connection, and on a new one
             with pytest.raises(ServiceTimeout, match="read-only"):
-                await keys.get("a")
+                await kv.get("a")
     finally:
         server.set("default_transaction_read_only", "off")
-    assert await keys.commit({}, {"a": b""})
+    assert await kv.commit({}, {"a": b""})
 
 
 @pytest.mark.parametrize("fault", ["rewound", "replaced"])
 async def test_a_database_that_changes_under_a_connection_is_refused(connect, server, url, schema, fault):
     """For good, although its revisions repeat."""
-    keys = await connect(url)
-    await keys.commit({}, {"a": b"ours"})
+    kv = await connect(url)
+    await kv.commit({}, {"a": b"ours"})
     server.sql(f"update {schema}.counter set revision = 0" if fault == "rewound" else f"drop schema {schema} cascade")
     other = await connect(url)
     if fault == "replaced":
         await other.commit({}, {"a": b"theirs"})
 
     with pytest.raises(ServiceTimeout):
-        await keys.commit({"a": 1}, {"a": b"wrong"})
+        await kv.commit({"a": 1}, {"a": b"wrong"})
     for _ in range(2):
         with pytest.raises(ServiceRefused, match="replaced or restored"):
-            await PostgresObjects(keys.database).get("a", 0, 1)
+            await PostgresObjects(kv.database).get("a", 0, 1)
         await other.commit({}, {})
     assert (await other.get("a")).value != b"wrong"
 
@@ -311,28 +311,28 @@ async def test_a_database_that_changes_under_a_connection_is_refused(connect, se
 @pytest.mark.parametrize("change", ["server = 'former', expires = '2000-01-01'", "expires = '2999-01-01'"])
 async def test_a_lease_starts_again_on_another_clock(connect, server, url, schema, change):
     """Neither the time of an outage nor a difference between the clocks counts."""
-    keys = await connect(url)
-    await keys.announce("a", b"", 600)
+    kv = await connect(url)
+    await kv.announce("a", b"", 600)
     server.sql(f"update {schema}.leases set {change}")
-    assert 300 < await keys.lease_left_s("a") <= 600
+    assert 300 < await kv.lease_left_s("a") <= 600
 
 
 async def test_a_silently_dropped_connection_is_replaced(connect, server, schema, monkeypatch):
     """Long before the statement's timeout."""
     with TcpProxy(f"127.0.0.1:{server.port}") as proxy:
-        keys = await connect(f"postgresql://app@{proxy.address}/app?schema={schema}")
+        kv = await connect(f"postgresql://app@{proxy.address}/app?schema={schema}")
         proxy.forget()
         monkeypatch.setattr("logmq.runtime.liveness.SILENCE_S", 2.0)
         with pytest.raises(ServiceTimeout, match="new connections work"):
-            await keys.get("a")
-        assert await until_answered(partial(keys.get, "a")) is None
+            await kv.get("a")
+        assert await until_answered(partial(kv.get, "a")) is None
 
 
 async def test_a_slow_statement_keeps_its_connection(connect, server, url, schema, monkeypatch):
     """Although new connections work."""
-    keys = await connect(url)
+    kv = await connect(url)
     monkeypatch.setattr("logmq.runtime.liveness.SILENCE_S", 2.0)
-    assert await keys.database.query(f'select "{schema}".last_revision() from pg_sleep(3.5)') == [(0,)]
+    assert await kv.database.query(f'select "{schema}".last_revision() from pg_sleep(3.5)') == [(0,)]
 
 
 def test_a_kept_connection_works_on_the_next_event_loop(server, url, schema):
@@ -341,14 +341,14 @@ def test_a_kept_connection_works_on_the_next_event_loop(server, url, schema):
     url = url.replace("app@", f"{schema}@")
 
     async def live(value):
-        keys = await PostgresKeys.connect(url, kept=kept)
-        presence = await keys.announce("a", value, 60)
-        is_renewed, stored = await asyncio.gather(presence.renew(), keys.get("a"))
+        kv = await PostgresKV.connect(url, kept=kept)
+        presence = await kv.announce("a", value, 60)
+        is_renewed, stored = await asyncio.gather(presence.renew(), kv.get("a"))
         assert is_renewed and stored.value == value
 
-        unfinished = asyncio.create_task(keys.database.query("select 1 from pg_sleep(0.3)"))
+        unfinished = asyncio.create_task(kv.database.query("select 1 from pg_sleep(0.3)"))
         await turns(1)
-        await keys.close()
+        await kv.close()
         with pytest.raises(ServiceTimeout):
             await unfinished
 
@@ -360,24 +360,24 @@ def test_a_kept_connection_works_on_the_next_event_loop(server, url, schema):
 
 @pytest.mark.parametrize("change", ["update {}.counter set revision = 0", "update {}.leases set expires = now()"])
 async def test_a_quiet_poll_notices_what_no_commit_shows(connect, server, url, schema, change):
-    keys = await connect(url)
-    await keys.announce("a", b"", 600)
-    assert [await keys.revision() for _ in range(3)] == [1, 1, 1]
-    assert await keys.is_current("a", 1)
+    kv = await connect(url)
+    await kv.announce("a", b"", 600)
+    assert [await kv.revision() for _ in range(3)] == [1, 1, 1]
+    assert await kv.is_current("a", 1)
 
     server.sql(change.format(schema))
     with suppress(ServiceTimeout):
-        assert await keys.revision() == 2
-        assert not await keys.is_current("a", 1)
-    assert keys.is_broken == ("counter" in change)
+        assert await kv.revision() == 2
+        assert not await kv.is_current("a", 1)
+    assert kv.is_broken == ("counter" in change)
 
 
 @pytest.mark.needs("pgbouncer")
 @pytest.mark.parametrize(("user", "project"), [("postgres.abc", ".abc"), ("postgres", ""), ("app", "")])
 async def test_the_part_of_a_name_that_a_pooler_removes_is_the_project(connect, server, schema, user, project):
     with pgbouncer_before(server.directory) as pooler:
-        keys = await connect(f"postgresql://{user}@/app?host={pooler}&schema={schema}")
-    assert (keys.run.user, keys.run.project) == (user, project)
+        kv = await connect(f"postgresql://{user}@/app?host={pooler}&schema={schema}")
+    assert (kv.run.user, kv.run.project) == (user, project)
 
 
 # -- a good guest ------------------------------------------------------------------------------------------------------
@@ -385,12 +385,12 @@ async def test_the_part_of_a_name_that_a_pooler_removes_is_the_project(connect, 
 
 async def test_the_connections_are_few(connect, server, url, schema):
     """However many calls are made or cancelled."""
-    keys = await connect(f"{url}&application_name={schema}")
-    objects = PostgresObjects(keys.database)
+    kv = await connect(f"{url}&application_name={schema}")
+    objects = PostgresObjects(kv.database)
     calls = [
         asyncio.create_task(call)
         for name in map(str, range(30))
-        for call in (keys.get(name), keys.commit({}, {name: b""}), objects.put(name, b""))
+        for call in (kv.get(name), kv.commit({}, {name: b""}), objects.put(name, b""))
     ]
     await turns(1)
     calls.pop(0).cancel()

@@ -29,8 +29,15 @@ from logmq.security.security import Security
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.metadata.meta import ClusterMeta
 from logmq.storage.cluster.services.connecting import connect_objects
-from logmq.storage.cluster.services.etcd import EtcdKeys
-from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, ServiceTimeout, follow, until_answered
+from logmq.storage.cluster.services.etcd import EtcdKV
+from logmq.storage.cluster.services.services import (
+    KVStore,
+    ObjectMissing,
+    Objects,
+    ServiceTimeout,
+    follow,
+    until_answered,
+)
 from logmq.storage.engine import LogStore
 from logmq.storage.objects.connecting import connect
 from logmq.wire.acl import parse_rule
@@ -56,9 +63,9 @@ def service(request: pytest.FixtureRequest) -> Service:
 
 
 @pytest.fixture
-async def keys(service: Service) -> AsyncIterator[Keys]:
-    async with service.connected() as keys:
-        yield keys
+async def kv(service: Service) -> AsyncIterator[KVStore]:
+    async with service.connected() as kv:
+        yield kv
 
 
 @pytest.fixture(params=["simulated", "directory", pytest.param("s3", marks=pytest.mark.needs("seaweed")), *_POSTGRESQL])
@@ -68,8 +75,8 @@ async def objects(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterat
     elif request.param == "s3":
         yield await bucket(request.getfixturevalue("seaweed"), request.getfixturevalue("monkeypatch"))
     else:
-        async with service_named(request).connected() as keys:
-            yield LinkObjects(keys) if request.param == "simulated" else await connect_objects(keys, None)
+        async with service_named(request).connected() as kv:
+            yield LinkObjects(kv) if request.param == "simulated" else await connect_objects(kv, None)
 
 
 async def bucket(seaweed: Seaweed, monkeypatch: pytest.MonkeyPatch) -> Objects:
@@ -87,42 +94,42 @@ async def bucket(seaweed: Seaweed, monkeypatch: pytest.MonkeyPatch) -> Objects:
 # -- keys ------------------------------------------------------------------------------------------------------------
 
 
-async def test_a_watch_reports_the_keys_of_its_prefix(keys: Keys) -> None:
+async def test_a_watch_reports_the_keys_of_its_prefix(kv: KVStore) -> None:
     """Once when it has begun, then after each write and each deletion."""
     reports: asyncio.Queue[None] = asyncio.Queue()
-    watching = asyncio.create_task(keys.watch("a/", lambda: reports.put_nowait(None)))
+    watching = asyncio.create_task(kv.watch("a/", lambda: reports.put_nowait(None)))
     await reports.get()
     for puts, deletes in [({"a/1": b""}, []), ({}, ["a/1"])]:
-        await keys.commit({}, {"b/1": b""})
-        await keys.commit({}, puts, deletes)
+        await kv.commit({}, {"b/1": b""})
+        await kv.commit({}, puts, deletes)
         await reports.get()
         assert reports.empty()
     watching.cancel()
     await asyncio.wait([watching])
 
 
-async def test_a_transaction_is_carried_out_wholly_or_not_at_all(keys: Keys) -> None:
+async def test_a_transaction_is_carried_out_wholly_or_not_at_all(kv: KVStore) -> None:
     """By the revisions of the keys it expects; 0 is a key that is not there."""
-    first = await keys.commit({"a": 0}, {"a": b"1", "b": b"2"})
+    first = await kv.commit({"a": 0}, {"a": b"1", "b": b"2"})
     assert first is not None
-    assert await keys.commit({"a": 0}, {"a": b"lost"}) is None
-    assert await keys.commit({"a": first, "b": first - 1}, {"a": b"lost"}) is None
-    second = await keys.commit({"a": first}, {"a": b"3"}, ["b"])
+    assert await kv.commit({"a": 0}, {"a": b"lost"}) is None
+    assert await kv.commit({"a": first, "b": first - 1}, {"a": b"lost"}) is None
+    second = await kv.commit({"a": first}, {"a": b"3"}, ["b"])
     assert second is not None
     assert second > first
-    stored = await keys.get("a")
+    stored = await kv.get("a")
     assert stored is not None
     assert tuple(stored) == (b"3", second)
-    assert await keys.get("b") is None
+    assert await kv.get("b") is None
 
 
-async def test_a_watch_reports_the_changes_of_others(service: Service, keys: Keys) -> None:
+async def test_a_watch_reports_the_changes_of_others(service: Service, kv: KVStore) -> None:
     """Also one that begins while another is running."""
     reports = {prefix: asyncio.Queue() for prefix in ("a/", "b/")}
     async with service.connected() as other, asyncio.TaskGroup() as tasks:
         watches = []
         for prefix, queue in reports.items():
-            watches.append(tasks.create_task(follow(keys, prefix, partial(queue.put, None))))
+            watches.append(tasks.create_task(follow(kv, prefix, partial(queue.put, None))))
             await queue.get()
         for (prefix, queue), watch in zip(reports.items(), watches, strict=True):
             for puts, deletes in [({prefix: b""}, []), ({}, [prefix])]:
@@ -131,23 +138,23 @@ async def test_a_watch_reports_the_changes_of_others(service: Service, keys: Key
             watch.cancel()
 
 
-async def test_one_of_two_competing_transactions_wins(service: Service, keys: Keys) -> None:
+async def test_one_of_two_competing_transactions_wins(service: Service, kv: KVStore) -> None:
     """Even if each writes only the key that the other expects."""
     async with service.connected() as other:
         for number in range(20):
             a, b = f"a{number}", f"b{number}"
-            commits = partial(keys.commit, {a: 0}, {b: b""}), partial(other.commit, {b: 0}, {a: b""})
+            commits = partial(kv.commit, {a: 0}, {b: b""}), partial(other.commit, {b: 0}, {a: b""})
             revisions = await asyncio.gather(*map(until_answered, commits))
             assert revisions.count(None) == 1
 
 
-async def test_a_commit_whose_answer_is_lost_takes_effect_once(service: Service, keys: Keys) -> None:
+async def test_a_commit_whose_answer_is_lost_takes_effect_once(service: Service, kv: KVStore) -> None:
     """Its repetition is refused, and a read shows the outcome."""
     async with service.disturbed() as (unlucky, network):
         commit = partial(unlucky.commit, {"a": 0}, {"a": b"1"})
         with network.losing_answers():
             committing = asyncio.create_task(commit())
-            while (stored := await keys.get("a")) is None:  # noqa: ASYNC110
+            while (stored := await kv.get("a")) is None:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
         with pytest.raises(ServiceTimeout):
             await committing
@@ -155,50 +162,50 @@ async def test_a_commit_whose_answer_is_lost_takes_effect_once(service: Service,
         assert await until_answered(partial(unlucky.get, "a")) == stored
 
 
-async def test_a_late_commit_of_an_evicted_broker_changes_nothing(service: Service, keys: Keys) -> None:
+async def test_a_late_commit_of_an_evicted_broker_changes_nothing(service: Service, kv: KVStore) -> None:
     """Nor does it hold up the others while it is under way."""
     async with service.disturbed() as (slow, network):
         presence = await slow.announce("brokers/slow", b"", 600)
         with network.holding():
             committing = asyncio.create_task(slow.commit({"brokers/slow": presence.revision}, {"head": b"late"}))
             await turns()
-            revision = await keys.commit({}, {"head": b"new"}, ["brokers/slow"])
+            revision = await kv.commit({}, {"head": b"new"}, ["brokers/slow"])
         assert await committing is None
-        assert await keys.get("head") == (b"new", revision)
+        assert await kv.get("head") == (b"new", revision)
 
 
-async def test_keys_can_have_any_text(keys: Keys) -> None:
+async def test_keys_can_have_any_text(kv: KVStore) -> None:
     """Users choose parts of them."""
     long = Random(1).randbytes(8000).hex()
     values = {f"x/{name}": name.encode() for name in ["", "\0", "'\"\\,{}%_", "null", "\U0010ffff", long, long + "a"]}
-    await keys.commit({}, values | {"x0": b"", "x": b""})
-    found, nothing = await asyncio.gather(keys.under("x/"), keys.under("x/%"))
+    await kv.commit({}, values | {"x0": b"", "x": b""})
+    found, nothing = await asyncio.gather(kv.under("x/"), kv.under("x/%"))
     assert {key: stored.value for key, stored in found.items()} == values
-    assert {key: await keys.get(key) for key in values} == found
+    assert {key: await kv.get(key) for key in values} == found
     assert nothing == {}
 
 
-async def test_all_keys_under_a_prefix(keys: Keys) -> None:
+async def test_all_keys_under_a_prefix(kv: KVStore) -> None:
     """However many there are."""
     for start in range(0, 2500, 100):
-        await keys.commit({}, {f"x/{number:05d}": b"%d" % number for number in range(start, start + 100)})
-    await keys.commit({}, {"y": b""})
-    found = await keys.under("x/")
+        await kv.commit({}, {f"x/{number:05d}": b"%d" % number for number in range(start, start + 100)})
+    await kv.commit({}, {"y": b""})
+    found = await kv.under("x/")
     assert [one.value for one in found.values()] == [b"%d" % number for number in range(2500)]
 
 
-async def test_keys_whose_values_do_not_fit_into_one_answer(keys: Keys) -> None:
+async def test_keys_whose_values_do_not_fit_into_one_answer(kv: KVStore) -> None:
     """gRPC refuses answers above a limit, so they are read in several."""
     values = {f"x/{number:02d}": bytes([number]) * 1_000_000 for number in range(40)}
     for name, value in values.items():
-        await keys.commit({}, {name: value})
-    found = await keys.under("x/")
+        await kv.commit({}, {name: value})
+    found = await kv.under("x/")
     assert {name: stored.value for name, stored in found.items()} == values
 
 
-async def test_more_rules_and_tokens_than_a_transaction_takes(keys: Keys) -> None:
+async def test_more_rules_and_tokens_than_a_transaction_takes(kv: KVStore) -> None:
     """Rules go in steps that etcd takes, and all tokens that a user may have go at once."""
-    meta, clock = ClusterMeta(keys, "broker", {}, Config(), SYSTEM_CLOCK), SYSTEM_CLOCK
+    meta, clock = ClusterMeta(kv, "broker", {}, Config(), SYSTEM_CLOCK), SYSTEM_CLOCK
     security = await Security.open(meta, Config(), clock)
     added = await security.rules.add(parse_rule(f"allow alice read topic:t{number}") for number in range(250))
     await security.users.add("alice", "correct horse")
@@ -216,38 +223,38 @@ async def test_more_rules_and_tokens_than_a_transaction_takes(keys: Keys) -> Non
 
 
 @pytest.mark.slow
-async def test_presence_lasts_as_long_as_it_is_renewed(keys: Keys) -> None:
+async def test_presence_lasts_as_long_as_it_is_renewed(kv: KVStore) -> None:
     """And is over for good when it was not."""
-    forgotten = await until_answered(lambda: keys.announce("brokers/y", b"", 1))  # it may expire before it has its key
-    presence = await keys.announce("brokers/x", b"here", 600)
-    assert await keys.get("brokers/x") == (b"here", presence.revision)
+    forgotten = await until_answered(lambda: kv.announce("brokers/y", b"", 1))  # it may expire before it has its key
+    presence = await kv.announce("brokers/x", b"here", 600)
+    assert await kv.get("brokers/x") == (b"here", presence.revision)
 
     async with asyncio.timeout(60):
-        while await keys.get("brokers/y") is not None or await keys.lease_left_s("brokers/x") > 598:  # noqa: ASYNC110
+        while await kv.get("brokers/y") is not None or await kv.lease_left_s("brokers/x") > 598:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
     assert not await until_answered(forgotten.renew)  # each attempt has a sixth of the lease
 
     began = time.monotonic()
     assert await presence.renew()
-    left_s = await keys.lease_left_s("brokers/x")
+    left_s = await kv.lease_left_s("brokers/x")
     assert left_s >= 599 - (time.monotonic() - began)  # etcd rounds down to whole seconds
 
     await presence.withdraw()
-    assert await keys.get("brokers/x") is None
+    assert await kv.get("brokers/x") is None
 
 
 @pytest.mark.needs("etcd")
 async def test_an_etcd_that_is_away_is_an_unknown_outcome(tmp_path: Path) -> None:
     """And a start that says so."""
     with Etcd(tmp_path) as etcd:
-        keys = await EtcdKeys.connect(f"etcd://{etcd.address}")
+        kv = await EtcdKV.connect(f"etcd://{etcd.address}")
     with pytest.raises(ServiceTimeout):
-        await keys.commit({}, {"a": b"1"})
-    await keys.close()
+        await kv.commit({}, {"a": b"1"})
+    await kv.close()
     with pytest.raises(StartupError, match="does not answer"):
-        await EtcdKeys.connect(f"etcd://{etcd.address}")
+        await EtcdKV.connect(f"etcd://{etcd.address}")
     with pytest.raises(StartupError, match="etcd://host:2379/name"):
-        await EtcdKeys.connect("redis://localhost")
+        await EtcdKV.connect("redis://localhost")
 
 
 # -- objects ---------------------------------------------------------------------------------------------------------
@@ -322,17 +329,17 @@ class ServicesBackend:
 
     @asynccontextmanager
     async def open(self, bench: Bench) -> AsyncIterator[LogStore]:
-        keys = await EtcdKeys.connect(self._url)
+        kv = await EtcdKV.connect(self._url)
         self._objects = self._objects or await bucket(self._seaweed, self._monkeypatch)
         incarnation = uuid4().hex
-        presence = await keys.announce(BROKERS + incarnation, b"", 60)
-        store = await lead_all(keys, self._objects, incarnation, presence, bench)
+        presence = await kv.announce(BROKERS + incarnation, b"", 60)
+        store = await lead_all(kv, self._objects, incarnation, presence, bench)
         try:
             yield store
         finally:
             await store.close()
             await presence.withdraw()
-            await keys.close()
+            await kv.close()
 
 
 @pytest.fixture
@@ -365,13 +372,13 @@ async def test_producers_are_known_after_a_restart(backend: ServicesBackend, ben
     await test_store_batches.test_a_duplicate_batch_returns_its_original_offsets(backend, bench)  # type: ignore[arg-type]
 
 
-async def test_polls_notice_every_change(keys: Keys) -> None:
+async def test_polls_notice_every_change(kv: KVStore) -> None:
     """Also after a quiet time, when PostgreSQL answers them in another way."""
-    written = await keys.commit({}, {"a": b"1"})
+    written = await kv.commit({}, {"a": b"1"})
     for puts, deletes in [({"a": b"1"}, []), ({}, ["a"])]:
-        before = [await keys.revision() for _ in range(3)]
-        assert await keys.is_current("a", written)
-        changed = await keys.commit({}, puts, deletes)
-        assert await keys.revision() not in before
-        assert not await keys.is_current("a", written)
+        before = [await kv.revision() for _ in range(3)]
+        assert await kv.is_current("a", written)
+        changed = await kv.commit({}, puts, deletes)
+        assert await kv.revision() not in before
+        assert not await kv.is_current("a", written)
         written = changed

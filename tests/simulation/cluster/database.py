@@ -107,7 +107,7 @@ async def _for(purpose: Purpose, call: Callable[..., Awaitable[Any]], *arguments
 
 
 class DatabaseLink(Link):
-    """`DatabaseKeys`, with the real pool."""
+    """`DatabaseKV`, with the real pool."""
 
     can_hold_objects = True
     renewals = DATABASE_RENEWALS

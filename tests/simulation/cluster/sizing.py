@@ -41,7 +41,7 @@ class Latencies:
 
 @dataclass
 class Services:
-    """`Keys` and `Objects` that are slow, never fail, and count calls."""
+    """`KVStore` and `Objects` that are slow, never fail, and count calls."""
 
     world: World = field(default_factory=World)
     latencies: Latencies = field(default_factory=Latencies)

@@ -276,7 +276,7 @@ def test_compaction_replaces_extents_in_pages(seed: int) -> None:
                 writer.check(found := await records_in(store))
                 while store.maintenance.collector.has_more:
                     await store.maintenance.maintain()
-                assert await garbage.find(store.leadership.keys, store._objects) == []
+                assert await garbage.find(store.leadership.kv, store._objects) == []
         assert len(found) < len(writer.written) / 2
 
     run(scenario())

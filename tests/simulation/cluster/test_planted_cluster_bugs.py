@@ -63,7 +63,7 @@ def heads_are_not_taken(patch: pytest.MonkeyPatch) -> None:
         }
         if len(begun) < len(wanted):
             return await whole_take(leadership, wanted)
-        adopted.setdefault(leadership.keys, {}).update(begun)
+        adopted.setdefault(leadership.kv, {}).update(begun)
         return begun
 
     async def look(keys: Any) -> ClusterView:
@@ -84,7 +84,7 @@ def heads_are_taken_as_they_were_seen(patch: pytest.MonkeyPatch) -> None:
         heads = {lane: stored and decode_head(stored.value) for lane, stored in wanted.items()}
         puts = {lane: encode_head(successor(head, leadership.incarnation)) for lane, head in heads.items()}
         keys = {formats.head_key(lane): value for lane, value in puts.items()}
-        revision = await leadership.keys.commit(leadership.alive, keys)
+        revision = await leadership.kv.commit(leadership.alive, keys)
         return {} if revision is None else {lane: StoredValue(value, revision) for lane, value in puts.items()}
 
     patch.setattr(member, "take", take)
@@ -223,8 +223,8 @@ def a_change_of_topics_may_be_carried_out_twice(patch: pytest.MonkeyPatch) -> No
         puts = {} if made[1] is None else {key: json.dumps(made[1]).encode()}
         expected = {key: 0 if before[key] is None else before[key].revision, **self._alive}
         try:
-            await self._keys.commit({}, {COUNTERS: json.dumps(made[0]).encode()})
-            return await self._keys.commit(expected, puts, [key] if made[1] is None else []) is not None
+            await self._kv.commit({}, {COUNTERS: json.dumps(made[0]).encode()})
+            return await self._kv.commit(expected, puts, [key] if made[1] is None else []) is not None
         except ServiceTimeout:
             return False
 

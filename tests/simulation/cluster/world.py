@@ -122,7 +122,7 @@ class Faults:
 
 
 class Link:
-    """One broker's connection to the services: `Keys` and `Objects`."""
+    """One broker's connection to the services: `KVStore` and `Objects`."""
 
     can_hold_objects = False
     renewals = RENEWALS

@@ -30,16 +30,16 @@ from logmq.errors import LogMQError
 from logmq.peers.introduction import Introduction
 from logmq.security.security import Security
 from logmq.server.engines import maintain, unless_stopped
-from logmq.server.lobby import Lobby
+from logmq.server.fallback import Fallback
 from logmq.server.peering import make_peering
 from logmq.server.reception import Reception
 from logmq.storage.cluster import engine as cluster_engine
-from logmq.storage.cluster.recovery.database_rollback import Witness
+from logmq.storage.cluster.recovery.database_rollback import LastSeen
 from logmq.storage.cluster.services.postgresql.pool import KeptConnections
 from logmq.storage.engine import Engine
 from logmq.storage.life import Life, Phase
-from logmq.storage.local.continuity import Continuity
 from logmq.storage.local.engine import LocalEngine
+from logmq.storage.local.loss_check import LossCheck
 from logmq.storage.local.meta import SqliteMeta, finish_drops
 from logmq.storage.sole_member import SoleMember
 from logmq.wire.cluster_status import EtcdStatus
@@ -67,7 +67,7 @@ class Host(ABC):
         self._loop = asyncio.get_running_loop()
         self._is_listening = asyncio.Event()
         self.life = Life()
-        self._lobby: Lobby | None = None
+        self._fallback: Fallback | None = None
         self._down_since_s = 0.0
         self._down_s = 0.0
         """For how long the host stays down after its process has ended."""
@@ -172,8 +172,8 @@ class Host(ABC):
                 return  # a service has failed, and the next process tries again
             maintenance = asyncio.create_task(maintain(engine.store))
             self._network.listen(self.party, lambda address: connections.new(None, address))
-            if self._lobby is not None:
-                self._lobby.admit = connections.new
+            if self._fallback is not None:
+                self._fallback.admit = connections.new
             self.life.enter(Phase.SERVING)
             if not self._stopping.is_set():
                 self._is_listening.set()
@@ -184,13 +184,13 @@ class Host(ABC):
                 await engine.leave()
             self._network.stop_listening(self.party)
             if self.life.will_rejoin:
-                self._open_lobby()
+                self._open_fallback()
             maintenance.cancel()
             drain_s = _EVICTED_DRAIN_S if self._is_evicted else config.drain_timeout_ms / 1000
             await connections.drain(drain_s, engine.give_up)
 
-    def _open_lobby(self) -> None:
-        self._network.listen(self.party, partial(self._lobby.new, None))
+    def _open_fallback(self) -> None:
+        self._network.listen(self.party, partial(self._fallback.new, None))
 
     async def _start_broker(self, engine: Engine, stack: AsyncExitStack, config: Config, clock: Party) -> Any:
         peering = security = None
@@ -247,10 +247,10 @@ class _DiskHost(Host):
         meta = self._meta = SqliteMeta(self._directory, replace(config, sync=SyncMode("never")), clock)
         await finish_drops(meta, self.disk)
         store = await store_on(self.disk, meta, config, clock)
-        continuity = Continuity(self.disk, meta, store, config)
-        stack.push_async_callback(continuity.close)
+        loss_check = LossCheck(self.disk, meta, store, config)
+        stack.push_async_callback(loss_check.close)
         await meta.raise_log_ids(store.log_id_max)
-        await continuity.open_epoch(clock.now_ms(), [], had_meta=bool(self.downtimes))
+        await loss_check.open_epoch(clock.now_ms(), [], had_meta=bool(self.downtimes))
         store.finish_drops_of(meta)
         return LocalEngine(meta, store, SoleMember(self.name, PORT, config.node_id), ())
 
@@ -269,20 +269,20 @@ class _DiskHost(Host):
 class _ClusterHost(Host):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self._witness = Witness()
+        self._last_seen = LastSeen()
 
     async def _after_exit(self) -> None:
         was_stopped = self._stopping.is_set() and not self._is_evicted
         if was_stopped or self._death.done():  # otherwise a real broker rejoins in the same process
-            self._witness.connections.close()
-            self._witness = Witness()
+            self._last_seen.connections.close()
+            self._last_seen = LastSeen()
         elif self._config.is_on_postgresql and self._is_evicted:
             self._down_s = 0
 
     async def _open_engine(self, stack: AsyncExitStack) -> Engine | None:
         introduction = Introduction()
-        self._lobby = Lobby(self.life, self._config, introduction.name)
-        self._open_lobby()
+        self._fallback = Fallback(self.life, self._config, introduction.name)
+        self._open_fallback()
         with suppress(LogMQError):
             address = self._config.advertise
             opening = cluster_engine.ClusterEngine.open(
@@ -291,13 +291,13 @@ class _ClusterHost(Host):
                 stack,
                 self._on_lost,
                 salvages=True,
-                witness=self._witness,
+                last_seen=self._last_seen,
                 life=self.life,
-                introducer=introduction,
+                prober=introduction,
             )
             return await (unless_stopped(opening, self._stopping) if self._config.is_on_postgresql else opening)
         self.life.enter(Phase.WAITING)
-        if self._config.is_on_postgresql:  # it pauses with its lobby open
+        if self._config.is_on_postgresql:  # it pauses with its fallback open
             self._down_s = 0
             await asyncio.sleep(_REJOIN_PAUSE_S)
 
@@ -334,7 +334,7 @@ class Services:
     def in_use(self) -> Iterator[None]:
         """Within this block, an engine that connects to its services gets these."""
 
-        async def connect_to_keys(url: str, kept: KeptConnections | None = None, **_: object) -> Link:
+        async def connect_to_kv(url: str, kept: KeptConnections | None = None, **_: object) -> Link:
             if is_postgresql(url):
                 return DatabaseLink(self.database, self._random, self.faults, url, kept)
             return _Etcd(self.world, self._random, self.faults)
@@ -342,7 +342,7 @@ class Services:
         async def connect_to_store(keys: Link, url: str | None) -> LinkObjects:
             return LinkObjects(keys if url is None else Link(self.world, self._random, self.faults))
 
-        with patch.multiple(cluster_engine, connect_keys=connect_to_keys, connect_objects=connect_to_store):
+        with patch.multiple(cluster_engine, connect_kv=connect_to_kv, connect_objects=connect_to_store):
             yield
 
 

@@ -113,7 +113,7 @@ async def test_a_dead_broker_leaves_a_failover_in_doubt(simulation: Simulation, 
 
 @pytest.mark.parametrize("frozen_s", [4, 15])
 @on_a_database
-async def test_one_late_witness_is_enough(simulation: Simulation, frozen_s: int) -> None:
+async def test_one_late_survivor_is_enough(simulation: Simulation, frozen_s: int) -> None:
     """The others wait a lease for it. If it is later still, their new revisions do not hide what it misses."""
     database = simulation.services.database
     late, *others = simulation.hosts

@@ -139,7 +139,7 @@ async def test_a_broker_joins_through_a_slow_database(simulation: Simulation) ->
 
 @pytest.mark.parametrize(("path", "is_loss"), [("/healthz", False), ("/readyz", True)])
 @on_a_database
-async def test_a_supervisor_spares_the_witnesses(simulation: Simulation, path: str, is_loss: bool) -> None:
+async def test_a_supervisor_spares_the_survivors(simulation: Simulation, path: str, is_loss: bool) -> None:
     """Unless it takes readiness for health."""
     database = simulation.services.database
     topic = await used_topic(simulation)
@@ -246,9 +246,9 @@ async def test_a_rotated_login_is_no_new_address(simulation: Simulation, user: s
 @on_a_cluster(cluster="postgresql://app.live@pooler")
 async def test_a_cluster_that_has_recorded_no_user_starts(simulation: Simulation) -> None:
     world = simulation.services.world
-    record = json.loads(world.values["continuity"].value)
+    record = json.loads(world.values["loss_check"].value)
     del record["users"], record["is_mere_doubt"]
-    world.commit({}, {"continuity": json.dumps(record).encode()}, [])
+    world.commit({}, {"loss_check": json.dumps(record).encode()}, [])
     simulation.services.database.restart()
     await redeploy(simulation)
 
@@ -295,16 +295,16 @@ async def test_retention_resumes_unless_there_was_a_restore(simulation: Simulati
 async def test_a_proven_loss_waits_for_the_operator(simulation: Simulation, frozen_s: int) -> None:
     """Also if the proof comes after the verdict, or after retention has resumed."""
     database = simulation.services.database
-    witness, *others = simulation.hosts
+    survivor, *others = simulation.hosts
     snapshot = database.snapshot()
-    await witness.broker._meta.take_producer_ids(1)
-    witness.party.freeze()
+    await survivor.broker._meta.take_producer_ids(1)
+    survivor.party.freeze()
     database.go_back(snapshot)
     database.promote()
     for host in others:
         host.replace_process()
     await asyncio.sleep(frozen_s)
-    witness.party.thaw()
+    survivor.party.thaw()
     await rejoined(simulation.hosts)
 
     assert "gone back in time" in doubts_in(stored(simulation))[-1]

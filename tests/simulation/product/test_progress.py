@@ -15,7 +15,7 @@ from tests.simulation.product.simulation import Simulation, on_both_engines, on_
 
 import logmq
 from logmq.api.jobs.locks import LockKeeper
-from logmq.storage.local.continuity import Continuity
+from logmq.storage.local.loss_check import LossCheck
 from logmq.storage.member_features import ALL_FEATURES
 from logmq.storage.sole_member import SoleMember
 from logmq.wire import retries
@@ -254,7 +254,7 @@ async def test_a_run_that_outlives_a_restore_leaves_no_hole(
 ) -> None:
     """The backup may have no save of the run, or all of them. The run may have nothing left to save."""
     if restore_at == backup_at + 1:  # a simulated disk has no seal, so in the other cases only the lost save shows
-        monkeypatch.setattr(Continuity, "_reason_for_loss", lambda *_: "the directory was restored")
+        monkeypatch.setattr(LossCheck, "_reason_for_loss", lambda *_: "the directory was restored")
     mq = simulation.client(timeout=300)
     output, done = mq.topic("output", int), asyncio.Event()
     backup = DiskBackup(simulation) if len(simulation.hosts) == 1 else ClusterBackup(simulation)

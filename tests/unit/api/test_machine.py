@@ -355,7 +355,7 @@ def test_a_task_that_fails_quickly_does_not_count_as_quick():
     assert offered_count(play) == 0
 
 
-def test_a_prefetched_job_waits_for_twice_the_horizon():
+def test_a_prefetched_job_waits_for_twice_the_window():
     play = warmed_up()
     assert play.deliver("abc", is_prefetched=True) == ["Start a"]
     assert (play.wait(0.049), play.wait(0.002), offered_count(play)) == ([], ["Release b", "Release c"], 0)

@@ -9,7 +9,7 @@ import pytest
 from logmq.config import SETTINGS, load_config
 from logmq.errors import InvalidConfig, StartupError
 from logmq.protocols.http.handlers.broker import _setting_line
-from logmq.storage.cluster.services.connecting import connect_keys
+from logmq.storage.cluster.services.connecting import connect_kv
 from logmq.storage.cluster.services.postgresql.address import PostgresAddress
 
 
@@ -60,5 +60,5 @@ async def test_libpqs_other_form_is_answered_with_the_url():
     with pytest.raises(InvalidConfig, match="postgresql://user@host") as by_broker:
         load_config({"cluster": text}, {})
     with pytest.raises(StartupError, match="postgresql://user@host") as by_command:
-        await connect_keys(text)
+        await connect_kv(text)
     assert "hunter2" not in f"{by_broker.value} {by_command.value}"

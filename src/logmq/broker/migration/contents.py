@@ -29,7 +29,7 @@ class Lost(NamedTuple):
     next_offset: int
 
 
-class Stretch(NamedTuple):
+class RangeChecksum(NamedTuple):
     """Consecutive records and the CRC32C of their bytes; None if they are lost."""
 
     first_offset: int
@@ -58,12 +58,12 @@ async def pieces(store: LogStore, partition: TopicPartition, start: int, end: in
             offset = chunk.next_offset
 
 
-async def stretches(
+async def checksums(
     store: LogStore, partition: TopicPartition, see: Callable[[Chunk], None] = lambda chunk: None
-) -> list[Stretch]:
+) -> list[RangeChecksum]:
     """The partition from its log start to its high watermark; `see` is called with each readable chunk."""
     bounds = store.bounds(partition)
-    found: list[Stretch] = []
+    found: list[RangeChecksum] = []
     async for piece in pieces(store, partition, bounds.log_start_offset, bounds.high_watermark):
         if not isinstance(piece, Lost):
             see(piece)
@@ -71,18 +71,18 @@ async def stretches(
     return found
 
 
-def add_piece(found: list[Stretch], piece: Chunk | Lost) -> None:
-    """Extend the last stretch by the next piece of a partition, or begin a new one."""
+def add_piece(found: list[RangeChecksum], piece: Chunk | Lost) -> None:
+    """Extend the last range by the next piece of a partition, or begin a new one."""
     last = found[-1] if found else None
     if isinstance(piece, Lost):
         follows = last is not None and last.crc is None
-        new = Stretch(piece.first_offset, piece.next_offset, None)
+        new = RangeChecksum(piece.first_offset, piece.next_offset, None)
     else:
         follows = last is not None and last.crc is not None and last.next_offset == piece.first_offset
         before = last.crc or 0 if last is not None and follows else 0
-        new = Stretch(piece.first_offset, piece.next_offset, crc32c(_without_epochs(piece), before))
+        new = RangeChecksum(piece.first_offset, piece.next_offset, crc32c(_without_epochs(piece), before))
     if last is not None and follows:
-        found[-1] = Stretch(last.first_offset, new.next_offset, new.crc)
+        found[-1] = RangeChecksum(last.first_offset, new.next_offset, new.crc)
     else:
         found.append(new)
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from logmq.broker.migration import MARK
-from logmq.broker.migration.contents import SeenProducers, Stretch, stretches
+from logmq.broker.migration.contents import RangeChecksum, SeenProducers, checksums
 from logmq.broker.migration.copying import Copy
 from logmq.broker.migration.spreading import TABLES, Spread
 from logmq.errors import MigrationRefused
@@ -202,11 +202,11 @@ class Migration:
                 ]
         return lost
 
-    async def _compare(self, topic: TopicMetadata, partition: TopicPartition, advance: Advance) -> list[Stretch]:
+    async def _compare(self, topic: TopicMetadata, partition: TopicPartition, advance: Advance) -> list[RangeChecksum]:
         source, target = self._source.store, self._target.store
         if self._is_spread(topic):
             await self._spread(topic).compare(advance)
-            return await stretches(source, partition)
+            return await checksums(source, partition)
         seen = SeenProducers()
 
         def see(chunk: Chunk) -> None:
@@ -214,7 +214,7 @@ class Migration:
             if topic.format is Format.BATCH:
                 seen.see(chunk)
 
-        expected, found = await stretches(source, partition, see), await stretches(target, partition)
+        expected, found = await checksums(source, partition, see), await checksums(target, partition)
         before, after = source.bounds(partition), target.bounds(partition)
         starts_alike = after.log_start_offset >= before.log_start_offset  # a half-trimmed frame is not copied
         if expected != found or not starts_alike or before.high_watermark != after.high_watermark:

@@ -11,7 +11,7 @@ import json
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 
 from logmq.broker.copying.window import AppendWindow
-from logmq.broker.migration.contents import Lost, Stretch, add_piece, pieces, stretches
+from logmq.broker.migration.contents import Lost, RangeChecksum, add_piece, checksums, pieces
 from logmq.broker.queues.state.changes import Created
 from logmq.broker.queues.storing.state_log import SnapshotEnd, SnapshotStart, decode_row
 from logmq.broker.tables.coordinators import index_of
@@ -84,11 +84,11 @@ class Spread:
 
     async def compare(self, advance: Callable[[int], None]) -> None:
         """Check that each partition of the target has exactly its rows. Raises: MigrationRefused."""
-        expected: dict[TopicPartition, list[Stretch]] = {part: [] for part in self._parts}
+        expected: dict[TopicPartition, list[RangeChecksum]] = {part: [] for part in self._parts}
         async for part, piece in self._pieces(advance):
             add_piece(expected[part], piece)
         for part in self._parts:
-            if await stretches(self._target, part) != expected[part]:
+            if await checksums(self._target, part) != expected[part]:
                 raise MigrationRefused(f"{part} differs between source and target: empty the target and start over")
 
     async def _pieces(self, advance: Callable[[int], None]) -> AsyncIterator[tuple[TopicPartition, Chunk | Lost]]:

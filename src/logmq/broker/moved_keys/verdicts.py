@@ -17,7 +17,7 @@ from logmq.model import KeyHash
 from logmq.storage.moved_keys import MovedKeys
 from logmq.wire.partitioner import PARTITIONERS, has_placed, recency
 
-_WITNESS_COUNT = 20
+_EVIDENCE_COUNT = 20
 """Keys in added partitions that must lie where a hash puts them. Each does so by chance at most every second time."""
 
 
@@ -42,7 +42,7 @@ class Verdicts:
         self._counts = [*[one.count_before for one in self._growths], self._partition_count]
         self._hashes: list[KeyHash] = list(PARTITIONERS) if self._growths else []
         """Those that explain the partition of every key so far."""
-        self._witnesses: set[bytes] = set()
+        self._evidence: set[bytes] = set()
         self._superseded = [array("q") for _ in ends]
         self._kept = [array("q") for _ in ends]
         self._settled_ends = list(ends)
@@ -50,8 +50,8 @@ class Verdicts:
     def note_place(self, key: bytes, partition: int) -> None:
         """Note that a partition has a key. Call this for all keys of the topic before the first `judge`."""
         self._hashes = [name for name in self._hashes if has_placed(name, key, partition, self._counts)]
-        if partition >= self._counts[0] and len(self._witnesses) < _WITNESS_COUNT:
-            self._witnesses.add(key)
+        if partition >= self._counts[0] and len(self._evidence) < _EVIDENCE_COUNT:
+            self._evidence.add(key)
 
     def judge(self, key: bytes, records: Sequence[LastRecord]) -> None:
         """Decide on a key, given its last record in each partition that has it."""
@@ -87,7 +87,7 @@ class Verdicts:
 
     def _has_moved(self, key: bytes, older: LastRecord, newest: LastRecord) -> bool:
         """Whether `older` was written before partitions were added that have led its key to `newest`."""
-        return len(self._witnesses) >= _WITNESS_COUNT and any(
+        return len(self._evidence) >= _EVIDENCE_COUNT and any(
             older.timestamp_ms <= growth.time_ms + MOVED_KEYS_GRACE_MS
             and has_placed(name, key, older.partition, [growth.count_before])
             and has_placed(name, key, newest.partition, self._counts[number + 1 :])

@@ -26,7 +26,7 @@ from logmq.records import frames
 from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, BatchHeader, header_at, headers, with_body
 from logmq.records.compacting import gap
 from logmq.records.records import BatchRecord, batch_of, decode_record, encode_values, record_positions, values, varint
-from logmq.storage.conversion import CONVERTED, NO_TIME, stretches
+from logmq.storage.conversion import CONVERTED, NO_TIME, runs_by_time
 from logmq.storage.engine import Appended, Chunk
 
 
@@ -70,7 +70,7 @@ def as_batches(
     encoded: list[bytes] = []
     first = 0
     remaining = size_max
-    for stop, timestamp_ms in stretches(chunk, starts):
+    for stop, timestamp_ms in runs_by_time(chunk, starts):
         limit = remaining - HEADER_SIZE + starts[first]
         last = bisect_right(range(stop), limit, first, key=lambda n: ends[n] + overhead * (n + 1 - first))
         if last == first and at_least_one and not encoded:

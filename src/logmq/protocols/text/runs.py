@@ -70,8 +70,8 @@ def take_run(
 def _find_end(data: bytes, newline: int, last: int, separator: bytes, reach: int) -> tuple[int, int]:
     """The newline that ends a run, and the reach for the next search. `newline` ends the run's first line.
 
-    If newlines and prefixes occur equally often in a stretch, a prefix follows each newline, so two counts check a
-    stretch. It grows as long as they agree and shrinks when they do not: the work is proportional to the run, not to
+    If newlines and prefixes occur equally often in a range, a prefix follows each newline, so two counts check a
+    range. It grows as long as they agree and shrinks when they do not: the work is proportional to the run, not to
     the data.
     """
     end = newline

@@ -18,7 +18,7 @@ from logmq.errors import LogMQError, StartupError, Unavailable
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.runtime.sources import uuid4
 from logmq.storage.cluster.formats import BROKERS, CHANGES, DRAINS, LANE_COUNT
-from logmq.storage.cluster.membership.admission import Applicant, Introducer, reach_applicants
+from logmq.storage.cluster.membership.admission import Applicant, Prober, reach_applicants
 from logmq.storage.cluster.membership.eviction import evict_predecessor, place_of, this_machine, this_network
 from logmq.storage.cluster.membership.member import ClusterMember
 from logmq.storage.cluster.membership.moves import best_name
@@ -31,16 +31,16 @@ from logmq.storage.cluster.metadata.view import announcement
 from logmq.storage.cluster.monitoring.database_watch import watch_size, watch_split
 from logmq.storage.cluster.monitoring.etcd_space import watch_space
 from logmq.storage.cluster.monitoring.reports import publish_problems, publish_rates
-from logmq.storage.cluster.recovery.database_rollback import RollbackGuard, Witness, open_guard
+from logmq.storage.cluster.recovery.database_rollback import LastSeen, RollbackGuard, open_guard
 from logmq.storage.cluster.recovery.restoring import bring_up_to_date
-from logmq.storage.cluster.services.connecting import connect_keys, connect_objects, shown_address
+from logmq.storage.cluster.services.connecting import connect_kv, connect_objects, shown_address
 from logmq.storage.cluster.services.counting import CountedObjects
 from logmq.storage.cluster.services.lease import renew
 from logmq.storage.cluster.services.own_address import own_address
 from logmq.storage.cluster.services.refusals import WatchedObjects
 from logmq.storage.cluster.services.services import (
-    DatabaseKeys,
-    Keys,
+    DatabaseKV,
+    KVStore,
     Objects,
     Presence,
     ServiceRefused,
@@ -57,8 +57,8 @@ from logmq.storage.objects.connecting import connect
 from logmq.version import __version__
 
 if TYPE_CHECKING:
-    from logmq.storage.cluster.services.etcd import EtcdKeys
-    from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
+    from logmq.storage.cluster.services.etcd import EtcdKV
+    from logmq.storage.cluster.services.postgresql.kv import PostgresKV
 
 _log = logger(__name__)
 
@@ -78,7 +78,7 @@ class ServiceAbsent(StartupError):
 
 
 class ClusterEngine:
-    """`Engine` on an object store and keys. Created by `open`."""
+    """`Engine` on an object store and a KV store. Created by `open`."""
 
     def __init__(self, member: ClusterMember, objects: WatchedObjects, config: Config) -> None:
         self.meta = member.meta
@@ -98,16 +98,16 @@ class ClusterEngine:
         *,
         drained: bool = False,
         salvages: bool = False,
-        witness: Witness | None = None,
+        last_seen: LastSeen | None = None,
         life: Life | None = None,
-        introducer: Introducer | None = None,
+        prober: Prober | None = None,
     ) -> ClusterEngine:
         """Join the cluster and lead the lanes without a leader; `stack` undoes it.
 
         `address` is where others reach this broker. `on_lost` is called on the event loop when it has been declared
         dead: it should shut down. With `drained` it leads nothing. With `salvages` it serves what is left of lanes with
         missing objects, which a caller that copies logs would take for all of them. A process that rejoins passes
-        the same `witness` each time. With an `introducer`, it first waits to be admitted, which `life` shows.
+        the same `last_seen` each time. With a `prober`, it first waits to be admitted, which `life` shows.
 
         Raises: StartupError.
         """
@@ -117,15 +117,15 @@ class ClusterEngine:
             )
         if config.node_id:
             raise StartupError(f"node_id is {config.node_id}, but a cluster assigns its brokers' ids: leave it out")
-        keys = await _connect(config.cluster, witness, creates=True)
-        stack.push_async_callback(keys.close)
-        keys.on_break(partial(on_lost, Unavailable(_BROKEN)))
+        kv = await _connect(config.cluster, last_seen, creates=True)
+        stack.push_async_callback(kv.close)
+        kv.on_break(partial(on_lost, Unavailable(_BROKEN)))
         with _failing_the_start("the cluster cannot be read"):
-            guard = await answered_within(_ELECTION_TIMEOUT_S, partial(open_guard, keys, witness))
+            guard = await answered_within(_ELECTION_TIMEOUT_S, partial(open_guard, kv, last_seen))
             await answered_within(_ELECTION_TIMEOUT_S, partial(guard.accept_address, config, SYSTEM_CLOCK))
         guard.check_objects(config.objects)
-        counted = CountedObjects(await connect_objects(keys, config.objects))
-        objects = WatchedObjects(counted, keys.problems, store_name(keys, config.objects))
+        counted = CountedObjects(await connect_objects(kv, config.objects))
+        objects = WatchedObjects(counted, kv.problems, store_name(kv, config.objects))
         life = life or Life()
         life.has_reached_services = True
 
@@ -134,33 +134,33 @@ class ClusterEngine:
             address = await own_address(config.cluster, has_ipv6=any(":" in host for host in hosts)), address[1]
         with _failing_the_start("this broker cannot be announced"):
             async with objects.failing_on_refusal():
-                joining = _Joining(keys, objects, config, address, guard)
-                node, leadership, presence = await joining.join(introducer, life)
+                joining = _Joining(kv, objects, config, address, guard)
+                node, leadership, presence = await joining.join(prober, life)
 
         requests = {} if config.objects is None else counted.counts
         metrics = ClusterMetrics(requests, lambda: counted.downloaded_size, 0 if config.is_on_postgresql else None)
         member = ClusterMember(
             leadership, objects, node, config, SYSTEM_CLOCK, on_lost, salvages=salvages, metrics=metrics
         )
-        keys.on_break(partial(_end_membership, member.store))
+        kv.on_break(partial(_end_membership, member.store))
         renewing = asyncio.create_task(_keep(presence, config.cluster_lease_ms / 1000, member.store))
         stack.push_async_callback(_withdraw, leadership, presence, renewing)
         for work in (member.keep_watch(), publish_problems(leadership, member.store.metrics.problems)):
             stack.callback(asyncio.create_task(work).cancel)
-        if introducer is not None:
-            stack.callback(asyncio.create_task(reach_applicants(leadership, node, introducer)).cancel)
+        if prober is not None:
+            stack.callback(asyncio.create_task(reach_applicants(leadership, node, prober)).cancel)
         stack.push_async_callback(member.store.close)
         stack.push_async_callback(member.close)
         with _failing_the_start("the cluster cannot be read"):
             if drained:
-                await until_answered(partial(keys.commit, leadership.alive, {DRAINS + leadership.incarnation: b""}))
+                await until_answered(partial(kv.commit, leadership.alive, {DRAINS + leadership.incarnation: b""}))
             async with objects.failing_on_refusal():
-                await until_answered(partial(claim, keys, objects))
+                await until_answered(partial(claim, kv, objects))
                 await member.open()
         dropped = {log_id for topic, _ in member.meta.drops() for log_id in topic.log_ids}
         for work in (member.run(), until_answered(partial(member.store.report_missing, dropped))):
             stack.callback(asyncio.create_task(work).cancel)
-        for work in _measurements(keys, member.store):
+        for work in _measurements(kv, member.store):
             stack.callback(asyncio.create_task(work).cancel)
         return cls(member, objects, config)
 
@@ -178,15 +178,15 @@ class ClusterEngine:
         self._member.store.pipeline.give_up()
 
 
-async def check_services(config: Config, witness: Witness | None = None) -> None:
+async def check_services(config: Config, last_seen: LastSeen | None = None) -> None:
     """Check that etcd answers and that the object store can be written to. Raises: StartupError."""
     assert config.cluster is not None
-    keys = await _connect(config.cluster, witness, creates=False)
+    kv = await _connect(config.cluster, last_seen, creates=False)
     try:
         with _failing_the_start("the cluster cannot be read"):
-            guard = await open_guard(keys, witness)  # the first commit of a new run shows whether its standby is there
+            guard = await open_guard(kv, last_seen)  # the first commit of a new run shows whether its standby is there
     finally:
-        await keys.close()
+        await kv.close()
     if config.objects is None or guard.may_be_copy:
         return
     try:
@@ -199,22 +199,22 @@ async def check_services(config: Config, witness: Witness | None = None) -> None
 async def open_meta(config: Config, stack: AsyncExitStack) -> ClusterMeta:
     """Open only the topics and users of a cluster. Raises: StartupError."""
     assert config.cluster is not None
-    keys = await connect_keys(config.cluster)
-    stack.push_async_callback(keys.close)
+    kv = await connect_kv(config.cluster)
+    stack.push_async_callback(kv.close)
     with _failing_the_start("the cluster cannot be read"):
-        await open_guard(keys)
-    meta = ClusterMeta(keys, f"command-{uuid4().hex}", {}, config, SYSTEM_CLOCK)
+        await open_guard(kv)
+    meta = ClusterMeta(kv, f"command-{uuid4().hex}", {}, config, SYSTEM_CLOCK)
     stack.push_async_callback(meta.forget)
-    stack.push_async_callback(wait_for_brokers, keys)
+    stack.push_async_callback(wait_for_brokers, kv)
     return meta
 
 
-async def _connect(url: str, witness: Witness | None, *, creates: bool) -> EtcdKeys | PostgresKeys:
+async def _connect(url: str, last_seen: LastSeen | None, *, creates: bool) -> EtcdKV | PostgresKV:
     """Raises: StartupError, which may be ServiceAbsent."""
     try:
-        if witness is None:
-            return await connect_keys(url, creates=creates)
-        return await connect_keys(url, creates=creates, seen_timeline=witness.timeline, kept=witness.connections)
+        if last_seen is None:
+            return await connect_kv(url, creates=creates)
+        return await connect_kv(url, creates=creates, seen_timeline=last_seen.timeline, kept=last_seen.connections)
     except StartupError as error:
         if _is_absence(error.__cause__):
             raise ServiceAbsent(str(error)) from error.__cause__
@@ -251,9 +251,9 @@ class _Joining:
     """The steps up to the announcement. They raise StartupError, ServiceTimeout, LogMQError, ForeignObjects."""
 
     def __init__(
-        self, keys: Keys, objects: Objects, config: Config, address: tuple[str, int], guard: RollbackGuard
+        self, kv: KVStore, objects: Objects, config: Config, address: tuple[str, int], guard: RollbackGuard
     ) -> None:
-        self._keys = keys
+        self._kv = kv
         self._objects = objects
         self._config = config
         self._address = address
@@ -262,61 +262,61 @@ class _Joining:
         self._machine = f"{this_machine()}/{config.host}:{config.port}"  # what is advertised may be a proxy of several
         self._network = this_network()
 
-    async def join(self, introducer: Introducer | None, life: Life) -> _Announced:
-        """Announce this broker, with a lease. A command has no `introducer`, since nobody has to reach it."""
-        if introducer is None:
+    async def join(self, prober: Prober | None, life: Life) -> _Announced:
+        """Announce this broker, with a lease. A command has no `prober`, since nobody has to reach it."""
+        if prober is None:
             return await answered_within(_ELECTION_TIMEOUT_S, self._announce)
-        application = await answered_within(_ELECTION_TIMEOUT_S, partial(self._apply, introducer.name))
-        applicant = Applicant(self._keys, introducer, life, self._address, self._machine)
+        application = await answered_within(_ELECTION_TIMEOUT_S, partial(self._apply, prober.name))
+        applicant = Applicant(self._kv, prober, life, self._address, self._machine)
         async with applicant.turn(application, self._lease_s):
             return await answered_within(_ELECTION_TIMEOUT_S, self._announce)
 
     async def _apply(self, name: str) -> Presence:
         await self._prepare(name)
-        return await self._keys.announce(APPLICANTS + name, self._announcement(Node(-1, *self._address)), self._lease_s)
+        return await self._kv.announce(APPLICANTS + name, self._announcement(Node(-1, *self._address)), self._lease_s)
 
     async def _prepare(self, incarnation: str) -> set[int]:
-        """Make sure that the keys are current and name no predecessor; returns the node ids of the other brokers."""
+        """Make sure that the KV store is current and names no predecessor; returns the other brokers' node ids."""
         await self._guard.settle(incarnation, self._objects, self._config, SYSTEM_CLOCK)
-        await bring_up_to_date(self._keys, self._objects, self._config, SYSTEM_CLOCK)
-        return await evict_predecessor(self._keys, self._address, self._machine, self._network)
+        await bring_up_to_date(self._kv, self._objects, self._config, SYSTEM_CLOCK)
+        return await evict_predecessor(self._kv, self._address, self._machine, self._network)
 
     async def _announce(self) -> _Announced:
         """Each attempt is another incarnation, to which the key of an unanswered one is that of a dead predecessor."""
-        keys = self._keys
+        kv = self._kv
         incarnation = await self._new_incarnation()
         others = await self._prepare(incarnation)  # again, as it may have stood by for days
-        meta = ClusterMeta(keys, incarnation, {}, self._config, SYSTEM_CLOCK)
+        meta = ClusterMeta(kv, incarnation, {}, self._config, SYSTEM_CLOCK)
         if await meta.is_of_first_release():
             await postpone_compaction(meta)
 
         node = Node(await meta.take_node_id(place_of(self._address, self._machine), others), *self._address)
-        presence = await keys.announce(BROKERS + incarnation, self._announcement(node), self._lease_s)
+        presence = await kv.announce(BROKERS + incarnation, self._announcement(node), self._lease_s)
         await self._guard.confirm_joining(self._config)
-        return _Announced(node, Leadership(keys, incarnation, presence), presence)
+        return _Announced(node, Leadership(kv, incarnation, presence), presence)
 
     async def _new_incarnation(self) -> str:
         """Brokers join one at a time, so each can choose a name that evens out the lanes."""
         now_ms = SYSTEM_CLOCK.now_ms()
         drawn = int(uuid4().hex[:8], 16)
         names = [f"{now_ms:012x}-{drawn ^ number:08x}" for number in range(_NAME_COUNT)]
-        others = tuple(await read_brokers(self._keys))
+        others = tuple(await read_brokers(self._kv))
         return best_name(names, others) if others else names[0]
 
     def _announcement(self, node: Node) -> bytes:
         return announcement(node, __version__, self._machine, self._network)
 
 
-def _measurements(keys: EtcdKeys | DatabaseKeys, store: ClusterStore) -> Iterator[Coroutine[None, None, None]]:
+def _measurements(kv: EtcdKV | DatabaseKV, store: ClusterStore) -> Iterator[Coroutine[None, None, None]]:
     """The background work that watches the services, and how much of them this broker uses."""
     metrics = store.cluster_metrics
     if metrics.object_requests:
         yield publish_rates(store.leadership, metrics.object_requests)
-    if isinstance(keys, DatabaseKeys):
-        yield watch_size(keys, metrics)
-        yield watch_split(keys, store.metrics.problems)
+    if isinstance(kv, DatabaseKV):
+        yield watch_size(kv, metrics)
+        yield watch_split(kv, store.metrics.problems)
     else:
-        yield watch_space(keys, metrics, store.metrics.problems)
+        yield watch_space(kv, metrics, store.metrics.problems)
 
 
 def _end_membership(store: ClusterStore) -> None:
@@ -325,7 +325,7 @@ def _end_membership(store: ClusterStore) -> None:
 
 
 async def _keep(presence: Presence, lease_s: float, store: ClusterStore) -> None:
-    await renew(presence, lease_s, store.leadership.keys.renewals)
+    await renew(presence, lease_s, store.leadership.kv.renewals)
     store.lose_presence()
 
 
@@ -335,7 +335,7 @@ async def _withdraw(leadership: Leadership, presence: Presence, renewing: asynci
     renewing.cancel()
     with suppress(ServiceTimeout):
         await presence.withdraw()
-        await leadership.keys.commit({}, {}, [DRAINS + leadership.incarnation, CHANGES + leadership.incarnation])
+        await leadership.kv.commit({}, {}, [DRAINS + leadership.incarnation, CHANGES + leadership.incarnation])
 
 
 def _facts(member: ClusterMember, config: Config) -> Iterator[tuple[str, str]]:

@@ -25,7 +25,7 @@ In the object store:
     unswept/<incarnation>/<block>      marks segments that garbage collection has yet to look at
     packs/<incarnation>/<number>       bytes of many small logs, collected from many commits
     cluster                            the cluster that the objects belong to, see metadata/identity.py
-    acknowledged/<incarnation>/<number>    what the keys must know, see log/head_notes.py
+    acknowledged/<incarnation>/<number>    what the KV store must know, see log/head_notes.py
     catalog/...                        a copy of the metadata, see metadata/catalog.py
     keys/<log id>/...                  the index of a log's keys, see log/key_objects.py
     probe/<name>                       exists for a moment, to test whether the store can be written

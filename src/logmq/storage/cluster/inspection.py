@@ -31,10 +31,10 @@ from logmq.storage.cluster.metadata.meta import ClusterMeta, dropped_logs_in, to
 from logmq.storage.cluster.monitoring.overview import overview, with_contents
 from logmq.storage.cluster.recovery import backup, restoring
 from logmq.storage.cluster.recovery.database_rollback import open_guard
-from logmq.storage.cluster.services.connecting import connect_keys, connect_objects, shown_address
+from logmq.storage.cluster.services.connecting import connect_kv, connect_objects, shown_address
 from logmq.storage.cluster.services.services import (
-    DatabaseKeys,
-    Keys,
+    DatabaseKV,
+    KVStore,
     ObjectMissing,
     Objects,
     ScannableObjects,
@@ -47,7 +47,7 @@ from logmq.storage.objects.retrying import CommandObjects, RequestAbandoned
 from logmq.wire.cluster_status import LaneOverview, Overview
 
 if TYPE_CHECKING:
-    from logmq.storage.cluster.services.etcd import EtcdKeys
+    from logmq.storage.cluster.services.etcd import EtcdKV
 
 _log = logger(__name__)
 
@@ -62,33 +62,33 @@ _NEEDS_UNKNOWN = (
 
 
 @asynccontextmanager
-async def connected(cluster: str, *, creates: bool = False) -> AsyncIterator[EtcdKeys | DatabaseKeys]:
-    """The cluster's keys. Raises: StartupError: etcd does not answer, or the objects are not this cluster's."""
-    keys = await connect_keys(cluster, creates=creates)
+async def connected(cluster: str, *, creates: bool = False) -> AsyncIterator[EtcdKV | DatabaseKV]:
+    """The KV store. Raises: StartupError: it does not answer, or the objects are not this cluster's."""
+    kv = await connect_kv(cluster, creates=creates)
     try:
         with _explained():
-            await open_guard(keys)
-            yield keys
+            await open_guard(kv)
+            yield kv
     finally:
-        await keys.close()
+        await kv.close()
 
 
 @asynccontextmanager
-async def _with_objects(cluster: str, objects_url: str | None) -> AsyncIterator[tuple[Keys, ScannableObjects]]:
+async def _with_objects(cluster: str, objects_url: str | None) -> AsyncIterator[tuple[KVStore, ScannableObjects]]:
     """As `connected`, with the objects, to which nothing is written."""
     objects = None
     if objects_url is not None and not is_postgresql(cluster):  # a database may be a copy, so it is asked first
         objects = await _connect(objects_url, to_read=True)
-    async with connected(cluster) as keys:
-        guard = await open_guard(keys)
+    async with connected(cluster) as kv:
+        guard = await open_guard(kv)
         guard.check_address()
         guard.check_objects(objects_url)
-        yield keys, objects or await _objects_of(keys, objects_url, to_read=True)
+        yield kv, objects or await _objects_of(kv, objects_url, to_read=True)
 
 
-async def _objects_of(keys: Keys, url: str | None, *, to_read: bool = False) -> ScannableObjects:
+async def _objects_of(kv: KVStore, url: str | None, *, to_read: bool = False) -> ScannableObjects:
     """As `_connect`; without an address, the objects in the database."""
-    return CommandObjects(await connect_objects(keys, url, to_read=to_read), url or keys.name)
+    return CommandObjects(await connect_objects(kv, url, to_read=to_read), url or kv.name)
 
 
 @contextmanager
@@ -116,8 +116,8 @@ def no_such_cluster(cluster: str) -> str:
 
 async def look(cluster: str) -> Overview:
     """The state of a cluster. Raises: StartupError: etcd does not answer."""
-    async with connected(cluster) as keys:
-        return await overview(keys)
+    async with connected(cluster) as kv:
+        return await overview(kv)
 
 
 def orphaned_lanes(found: Overview) -> int:
@@ -127,8 +127,8 @@ def orphaned_lanes(found: Overview) -> int:
 
 async def topic_names(cluster: str) -> list[str]:
     """The cluster's topics, including the brokers' internal ones. Raises: StartupError: etcd does not answer."""
-    async with connected(cluster) as keys:
-        return sorted(key.removeprefix(TOPICS) for key in await keys.under(TOPICS))
+    async with connected(cluster) as kv:
+        return sorted(key.removeprefix(TOPICS) for key in await kv.under(TOPICS))
 
 
 async def lanes_of(cluster: str, objects_url: str | None) -> list[LaneOverview]:
@@ -137,13 +137,13 @@ async def lanes_of(cluster: str, objects_url: str | None) -> list[LaneOverview]:
     Raises: StartupError: a service does not answer, or the lanes cannot be read.
     """
     if objects_url is None:
-        async with connected(cluster) as keys:
-            if (await open_guard(keys)).has_bucket:
-                return (await overview(keys)).lanes
-    async with _with_objects(cluster, objects_url) as (keys, objects):
-        found = (await overview(keys)).lanes
-        await check(keys, objects)
-        await check_keys(keys, objects)
+        async with connected(cluster) as kv:
+            if (await open_guard(kv)).has_bucket:
+                return (await overview(kv)).lanes
+    async with _with_objects(cluster, objects_url) as (kv, objects):
+        found = (await overview(kv)).lanes
+        await check(kv, objects)
+        await check_keys(kv, objects)
         return await with_contents(objects, found)
 
 
@@ -159,8 +159,8 @@ async def orphans(
     Raises: StartupError: a service fails, or it is not known what is needed. UnknownTopic, InternalTopic, Unavailable.
     """
     with new_inventory() as inventory:
-        async with _with_objects(cluster, objects_url) as (keys, objects):
-            await _find_unused(keys, objects, inventory, topics, drops=delete)
+        async with _with_objects(cluster, objects_url) as (kv, objects):
+            await _find_unused(kv, objects, inventory, topics, drops=delete)
             if delete:
                 async for names in inventory.unneeded():
                     await objects.delete(names)
@@ -168,19 +168,19 @@ async def orphans(
 
 
 async def _find_unused(
-    keys: Keys, objects: ScannableObjects, inventory: Inventory, topics: Collection[str], *, drops: bool
+    kv: KVStore, objects: ScannableObjects, inventory: Inventory, topics: Collection[str], *, drops: bool
 ) -> None:
     """Leave the garbage and the objects of deleted topics unneeded in `inventory`. Raises: as `orphans`."""
-    unconfirmed = await doubts.read_doubts(keys)
+    unconfirmed = await doubts.read_doubts(kv)
     if unconfirmed is not None and unconfirmed.suspend_deletion:
         if topics:
             raise StartupError(doubts.WAITING)
         _log.warning(doubts.WAITING)  # not an error: scripts collect garbage right after a restore
         return
 
-    await _check_not_held(keys)
-    is_garbage_known = await _find_garbage(keys, objects, inventory)  # it also checks that the objects are ours
-    log_ids = await _dropped_logs(keys, topics, drops=drops)
+    await _check_not_held(kv)
+    is_garbage_known = await _find_garbage(kv, objects, inventory)  # it also checks that the objects are ours
+    log_ids = await _dropped_logs(kv, topics, drops=drops)
     if not is_garbage_known:
         if not log_ids:
             raise StartupError(_NEEDS_UNKNOWN)
@@ -190,20 +190,20 @@ async def _find_unused(
 
     if log_ids:
         try:
-            await visit_dropped(objects, heads_in(await keys.under(LANES)), log_ids, inventory.remove_needed)
+            await visit_dropped(objects, heads_in(await kv.under(LANES)), log_ids, inventory.remove_needed)
         except (ObjectMissing, MalformedObject) as error:
             raise StartupError(f"a lane cannot be read ({error}): try again, or see logmq cluster verify") from error
-        await _check_not_held(keys)
+        await _check_not_held(kv)
 
 
-async def _check_not_held(keys: Keys) -> None:
-    if await keys.under(HOLDS):
+async def _check_not_held(kv: KVStore) -> None:
+    if await kv.under(HOLDS):
         raise StartupError("garbage collection is suspended while a backup runs: try again after it")
 
 
-async def _dropped_logs(keys: Keys, names: Collection[str], *, drops: bool) -> set[int]:
+async def _dropped_logs(kv: KVStore, names: Collection[str], *, drops: bool) -> set[int]:
     """The logs of all topics that are being dropped, and of these. With `drops` it begins to drop them, too."""
-    meta = ClusterMeta(keys, f"command-{uuid4().hex}", {}, Config(), SYSTEM_CLOCK)
+    meta = ClusterMeta(kv, f"command-{uuid4().hex}", {}, Config(), SYSTEM_CLOCK)
     existing = {topic.name: topic for topic in await meta.topics()}
     dropped = {topic.name: topic for topic, _ in meta.drops()}
     for name in names:
@@ -219,13 +219,13 @@ async def _dropped_logs(keys: Keys, names: Collection[str], *, drops: bool) -> s
     return {log_id for topic in dropped.values() for log_id in topic.log_ids}
 
 
-async def _find_garbage(keys: Keys, objects: ScannableObjects, inventory: Inventory) -> bool:
+async def _find_garbage(kv: KVStore, objects: ScannableObjects, inventory: Inventory) -> bool:
     """See `garbage.mark_needed`. Retries, as a checkpoint may be replaced before it is read."""
     for _ in range(_ATTEMPTS):
         inventory.clear()
         for kind in garbage.KINDS:
             await objects.scan(kind, inventory.add_listed)
-        if await garbage.mark_needed(keys, objects, inventory):
+        if await garbage.mark_needed(kv, objects, inventory):
             return True
     return False
 
@@ -239,14 +239,14 @@ async def recover(
     is_replacement: bool = False,
     is_copy: bool = False,
 ) -> restoring.Recovered:
-    """Rebuild the keys from the objects, after copying those from `backup_url` if it is given.
+    """Rebuild the KV store from the objects, after copying those from `backup_url` if it is given.
 
     A database at a new address must be a replacement or a copy. Raises: StartupError.
     """
     config = Config(cluster=cluster, objects=objects_url)
     source_url = backup_url or objects_url
-    async with connected(cluster, creates=source_url is not None) as keys:
-        guard = await open_guard(keys)
+    async with connected(cluster, creates=source_url is not None) as kv:
+        guard = await open_guard(kv)
         if is_copy:
             guard.check_copy(config)
         elif not is_replacement:
@@ -254,12 +254,12 @@ async def recover(
 
         if source_url is not None:
             await _check_marked(source_url)
-        objects = await _objects_of(keys, objects_url)
+        objects = await _objects_of(kv, objects_url)
         if backup_url is not None:
-            await backup.copy_back(await _connect(backup_url, to_read=True), keys, objects)
+            await backup.copy_back(await _connect(backup_url, to_read=True), kv, objects)
 
         recovered = await guard.recover(objects, config, SYSTEM_CLOCK, accepts_loss=accepts_loss, is_copy=is_copy)
-        stored = await keys.under("")
+        stored = await kv.under("")
         lanes = [one for one in (await _load(objects, heads_in(stored))).values() if isinstance(one, Lane)]
         dropped = dropped_logs_in(metadata_in(stored))
         if missing := [one for one in await missing_ranges(objects, lanes) if one.log_id not in dropped]:
@@ -269,13 +269,13 @@ async def recover(
 
 async def confirm(cluster: str) -> list[str]:
     """Confirm a recovery; returns the doubts that there were. Raises: StartupError, Unavailable."""
-    async with connected(cluster) as keys:
-        if not await keys.under(LANES):
+    async with connected(cluster) as kv:
+        if not await kv.under(LANES):
             raise StartupError(no_such_cluster(cluster))
-        meta = ClusterMeta(keys, f"command-{uuid4().hex}", {}, Config(), SYSTEM_CLOCK)
-        confirmed = await doubts.confirm(keys, meta)
+        meta = ClusterMeta(kv, f"command-{uuid4().hex}", {}, Config(), SYSTEM_CLOCK)
+        confirmed = await doubts.confirm(kv, meta)
         await meta.forget()
-        await wait_for_brokers(keys)
+        await wait_for_brokers(kv)
         return confirmed
 
 
@@ -291,10 +291,10 @@ async def back_up(
     """Copy the cluster to another object store. Raises: StartupError."""
     if objects_url is not None and location_of(target_url).startswith(f"{location_of(objects_url)}/"):
         raise StartupError("the target is inside the cluster's own objects: choose another path")
-    async with _with_objects(cluster, objects_url) as (keys, source):
+    async with _with_objects(cluster, objects_url) as (kv, source):
         urls = objects_url or shown_address(cluster), target_url
         target = await _connect(target_url)
-        return await backup.back_up(keys, source, target, urls, SYSTEM_CLOCK, full=full, is_replacement=is_replacement)
+        return await backup.back_up(kv, source, target, urls, SYSTEM_CLOCK, full=full, is_replacement=is_replacement)
 
 
 async def damage(cluster: str | None, objects_url: str | None) -> tuple[list[str], int]:
@@ -310,12 +310,12 @@ async def damage(cluster: str | None, objects_url: str | None) -> tuple[list[str
                 return await _damage_after_recovery(objects, {}, objects_url)
 
     assert cluster is not None
-    async with _with_objects(cluster, objects_url) as (keys, objects):
-        await check(keys, objects)
-        is_current = not await is_outdated(keys, objects)
-        stored = await keys.under("")
+    async with _with_objects(cluster, objects_url) as (kv, objects):
+        await check(kv, objects)
+        is_current = not await is_outdated(kv, objects)
+        stored = await kv.under("")
         if not is_current:
-            _log.warning(f"{keys.name} was restored or is older than the objects; checking what a recovery would find")
+            _log.warning(f"{kv.name} was restored or is older than the objects; checking what a recovery would find")
             return await _damage_after_recovery(objects, stored, objects_url)
         values = metadata_in(stored)
         findings, checked = await _damage(objects, heads_in(stored), _partitions(values), dropped_logs_in(values))

@@ -17,7 +17,7 @@ from logmq.storage.cluster.monitoring.etcd_space import space_problem, space_war
 from logmq.storage.cluster.monitoring.overview import overview
 from logmq.storage.cluster.monitoring.reports import LOAD_KINDS, read_problems, request_rates
 from logmq.storage.cluster.recovery.database_rollback import open_guard
-from logmq.storage.cluster.services.services import DatabaseKeys, Keys
+from logmq.storage.cluster.services.services import DatabaseKV, KVStore
 from logmq.wire.cluster_status import ClusterStatus, DatabaseStatus, EtcdStatus, Overview
 
 T = TypeVar("T")
@@ -47,22 +47,22 @@ class RemoteTools:
 
 
 async def status_of(cluster: str) -> ClusterStatus:
-    """Read the status from the keys at this address. Raises: StartupError: it does not answer."""
-    async with connected(cluster) as keys:
-        found = await overview(keys)
+    """Read the status from the KV store at this address. Raises: StartupError: it does not answer."""
+    async with connected(cluster) as kv:
+        found = await overview(kv)
         incarnations = {broker.incarnation for broker in found.brokers}
-        guard = await open_guard(keys)
-        requests = await request_rates(keys, incarnations) if guard.has_bucket else UNSET
+        guard = await open_guard(kv)
+        requests = await request_rates(kv, incarnations) if guard.has_bucket else UNSET
         etcd: EtcdStatus | UnsetType = UNSET
         database: DatabaseStatus | UnsetType = UNSET
         split = None
-        if isinstance(keys, DatabaseKeys):
-            split = await keys.split_problem()
-            database = DatabaseStatus(await keys.size())
+        if isinstance(kv, DatabaseKV):
+            split = await kv.split_problem()
+            database = DatabaseStatus(await kv.size())
         else:
-            etcd = await keys.status()
-        exists = bool(found.lanes) or await keys.get(COUNTERS) is not None
-        problems = await problems_of(keys, found, etcd)
+            etcd = await kv.status()
+        exists = bool(found.lanes) or await kv.get(COUNTERS) is not None
+        problems = await problems_of(kv, found, etcd)
         if split:
             problems = [split, *(one for one in problems if not one.endswith(split))]
 
@@ -77,18 +77,18 @@ async def status_of(cluster: str) -> ClusterStatus:
     return ClusterStatus(found.brokers, found.lanes, found.standbys, etcd, requests, problems, warnings, database)
 
 
-async def problems_of(keys: Keys, found: Overview, etcd: EtcdStatus | UnsetType) -> list[str]:
+async def problems_of(kv: KVStore, found: Overview, etcd: EtcdStatus | UnsetType) -> list[str]:
     """What etcd itself shows, and what the brokers report besides. Raises: ServiceTimeout."""
     shared: dict[str, str] = {}
     if etcd is not UNSET and (message := space_problem(etcd)):
         shared[ProblemKind.ETCD_SPACE] = message
-    if doubts := await read_doubts(keys):
+    if doubts := await read_doubts(kv):
         shared[ProblemKind.UNCONFIRMED_RECOVERY] = doubts.message
 
     problems = list(shared.values())
-    reports = await read_problems(keys, [broker.incarnation for broker in found.brokers])
+    reports = await read_problems(kv, [broker.incarnation for broker in found.brokers])
     left_out = {*shared, *LOAD_KINDS}
-    stalled = await keys.under(STALLED)
+    stalled = await kv.under(STALLED)
     for broker in found.brokers:
         own = [problem for problem in reports.get(broker.incarnation, []) if problem.kind not in left_out]
         has_reported_store = any(problem.kind in {ProblemKind.OBJECT_STORE, ProblemKind.DATABASE} for problem in own)

@@ -87,9 +87,9 @@ class ClusterStore:
         metadata_version: Callable[[], int] = lambda: 0,
     ) -> None:
         """`on_failure` is called on the loop if this broker was declared dead: it should stop and start anew."""
-        self.metrics = StorageMetrics(leadership.keys.problems)
+        self.metrics = StorageMetrics(leadership.kv.problems)
         self.cluster_metrics = metrics or ClusterMetrics()
-        self.format_gate = FormatGate(leadership.keys, objects)
+        self.format_gate = FormatGate(leadership.kv, objects)
         cache = ExtentCache(config.scaled(CLUSTER_CACHE_SIZE_MAX), clock.monotonic())
         self.partitions = partitions = Partitions(specs, cache, metadata_version)
         self.pipeline = Pipeline(partitions, leadership, objects, config, clock, self.cluster_metrics, self)
@@ -386,7 +386,7 @@ class ClusterStore:
     async def overview(self) -> Overview:
         """See `LogStore.overview`."""
         try:
-            return await overview(self.leadership.keys)
+            return await overview(self.leadership.kv)
         except ServiceTimeout as error:
             raise Unavailable(f"cannot read the cluster's state: {error}") from error
 

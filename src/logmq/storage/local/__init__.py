@@ -18,7 +18,7 @@ reserve.py, reserve_file.py       the space that messages must leave for the wor
 meta.py                           topics and users in SQLite
 backup/                           copying the files to an object store, and restoring them (decision 16)
 store.py, maintenance.py          the asyncio interface; background work
-continuity.py                     opening an epoch, and deciding whether the newest data may have been lost (decision
+loss_check.py                     opening an epoch, and deciding whether the newest data may have been lost (decision
                                   18)
 confirmation.py                   suspending deletion while the settings may be outdated
 engine.py                         opens all of it when the broker starts

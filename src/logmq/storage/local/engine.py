@@ -14,8 +14,8 @@ from logmq.storage.conversion import specs_with_copies
 from logmq.storage.epochs import ENTRY_KIND
 from logmq.storage.first_release import postpone_compaction
 from logmq.storage.local.confirmation import Confirmation, require_confirmation
-from logmq.storage.local.continuity import Continuity
 from logmq.storage.local.files import Directory, SyncFailed
+from logmq.storage.local.loss_check import LossCheck
 from logmq.storage.local.meta import SqliteMeta, finish_drops
 from logmq.storage.local.names import COMPACTED, DATE, META, RESTORING, parse_segment, stored_partition
 from logmq.storage.local.recovery.findings import found_facts, recovery_summary, report_loss, report_recovery
@@ -75,10 +75,10 @@ class LocalEngine:
             specs = [spec for topic in await meta.topics() for spec in specs_with_copies(topic)]
             newer = {partition for topic in found for partition in topic.partitions()}
             store = LocalStore.open(directory, specs, config, clock, on_failure, newer)
-            continuity = Continuity(directory, meta, store, config)
-            stack.push_async_callback(continuity.close)
+            loss_check = LossCheck(directory, meta, store, config)
+            stack.push_async_callback(loss_check.close)
             await meta.raise_log_ids(store.log_id_max)
-            loss = await continuity.open_epoch(clock.now_ms(), found, had_meta=is_known) if opens_epoch else None
+            loss = await loss_check.open_epoch(clock.now_ms(), found, had_meta=is_known) if opens_epoch else None
         except (OSError, SyncFailed, NameCollides, DiskFull) as error:
             raise StartupError(f"{config.data_dir} cannot be recovered: {error}") from error
         store.finish_drops_of(meta)

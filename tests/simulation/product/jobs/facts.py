@@ -249,7 +249,7 @@ class Facts:
 
     @property
     def wait_max_s(self) -> float:
-        """Twice the horizon, and the way to the worker. (reference/workers.md#with-auto)"""
+        """Twice the prefetch window, and the way to the worker. (reference/workers.md#with-auto)"""
         return 7 * self.round_trip_s
 
     # -- who does a job's work -----------------------------------------------------------------------------------------

@@ -24,7 +24,7 @@ from tests.simulation.product.jobs.questions import ASKER
 _PROMPT_S = 4
 """Whatever is woken at all is woken within this time."""
 _WAIT_MAX_S = 3
-"""Twice the longest horizon of a worker with `prefetch="auto"`."""
+"""Twice the longest prefetch window of a worker with `prefetch="auto"`."""
 _SUMMARIZED_S = 23 * 3600
 """In a longer run, the summaries may have dropped its first attempts."""
 _FINAL = ("done", "cancelled", "expired", "duplicate")

@@ -69,7 +69,7 @@ def _fields_of(jobs: PartitionState) -> dict[str, object]:
     fields = {name: _entries(getattr(jobs, name)) for name in names}
     fields["ready"] = sorted(entry for due in jobs.due if due.count for entry in due.entries())
     fields["bookmarks"] = jobs.bookmarks.by_offset
-    fields["stretches"] = [at for one in jobs.stretches for at in range(one.start, one.end)]  # loading may merge them
+    fields["zones"] = [at for one in jobs.zones for at in range(one.start, one.end)]  # loading may merge them
     for name in ("dead", "revived"):
         fields[name] = {topic: _entries(letters) for topic, letters in fields[name].items() if letters.count}
     fields["running"] = {

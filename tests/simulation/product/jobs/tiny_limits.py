@@ -20,7 +20,7 @@ READ_AHEAD = {
     "broker.queues.intake.intake.QUEUE_READ_AHEAD_COUNT": [1, 3],
     "broker.queues.intake.intake._READ_AHEAD_MIN": [1],
     "broker.queues.intake.intake.READ_SIZE": [1],
-    "broker.queues.intake.held_back.QUEUE_READ_AHEAD_COUNT": [1, 3],
+    "broker.queues.intake.unstable.QUEUE_READ_AHEAD_COUNT": [1, 3],
 }
 """These have an effect only together."""
 
@@ -54,7 +54,7 @@ _CHOSEN = {
     "broker.queues.messages.reading._READ_SIZE_MIN": [1],
     "broker.queues.messages.scanning._INLINE_COUNT_MAX": [1],
     "broker.queues.messages.scanning._RUN_COUNT": [1, 2],
-    "broker.queues.messages.scanning._STRETCHES_PER_CHUNK": [1],
+    "broker.queues.messages.scanning._ZONES_PER_CHUNK": [1],
     "broker.queues.operations.job_watcher.AWAITED_JOBS_MAX": [2],
     "broker.queues.operations.job_watcher.WATCHER_UNSENT_SIZE_MAX": [1],
     "broker.queues.operations.job_watcher._LOOKUPS_MAX": [2],
@@ -80,7 +80,7 @@ _CHOSEN = {
     "broker.queues.state.job_list._PACKED_BLOCKS": [2],
     "broker.queues.state.state.JOB_ERRORS_KEPT_MAX": [1],
     "broker.queues.state.state._TOKEN_RANGES_MAX": [2],
-    "broker.queues.state.stretches._COUNT_MAX": [5],
+    "broker.queues.state.zones._COUNT_MAX": [5],
     "broker.topic_logs.TRANSIT_SIZE_MAX": [2],
     "broker.queues.storing.state_log.QUEUE_LOG_SIZE_MIN": [500, 3000],
     "broker.queues.storing.state_log._APPEND_SIZE": [200],

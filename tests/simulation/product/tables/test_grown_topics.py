@@ -68,7 +68,7 @@ async def test_a_tombstone_is_kept_for_its_time_after_the_old_value_has_gone(
     simulation: Simulation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A reader that has seen the value still finds it, however long a queue has held that value back."""
-    monkeypatch.setattr(verdicts, "_WITNESS_COUNT", 1)
+    monkeypatch.setattr(verdicts, "_EVIDENCE_COUNT", 1)
     mq = simulation.client()
     topic = await create(mq, 1, **{"delete.retention.ms": "8s"})
     key = moving(1, 2)[0]

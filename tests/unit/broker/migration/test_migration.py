@@ -14,7 +14,7 @@ from tests.unit.broker.migration.interrupting import Interrupted, after, nothing
 from tests.unit.broker.migration.sides import ClusterSide, LocalSide, batch, plain, put, topic
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.migration.contents import Lost, pieces, stretches
+from logmq.broker.migration.contents import Lost, checksums, pieces
 from logmq.broker.migration.migration import LostRange, Migration, Side
 from logmq.config import Config
 from logmq.errors import Damaged, MigrationRefused, OutOfOrderSequence, ProducerFenced, StartupError
@@ -89,7 +89,7 @@ async def everything(side: Side) -> dict[str, object]:
         found[one.name] = (one.format, one.log_ids, one.overrides, one.created_ms)
         for partition in one.partitions():
             found[str(partition)] = (
-                await stretches(side.store, partition),
+                await checksums(side.store, partition),
                 side.store.bounds(partition).high_watermark,
             )
             found[f"{partition} time"] = [
@@ -189,7 +189,7 @@ async def test_an_interrupted_migration_resumes(ends: Ends, seed: int) -> None:
         size = await old.size()
         assert await migrate(old, new, count) == []
         for partition in (P0, P1, B0, B1, OFFSETS):
-            assert await stretches(old.store, partition) == await stretches(new.store, partition)
+            assert await checksums(old.store, partition) == await checksums(new.store, partition)
     assert copied <= size + 3 * 512 * 1024
 
 

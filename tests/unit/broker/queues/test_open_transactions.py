@@ -15,7 +15,7 @@ from tests.unit.broker.queues.rig import (
     on_one_broker,
 )
 
-from logmq.broker.queues.intake import held_back, intake
+from logmq.broker.queues.intake import intake, unstable
 from logmq.broker.queues.storing import state_log
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.model import Format, TopicPartition
@@ -98,8 +98,8 @@ async def test_cancelling_all_includes_the_jobs_behind_an_open_transaction(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Even more than the queue looks at by itself. The transaction's own messages become jobs when it commits."""
-    monkeypatch.setattr(held_back, "QUEUE_READ_AHEAD_COUNT", 1)
-    monkeypatch.setattr(held_back, "READ_SIZE", 1)
+    monkeypatch.setattr(unstable, "QUEUE_READ_AHEAD_COUNT", 1)
+    monkeypatch.setattr(unstable, "READ_SIZE", 1)
     await rig.create()
     await rig.send(b"before")
     producer = await begin(rig, "open")

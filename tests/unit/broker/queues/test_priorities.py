@@ -23,7 +23,7 @@ from tests.unit.broker.queues.test_open_transactions import begin
 from logmq.broker.producing.contents import Content
 from logmq.broker.queues.intake import intake, lookahead
 from logmq.broker.queues.messages import scanning
-from logmq.broker.queues.state import stretches
+from logmq.broker.queues.state import zones
 from logmq.broker.queues.state.job_list import NEVER, JobList
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
@@ -154,7 +154,7 @@ async def test_a_backlog_without_priorities_stays_on_disk_and_is_searched_once(r
     await rig.restart()
     await rig.report()
     jobs = jobs_of(rig)
-    assert (type(jobs.ready), jobs.cursor < 100, jobs.stretches[-1].end) == (JobList, True, 300)
+    assert (type(jobs.ready), jobs.cursor < 100, jobs.zones[-1].end) == (JobList, True, 300)
 
 
 @pytest.mark.usefixtures("short_read_ahead")
@@ -299,7 +299,7 @@ async def test_gaps_are_searched_again_after_a_snapshot_of_an_earlier_version(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def snapshot(state: QueueState) -> list[object]:
-        return [replace(row, stretches=[]) if isinstance(row, Scanned) else row for row in original(state)]
+        return [replace(row, zones=[]) if isinstance(row, Scanned) else row for row in original(state)]
 
     original = state_log.snapshot_of
     monkeypatch.setattr(state_log, "snapshot_of", snapshot)
@@ -315,11 +315,11 @@ async def test_gaps_are_searched_again_after_a_snapshot_of_an_earlier_version(
 @pytest.mark.usefixtures("short_read_ahead")
 @pytest.mark.parametrize("seed", range(3))
 @on_one_broker
-async def test_the_order_is_strict_with_few_gaps_and_stretches(
+async def test_the_order_is_strict_with_few_gaps_and_zones(
     rig: Rig, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     monkeypatch.setattr(lookahead, "_GAPS_MAX", 2)
-    monkeypatch.setattr(stretches, "_COUNT_MAX", 12)
+    monkeypatch.setattr(zones, "_COUNT_MAX", 12)
     random = Random(seed)
     waiting: list[tuple[int, int]] = []
     await rig.create()
@@ -336,7 +336,7 @@ async def test_the_order_is_strict_with_few_gaps_and_stretches(
             await rig.restart(crash=True)
         assert (await rig.report()).ready == len(waiting)
         assert len(jobs_of(rig).gaps) <= 3
-        assert len(jobs_of(rig).stretches) <= 12
+        assert len(jobs_of(rig).zones) <= 12
     assert await drain(rig) == [offset for _, offset in waiting]
 
 

@@ -13,8 +13,8 @@ from tests.integration.cluster import releases
 from logmq.broker.queues.state import changes
 from logmq.broker.queues.state.changes import MessagesRead, PartitionNote, QueueNote, Untagged
 from logmq.broker.queues.state.runs import Bookmark
-from logmq.broker.queues.state.stretches import Stretch
 from logmq.broker.queues.state.values import Anchor, Block, Ending, Failure, Range, SettingsCopy
+from logmq.broker.queues.state.zones import Zone
 from logmq.broker.queues.storing.rows import changes_in, row_of
 from logmq.broker.queues.storing.state_log import decode_row
 from logmq.wire.jobs import JobId, Outcome
@@ -41,7 +41,7 @@ WRITTEN_BY_23754B51 = [
         "dc00160407021ec40172c4016481c401690581099301a3626164069192030491920163c0908090c40170c400c0c09090c40090",
     ),
     (
-        changes.Searched(7, 2, [Stretch(20, 25, 0, 5, True, False)]),
+        changes.Searched(7, 2, [Zone(20, 25, 0, 5, True, False)]),
         "dc001604070214c400c4008080c0c0c0908090c400c400c0c0919614190005c3c290c40090",
     ),
     (

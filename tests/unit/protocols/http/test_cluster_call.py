@@ -40,7 +40,7 @@ async def test_a_broker_on_local_files_is_in_no_cluster(http: HttpStage) -> None
 @asynccontextmanager
 async def client_of(store: ClusterStore, leadership: Leadership):
     config = Config()
-    meta = ClusterMeta(leadership.keys, leadership.incarnation, leadership.alive, config, SYSTEM_CLOCK)
+    meta = ClusterMeta(leadership.kv, leadership.incarnation, leadership.alive, config, SYSTEM_CLOCK)
     async with core_on(meta, store, config, SYSTEM_CLOCK) as core:
         app = cast(Any, make_app(HttpContext(core.broker, core.security, config, SYSTEM_CLOCK)))
         async with httpx.AsyncClient(transport=httpx.ASGITransport(app=app), base_url="http://localhost") as client:
@@ -85,7 +85,7 @@ async def test_cluster_member_describes_the_cluster(monkeypatch: pytest.MonkeyPa
         async def deaf(prefix: str) -> None:
             raise ServiceTimeout("no answer in time")
 
-        monkeypatch.setattr(store.leadership.keys, "under", deaf)
+        monkeypatch.setattr(store.leadership.kv, "under", deaf)
         answer = await client.get("/cluster")
         assert answer.status_code == 503
         assert "no answer in time" in answer.json()["detail"]

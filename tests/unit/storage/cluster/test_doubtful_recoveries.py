@@ -72,19 +72,19 @@ async def with_short_retention() -> Broker:
     return broker
 
 
-@pytest.mark.parametrize("witness", ["note", "commit", "checkpoint"])
-def test_the_data_shows_that_the_catalog_is_outdated(witness: str) -> None:
+@pytest.mark.parametrize("evidence", ["note", "commit", "checkpoint"])
+def test_the_data_shows_that_the_catalog_is_outdated(evidence: str) -> None:
     """Even at the cluster's own address. Nothing is changed, so the missing catalog can still be copied."""
 
     async def scenario() -> None:
         a = await with_short_retention()
         await noted(a)
-        stale = (CATALOG,) if witness == "note" else (CATALOG, ACKNOWLEDGED)
+        stale = (CATALOG,) if evidence == "note" else (CATALOG, ACKNOWLEDGED)
         older = part_of(a.world, *stale)
         await a.member.meta.alter_topic("t", {"retention.ms": 10**9})
-        if witness == "commit":
+        if evidence == "commit":
             await write(a, "new")
-        if witness == "checkpoint":
+        if evidence == "checkpoint":
             await a.member.store.maintenance.checkpoint()
         await noted(a)
         a.crash()

@@ -37,7 +37,7 @@ async def lead(world: World, incarnation: str) -> tuple[Deaf, Leadership]:
 
 
 async def take_all(leadership: Leadership) -> None:
-    for lane, stored in (await take(leadership, (await look(leadership.keys)).orphans())).items():
+    for lane, stored in (await take(leadership, (await look(leadership.kv)).orphans())).items():
         leadership.begin(lane, decode_head(stored.value), stored.revision)
 
 

@@ -95,8 +95,8 @@ def test_damaged_entries_are_found_again(made: list[int], data: st.DataObject) -
     assert not is_damaged(fixture.segment, fixture.end.offset)
     fixture.check()
     positions = [0, *(entry.position for entry in fixture.entries)]
-    stretches = {number for one in spoiled for number in (one, one + 1) if number < len(fixture.entries)}
-    assert scanned == sum(positions[number + 1] - positions[number] for number in stretches)
+    ranges = {number for one in spoiled for number in (one, one + 1) if number < len(fixture.entries)}
+    assert scanned == sum(positions[number + 1] - positions[number] for number in ranges)
 
 
 @given(sizes, st.integers(0, 600))

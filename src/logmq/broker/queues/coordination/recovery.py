@@ -95,8 +95,8 @@ class Recovery:
         differs_at = min([offset for offset, match in matches.items() if match is False], default=end)
         confirmed = [offset for offset, match in matches.items() if match and offset < differs_at]
         offset = min(jobs.cursor, end)
-        if jobs.stretches and jobs.stretches[-1].end > end:  # other messages will get these offsets
-            jobs.stretches = []
+        if jobs.zones and jobs.zones[-1].end > end:  # other messages will get these offsets
+            jobs.zones = []
             self._log.rewrite()
         if jobs.cursor > end:
             self.lost_count += jobs.cursor - end

@@ -1,6 +1,6 @@
 """Which jobs a worker with `prefetch="auto"` may hold before it has a slot for them. See decision 26.
 
-Prefetching never passes over a job. It stops at the first that needs a free slot, so that one soon gets a slot.
+Prefetching never skips a job. It stops at the first that needs a free slot, so that one soon gets a slot.
 """
 
 from __future__ import annotations

@@ -606,7 +606,7 @@ class Queue:
         demand = next(iter(self.waiters), None)
         if demand is None or count > demand.credit or count > self.eligible_count(jobs, is_shortcut=True):
             return False
-        if jobs.gaps or jobs.stretches or jobs.cancelled.count or self.ready_count(None):
+        if jobs.gaps or jobs.zones or jobs.cancelled.count or self.ready_count(None):
             return False
         request = demand.request
         partitions = request.topics[self.state.topic]

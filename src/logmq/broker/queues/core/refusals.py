@@ -24,7 +24,7 @@ from logmq.runtime.clock import Clock
 from logmq.wire.job_refusals import WAITED, Refusal, shape_of
 from logmq.wire.jobs import JobId, records_of
 
-_PASSED_OVER_MAX = 100
+_SKIPPED_JOBS_MAX = 100
 
 
 class _RefusedJob(NamedTuple):
@@ -141,7 +141,7 @@ class Refusals:
         That of a snoozed job stays, so that a worker that can run the job gets it first.
         """
         expired: list[JobId] = []
-        for id in list(islice(self._jobs, count + _PASSED_OVER_MAX)):
+        for id in list(islice(self._jobs, count + _SKIPPED_JOBS_MAX)):
             if len(expired) == count:
                 break
             if is_parked(id):

@@ -85,8 +85,8 @@ class Runs:
         (offset,) = ack.offsets
         jobs = self._state.partitions[lock.partition]
         facts = {}
-        if jobs.returns.count and (returns := jobs.returns_of(offset)).fruitless:
-            facts["returns"] = Columns.of([returns._replace(fruitless=0).entry(offset)]).pack()
+        if jobs.returns.count and (returns := jobs.returns_of(offset)).no_progress:
+            facts["returns"] = Columns.of([returns._replace(no_progress=0).entry(offset)]).pack()
 
         if failed_count := lock.attempts[offset] - 1:
             old = jobs.setbacks_of(offset)
@@ -163,7 +163,7 @@ class Runs:
                 snoozes=old.snoozes + ack.is_snooze,
                 interruptions=old.interruptions + (not ack.is_snooze),
                 was_stopped=old.was_stopped or ack.is_interrupted,
-                fruitless=0 if has_advanced else old.fruitless + 1,
+                no_progress=0 if has_advanced else old.no_progress + 1,
             )
             counted.append(*new.entry(offset))
         self._set(lock.partition, returns=counted.pack())
@@ -171,7 +171,7 @@ class Runs:
     def note_handed_out(self, index: int, messages: Selection) -> None:
         """Remember the tasks of the jobs that are stalled if they come back, while their messages are at hand."""
         entries = self._state.partitions[index].returns.get_many(messages.found).entries()
-        offsets = [offset for offset, _, fruitless in entries if fruitless >= JOB_STALLED_RETURNS - 1]
+        offsets = [offset for offset, _, no_progress in entries if no_progress >= JOB_STALLED_RETURNS - 1]
         if not offsets:
             return
         try:
@@ -188,7 +188,7 @@ class Runs:
         """The tasks whose jobs keep coming back without progress, by name."""
         by_task = defaultdict[str, dict[JobId, int]](dict)
         for id, task in list(self._tasks.items()):
-            count = self._state.partitions[id.partition].returns_of(id.offset).fruitless
+            count = self._state.partitions[id.partition].returns_of(id.offset).no_progress
             if count >= JOB_STALLED_RETURNS:
                 by_task[task][id] = count
             elif not count:

@@ -73,8 +73,8 @@ class Deadlocks:
         has_resolved = False
         try:
             followers = await self._followers()
-            stuck = await self._stuck(followers)
-            for first in sorted(filter(stuck.__contains__, followers), key=_has_never_failed):
+            deadlocked = await self._deadlocked(followers)
+            for first in sorted(filter(deadlocked.__contains__, followers), key=_has_never_failed):
                 has_resolved |= await self._step_aside(first, followers, moved_on)
         finally:
             self._moved_on = None
@@ -109,7 +109,7 @@ class Deadlocks:
                     pending.append(waiting)
                 counts[waiting] += 1
 
-    async def _stuck(self, followers: _Followers) -> Counter[_Job]:
+    async def _deadlocked(self, followers: _Followers) -> Counter[_Job]:
         """The jobs that are in a cycle or behind one, since a topological sort leaves them over."""
         counts = Counter[_Job]()
         await self._count_obstacles(list(followers), followers, counts)

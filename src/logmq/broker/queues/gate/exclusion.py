@@ -45,7 +45,7 @@ class Exclusion:
         self._next_turns = count(1)
         self._contended: dict[int, None] = {}
         """The keys that have more than holders in their lines."""
-        self._stuck = set[int]()
+        self._unlendable = set[int]()
         """The keys that no job in line can borrow, until one joins it or any job ends."""
         self._shared = SharedLines()
         self._unmoved = set[int]()
@@ -88,7 +88,7 @@ class Exclusion:
         """Forget jobs. Call it while the state still has them, and `pass_keys_on` afterwards."""
         if source in self.early:
             self.early[source].remove(offsets)
-        self._stuck.clear()
+        self._unlendable.clear()
         turns = self._turns[source]
         for offset, own_key, _ in filter(None, map(source.jobs.cleared.get, offsets)):
             key = self._shared.remove(own_key, source, offset)
@@ -165,7 +165,7 @@ class Exclusion:
         self._turns[source].put(offset, turn, 0)
         self._lines.add((key, _WAITING + due_ms, turn, source.number, offset))
         self._contended[key] = None
-        self._stuck.discard(key)
+        self._unlendable.discard(key)
 
     def _leave(self, row: Row) -> None:
         source, offset = self._job_in(row)
@@ -192,7 +192,7 @@ class Exclusion:
         self._moving = ()
 
         self._contended.update(dict.fromkeys(keys))
-        self._stuck.clear()
+        self._unlendable.clear()
         self._freed += keys
         self.pass_keys_on()
 
@@ -233,11 +233,11 @@ class Exclusion:
 
     def note_reordered(self) -> None:
         """Note that key order holds up fewer jobs, so that more of them can borrow a key."""
-        self._stuck.clear()
+        self._unlendable.clear()
 
     def reclaim_keys(self, queue: Queue) -> Iterator[None]:
         """See `Gate.reclaim_keys`. It yields after each small step."""
-        for key in [key for key in self._contended if key not in self._stuck]:
+        for key in [key for key in self._contended if key not in self._unlendable]:
             yield
             blocked = self._blocked_holders(key)
             if any(source.queue is queue for source, _ in blocked):
@@ -249,14 +249,14 @@ class Exclusion:
 
     def _find_borrowers(self, key: int, holders: list[tuple[Source, int]]) -> Iterator[None]:
         """Walk a line once, and give the places of these holders to the first jobs that key order does not hold up."""
-        self._stuck.add(key)
+        self._unlendable.add(key)
         for row in self._rows_from((key, _WAITING)):
             if key in self._moving:
                 return
             other, offset = self._job_in(row)
             cleared = _still_waiting(other, offset, row[1] - _WAITING)
             if cleared is not None and not other.queue.chains.is_follower(other.partition, offset):
-                self._stuck.discard(key)
+                self._unlendable.discard(key)
                 needed_count = max(1, self._holder_count(key) - cleared[2] + 1)  # its own limit may be lower
                 if needed_count > len(holders):
                     return

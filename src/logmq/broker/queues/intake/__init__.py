@@ -6,7 +6,7 @@ deduplication.py     finds the messages that repeat an id
 new_jobs.py          sorts new jobs into the lists of the state
 lookahead.py         searches unread messages for priorities, and chooses what to read first
 backlog.py           counts the unread messages
-held_back.py         the jobs behind an open transaction
+unstable.py          the jobs behind an open transaction
 isolation.py         hides aborted messages that were read ahead uncommitted
 damage.py            keeps the jobs whose messages cannot be read
 unread_children.py   finds the jobs with parents among the unread messages

@@ -49,7 +49,7 @@ class Admission:
         now_ms = self._clock.now_ms()
         new = NewJobs(self._exclusive_ms.get(index, 0))
         ids = Deduplication(index, self._state.dedup_ids, self._queue.settings.dedup_window_ms)
-        was_damaged = progress.gaps is not None and not self._state.partitions[index].stretches
+        was_damaged = progress.gaps is not None and not self._state.partitions[index].zones
         arrived_ms = earliest_ms = 0 if was_damaged else self.arrived_ms.get(index, 0)
         for item in found:
             if isinstance(item, UnreadableBatch):

@@ -61,11 +61,11 @@ class Backlog:
         return max(count, 1 if jobs.gaps else 0)
 
     def count_by_priority(self, index: int) -> Counter[int]:
-        """About how many unread messages have each priority. Stretches with mixed priorities are left out."""
+        """About how many unread messages have each priority. Zones with mixed priorities are left out."""
         counts = Counter[int]()
-        for stretch in self._queue.state.partitions[index].stretches:
-            if stretch.lowest == stretch.highest:
-                counts[stretch.highest] += round(stretch.length * self._densities.get(index, 1))
+        for zone in self._queue.state.partitions[index].zones:
+            if zone.lowest == zone.highest:
+                counts[zone.highest] += round(zone.length * self._densities.get(index, 1))
         return counts
 
     def _cancelled(self, index: int, bounds: Bounds) -> int:
@@ -91,7 +91,7 @@ class Backlog:
             if (
                 (again or index not in self._densities)
                 and (bounds := self.bounds(index))
-                and (self._length(index, bounds) or self._queue.state.partitions[index].stretches)
+                and (self._length(index, bounds) or self._queue.state.partitions[index].zones)
             ):
                 with suppress(LogMQError):  # then the estimate stays as it is
                     self._densities[index] = await self._measured(topic, index, counter)
@@ -100,8 +100,8 @@ class Backlog:
         partition = TopicPartition(topic.name, index)
         uncommitted = self._queue.settings.reads_uncommitted
         jobs = self._queue.state.partitions[index]
-        gaps = jobs.gaps if jobs.stretches else []  # otherwise they are damaged
-        start = jobs.stretches[0].start if jobs.stretches else jobs.cursor
+        gaps = jobs.gaps if jobs.zones else []  # otherwise they are damaged
+        start = jobs.zones[0].start if jobs.zones else jobs.cursor
         edges = [*chain(*gaps), jobs.cursor]
         if topic.format is Format.BATCH and not uncommitted:
             for snapshot in (await take_snapshots(self._logs, [partition])).values():

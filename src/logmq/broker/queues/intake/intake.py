@@ -17,9 +17,9 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.intake.admission import Admission
 from logmq.broker.queues.intake.backlog import Backlog
 from logmq.broker.queues.intake.damage import Damage
-from logmq.broker.queues.intake.held_back import HeldBack
 from logmq.broker.queues.intake.isolation import Isolation
 from logmq.broker.queues.intake.lookahead import Lookahead
+from logmq.broker.queues.intake.unstable import UnstableIntake
 from logmq.broker.queues.messages.arrivals import Arrivals
 from logmq.broker.queues.messages.reading import Window, damaged_range
 from logmq.broker.queues.messages.scanning import scan
@@ -64,7 +64,7 @@ class Intake:
         self._taken_s = float("-inf")
         """When a worker last asked for jobs."""
         self.backlog = Backlog(queue)
-        self.held_back = HeldBack(queue, self.backlog)
+        self.unstable = UnstableIntake(queue, self.backlog)
         self.isolation = Isolation(queue, self.backlog)
         self._lookahead = Lookahead(queue, damage)
         self._catch_up_end_s: float | None = None
@@ -108,7 +108,7 @@ class Intake:
 
     def unread_count(self, topic: TopicMetadata, index: int) -> int:
         """About how many messages of a partition have not been looked at yet."""
-        return self.backlog.count(topic, index) + self.held_back.unread_count(index)
+        return self.backlog.count(topic, index) + self.unstable.unread_count(index)
 
     def _with_capacity(self, topic: TopicMetadata) -> list[int]:
         """The partitions in which the queue reads ahead."""
@@ -201,8 +201,8 @@ class Intake:
             if bounds := self.backlog.bounds(index):
                 end = self.backlog.end_of(bounds)
                 is_searched = lookahead.position(index) >= end
-                has_stretches = bool(self._state.partitions[index].stretches)
-                if not is_searched or (has_stretches and lookahead.urgent_range(index, end, count)):
+                has_zones = bool(self._state.partitions[index].zones)
+                if not is_searched or (has_zones and lookahead.urgent_range(index, end, count)):
                     ends[index] = end
         return ends
 
@@ -262,7 +262,7 @@ class Intake:
             await self._read(behind)
             await asyncio.sleep(0)
         for index in ends:
-            await self.held_back.read(index)
+            await self.unstable.read(index)
         if self._state.has_priorities:
             await self._read_doubtful(topic)
         await self.isolation.sweep()
@@ -313,13 +313,13 @@ class Intake:
         if behind := self._behind(self._with_capacity(topic)):
             await self._read(behind)
         for index in range(topic.partition_count):
-            await self.held_back.read(index, chunk_count=1)
+            await self.unstable.read(index, chunk_count=1)
         await self.backlog.measure(topic, again=False)
 
     def may_have_unread_delays(self, index: int, end: int) -> bool:
         """Whether a partition that ends at this offset may have delayed jobs that the queue has not read."""
-        stretches = self._state.partitions[index].stretches
-        return self._lookahead.position(index) < end or any(one.has_delays for one in stretches)
+        zones = self._state.partitions[index].zones
+        return self._lookahead.position(index) < end or any(one.has_delays for one in zones)
 
     def can_read(self, index: int, offset: int) -> bool:
         """Whether a partition has unread messages up to this offset that the queue could read now."""
@@ -330,7 +330,7 @@ class Intake:
         while self.can_read(index, offset):
             await self._read([index])
             await asyncio.sleep(0)
-        await self.held_back.read(index, through=offset)
+        await self.unstable.read(index, through=offset)
 
     async def read_next_chunk(self, index: int) -> None:
         """Read the first unread messages of a partition. The caller must hold `lock`. Raises: as `fill`."""
@@ -433,7 +433,7 @@ class Intake:
         """Follow the topic again, after someone else has moved the cursors or a gap has become readable."""
         self.admission.arrived_ms.clear()
         self.admission.read_ms.clear()
-        self.held_back.forget()
+        self.unstable.forget()
         self._interrupt()
 
     def _interrupt(self) -> None:
@@ -448,7 +448,7 @@ class Intake:
         self.watch_again()
         if state.has_priorities and self._has_backlog(topic):
             self._catching_up.start()  # so that little is left to search when a busy worker comes back
-        self.held_back.tidy()
+        self.unstable.tidy()
         self.isolation.release()
         for index, jobs in state.partitions.items():
             start = bounds.log_start_offset if (bounds := self.backlog.bounds(index)) else 0
@@ -463,8 +463,8 @@ class Intake:
 
     def _forget_old_ids(self, topic: TopicMetadata, count_max: int) -> None:
         behind = self._behind(range(topic.partition_count))
-        horizon_ms = min([self.admission.read_ms.get(index, 0) for index in behind], default=self._clock.now_ms())
-        self._state.dedup_ids.forget(horizon_ms - self._queue.settings.dedup_window_ms, count_max)
+        oldest_unread_ms = min([self.admission.read_ms.get(index, 0) for index in behind], default=self._clock.now_ms())
+        self._state.dedup_ids.forget(oldest_unread_ms - self._queue.settings.dedup_window_ms, count_max)
 
     # -- reading -------------------------------------------------------------------------------------------------------
 
@@ -522,7 +522,7 @@ class Intake:
         self.backlog.note_read(index, window)
         if uncommitted:
             self.isolation.note_uncommitted(index, window)
-        is_in_turn = not jobs.stretches or cursor == self._position(index)
+        is_in_turn = not jobs.zones or cursor == self._position(index)
         was_empty = not jobs.ready.count
         anchors = self._anchors(index, window, bounds)
         async for found, next_offset in scan(window, unread, needs_keys=queue.chains.orders is not None):

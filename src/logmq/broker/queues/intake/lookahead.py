@@ -1,13 +1,13 @@
 """Searches the unread backlog of a queue for priorities, and chooses the part of it that has to be read next.
 
 A queue reads only so far ahead, but an urgent job must not wait behind the rest. So the rest is searched as bytes, and
-the queue notes the highest priority of each stretch. A stretch that is more urgent than the ready jobs is read out of
+the queue notes the highest priority of each zone. A zone that is more urgent than the ready jobs is read out of
 turn. The cursor moves past it, and the messages before it stay on disk as a gap:
 
     | read: -10 |        gap: -10        | read: 50 | searched: -10 | not searched |
                                                     ^ cursor
 
-Stretches decide only when a message is read. Whether it has been read follows from the cursor and the gaps alone.
+Zones decide only when a message is read. Whether it has been read follows from the cursor and the gaps alone.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from operator import attrgetter
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.intake.damage import Damage
 from logmq.broker.queues.messages.reading import damaged_range
-from logmq.broker.queues.messages.scanning import stretches_of
+from logmq.broker.queues.messages.scanning import zones_of
 from logmq.broker.queues.state.changes import Searched
-from logmq.broker.queues.state.stretches import Stretch, stretches_within
 from logmq.broker.queues.state.values import Range
+from logmq.broker.queues.state.zones import Zone, zones_within
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import READ_SIZE
 
@@ -40,20 +40,20 @@ class Lookahead:
     def position(self, index: int) -> int:
         """The first offset that has been neither read nor searched."""
         jobs = self._partitions[index]
-        searched = jobs.stretches[-1].end if jobs.stretches else 0
-        if jobs.gaps:  # they have no stretches after an earlier version has written a snapshot
+        searched = jobs.zones[-1].end if jobs.zones else 0
+        if jobs.gaps:  # they have no zones after an earlier version has written a snapshot
             return self._damage.unread(index, searched).start
         return max(jobs.cursor, searched)
 
     async def search(self, index: int) -> None:
         """Search the next chunk. It needs the intake's lock. Raises: UnknownTopic, Unavailable."""
         queue = self._queue
-        stretches = await self._search_chunk(index, self.position(index))
+        zones = await self._search_chunk(index, self.position(index))
         queue.topic()  # it may have been replaced while it was read
-        if stretches:
-            queue.apply(Searched(queue.state.number, index, stretches))
+        if zones:
+            queue.apply(Searched(queue.state.number, index, zones))
 
-    async def _search_chunk(self, index: int, start: int) -> list[Stretch]:
+    async def _search_chunk(self, index: int, start: int) -> list[Zone]:
         """What cannot be read is reported when the queue gets there."""
         queue = self._queue
         try:
@@ -61,62 +61,62 @@ class Lookahead:
                 queue.topic(), index, start, READ_SIZE, uncommitted=queue.settings.reads_uncommitted
             )
         except Damaged as error:
-            return [Stretch(start, damaged_range(error, start).end)]
+            return [Zone(start, damaged_range(error, start).end)]
         except OffsetOutOfRange as error:
-            return [Stretch(start, max(start + 1, error.log_start_offset))]
-        return await stretches_of(window, start)
+            return [Zone(start, max(start + 1, error.log_start_offset))]
+        return await zones_of(window, start)
 
     def urgent_range(self, index: int, end: int, count: int) -> Range | None:
         """What to read next, before the offset `end`. None if the `count` most urgent jobs are ready already."""
         jobs = self._partitions[index]
-        stretches = self._readable(index, end)
-        if not stretches:
+        zones = self._readable(index, end)
+        if not zones:
             return None
-        chosen = max(stretches, key=attrgetter("highest"))
+        chosen = max(zones, key=attrgetter("highest"))
         if chosen.highest <= 0 and not self._queue.state.has_priorities and not jobs.gaps:
             return None
         if jobs.has_ready_before(chosen.highest, chosen.start, count):
             return None
-        return self._next_towards(index, chosen, stretches)
+        return self._next_towards(index, chosen, zones)
 
     def range_with(self, index: int, end: int, offsets: list[int]) -> Range | None:
-        """What to read next to get at these ascending offsets. None if no stretch before `end` has any of them."""
-        stretches = self._readable(index, end)
-        for one in stretches:
+        """What to read next to get at these ascending offsets. None if no zone before `end` has any of them."""
+        zones = self._readable(index, end)
+        for one in zones:
             if wanted := offsets[bisect_left(offsets, one.start) : bisect_left(offsets, one.end)]:
-                return self._next_towards(index, one._replace(start=wanted[0], end=wanted[-1] + 1), stretches)
+                return self._next_towards(index, one._replace(start=wanted[0], end=wanted[-1] + 1), zones)
         return None
 
     def doubtful_range(self, index: int, end: int, ready_max: int) -> Range | None:
         """What to read next to find all delayed jobs and duplicates. None if that could exceed `ready_max` jobs."""
-        stretches = self._readable(index, end)
-        doubtful = [one for one in stretches if one.has_delays or one.has_ids]
+        zones = self._readable(index, end)
+        doubtful = [one for one in zones if one.has_delays or one.has_ids]
         if not doubtful or not self._may_skip_to(index, doubtful[-1].start):
             return None
         if self._partitions[index].ready.count + sum([one.length for one in doubtful]) > ready_max:
             return None
-        return self._next_towards(index, doubtful[0], stretches)
+        return self._next_towards(index, doubtful[0], zones)
 
-    def _next_towards(self, index: int, chosen: Stretch, stretches: list[Stretch]) -> Range:
-        """The chosen stretch, or what has to be read before it."""
+    def _next_towards(self, index: int, chosen: Zone, zones: list[Zone]) -> Range:
+        """The chosen zone, or what has to be read before it."""
         jobs = self._partitions[index]
         if not self._may_skip_to(index, chosen.start):
             return self._damage.unread(index)
         if len(jobs.gaps) > _GAPS_MAX:
-            by_start = {one.start: one for one in stretches}
+            by_start = {one.start: one for one in zones}
             lengths = [(gap.end - gap.start, by_start[gap.start]) for gap in jobs.gaps if gap.start in by_start]
             _, chosen = min(lengths, default=(0, chosen))
         if chosen.has_ids:  # of two messages with the same id or exclusive key, the earlier one has to be read first
-            chosen = next(one for one in stretches if one.has_ids)
+            chosen = next(one for one in zones if one.has_ids)
         return Range(chosen.start, chosen.end)
 
-    def _readable(self, index: int, end: int) -> list[Stretch]:
-        """The stretches before an offset, except for the parts of gaps that are known to be damaged."""
-        stretches = stretches_within(self._partitions[index].stretches, [(0, end)])
+    def _readable(self, index: int, end: int) -> list[Zone]:
+        """The zones before an offset, except for the parts of gaps that are known to be damaged."""
+        zones = zones_within(self._partitions[index].zones, [(0, end)])
         if not self._damage.affects(index):
-            return stretches
-        stretches = [one._replace(start=self._damage.unread(index, one.start).start) for one in stretches]
-        return [one for one in stretches if one.start < one.end]
+            return zones
+        zones = [one._replace(start=self._damage.unread(index, one.start).start) for one in zones]
+        return [one for one in zones if one.start < one.end]
 
     def _may_skip_to(self, index: int, offset: int) -> bool:
         """Whether messages before this offset may stay unread."""

@@ -11,8 +11,8 @@ from typing import NamedTuple, TypeAlias
 
 from logmq.broker.queues.messages.reading import Window
 from logmq.broker.queues.messages.split import Split, body_of, reason_for
-from logmq.broker.queues.state.stretches import Stretch, append_stretch
 from logmq.broker.queues.state.values import Range
+from logmq.broker.queues.state.zones import Zone, append_zone
 from logmq.errors import InvalidJobHeader, UnreadableBatch
 from logmq.limits import DECOMPRESSED_SIZE_MAX
 from logmq.records.batches import CONTROL, BatchHeader
@@ -45,8 +45,8 @@ _RANKED_PER_ITEM = 10
 """Entering so many messages of a `RankedRun` takes as long as one `Message`."""
 _KEYS_PER_ITEM = 4
 """The same for a `Run` with keys."""
-_STRETCHES_PER_CHUNK = 8
-"""A chunk whose batches differ more often becomes a single stretch."""
+_ZONES_PER_CHUNK = 8
+"""A chunk whose batches differ more often becomes a single zone."""
 _SAME_AGE_MS = 100
 """Jobs that were sent one by one within this time are entered together, with the time of the first."""
 _attributes = attrgetter("attributes")
@@ -147,20 +147,20 @@ def _step(items: Iterator[Found]) -> tuple[list[Found], bool]:
     return found, True
 
 
-async def stretches_of(window: Window, start: int) -> list[Stretch]:
-    """The stretches from an offset to the end of a chunk. No record is decoded."""
+async def zones_of(window: Window, start: int) -> list[Zone]:
+    """The zones from an offset to the end of a chunk. No record is decoded."""
     end = window.chunk.next_offset
     if end <= start:
         return []
     if not window.headers:
-        return [Stretch(start, end, has_ids=False, has_delays=False)]
+        return [Zone(start, end, has_ids=False, has_delays=False)]
     if not any(header.compression for _, header in window.headers):
-        whole = _stretch(start, end, window.chunk.data, sum([header.record_count for _, header in window.headers]))
+        whole = _zone(start, end, window.chunk.data, sum([header.record_count for _, header in window.headers]))
         if whole.lowest == whole.highest:
             return [whole]
     if window.expands:
-        return await asyncio.to_thread(_stretches_by_batch, window, start)
-    return _stretches_by_batch(window, start)
+        return await asyncio.to_thread(_zones_by_batch, window, start)
+    return _zones_by_batch(window, start)
 
 
 async def header_names_in(window: Window, names: Sequence[str]) -> set[str]:
@@ -181,33 +181,33 @@ def _searchable_body(window: Window, position: int, header: BatchHeader) -> byte
         return b""
 
 
-def _stretches_by_batch(window: Window, start: int) -> list[Stretch]:
+def _zones_by_batch(window: Window, start: int) -> list[Zone]:
     """It may run on any thread."""
-    stretches: list[Stretch] = []
+    zones: list[Zone] = []
     for position, header in window.headers:
         if header.attributes & CONTROL or header.next_offset <= start:
             continue
-        stretch = _stretch(start, header.next_offset, _searchable_body(window, position, header), header.record_count)
-        if len(stretches) > _STRETCHES_PER_CHUNK:
-            stretches[-1] = stretches[-1].merged(stretch)
+        zone = _zone(start, header.next_offset, _searchable_body(window, position, header), header.record_count)
+        if len(zones) > _ZONES_PER_CHUNK:
+            zones[-1] = zones[-1].merged(zone)
         else:
-            append_stretch(stretches, stretch)
+            append_zone(zones, zone)
         start = header.next_offset
 
-    if not stretches:
-        return [Stretch(start, window.chunk.next_offset, has_ids=False, has_delays=False)]
-    stretches[-1] = stretches[-1]._replace(end=window.chunk.next_offset)  # markers and aborted batches may follow
-    if len(stretches) > _STRETCHES_PER_CHUNK:
-        return [reduce(Stretch.merged, stretches)]
-    return stretches
+    if not zones:
+        return [Zone(start, window.chunk.next_offset, has_ids=False, has_delays=False)]
+    zones[-1] = zones[-1]._replace(end=window.chunk.next_offset)  # markers and aborted batches may follow
+    if len(zones) > _ZONES_PER_CHUNK:
+        return [reduce(Zone.merged, zones)]
+    return zones
 
 
-def _stretch(start: int, end: int, body: bytes, record_count: int) -> Stretch:
+def _zone(start: int, end: int, body: bytes, record_count: int) -> Zone:
     if not may_have_job_headers(body):
-        return Stretch(start, end, has_ids=False, has_delays=False)
+        return Zone(start, end, has_ids=False, has_delays=False)
     priorities = priorities_in(body, record_count)
     has_ids = may_have_dedup_ids(body) or may_have_lines(body)
-    return Stretch(start, end, min(priorities), max(priorities), has_ids, may_have_delays(body))
+    return Zone(start, end, min(priorities), max(priorities), has_ids, may_have_delays(body))
 
 
 def _takes_long(window: Window, needs_keys: bool) -> bool:

@@ -3,7 +3,7 @@
     opened ----> looked up ----> reported, if it is finished or dead
                   ^  |  |
                   |  |  +------> polled, together with other jobs of its queue, until it has ended
-                  |  +---------> stalled, while its queue does not exist or has no coordinator
+                  |  +---------> deferred, while its queue does not exist or has no coordinator
                   +------------- and then looked up again
 
 The lookup of a client's only job waits for its end, which saves the poll and the second lookup.
@@ -69,7 +69,7 @@ class JobWatcher:
         self._unread: OrderedDict[int, _Watch] = OrderedDict()
         """The watches whose jobs have yet to be looked up."""
         self._unpolled: dict[_QueueName, list[_Watch]] = {}
-        self._stalled: dict[_QueueName, dict[int, _Watch]] = {}
+        self._deferred: dict[_QueueName, dict[int, _Watch]] = {}
         self._tasks = Tasks()
         self._lookup_count = 0
         self._lookups_max = _LOOKUPS_MAX
@@ -94,7 +94,7 @@ class JobWatcher:
         if (watch := self._watches.pop(id, None)) is not None:
             self._queues.awaited_count -= 1
             self._unread.pop(id, None)
-            self._stalled.get(watch.queue, {}).pop(id, None)
+            self._deferred.get(watch.queue, {}).pop(id, None)
 
     def close_all(self) -> None:
         """End all watches."""
@@ -124,7 +124,7 @@ class JobWatcher:
     def _fail(self, watches: Iterable[_Watch], error: LogMQError) -> None:
         for watch in filter(self._is_open, watches):
             if isinstance(error, _PASSING):
-                self._stall(watch)
+                self._defer(watch)
             else:
                 self.close(watch.id)
                 self._tell_dropped(watch.id)
@@ -157,8 +157,8 @@ class JobWatcher:
         return self._news_size < min(WATCHER_UNSENT_SIZE_MAX, self._transit.answer_size_max)
 
     async def _look_up(self, watch: _Watch) -> None:
-        if watch.queue in self._stalled:
-            self._stall(watch)
+        if watch.queue in self._deferred:
+            self._defer(watch)
             return
         is_alone = len(self._watches) == 1 and self._lookup_count == 1
         try:
@@ -220,19 +220,19 @@ class JobWatcher:
 
     # -- a queue that is not there -----------------------------------------------------------------------------------
 
-    def _stall(self, watch: _Watch) -> None:
-        if watch.queue not in self._stalled:
-            self._stalled[watch.queue] = {}
+    def _defer(self, watch: _Watch) -> None:
+        if watch.queue not in self._deferred:
+            self._deferred[watch.queue] = {}
             self._tasks.start(self._await_queue(watch.queue))
-        self._stalled[watch.queue][watch.id] = watch
+        self._deferred[watch.queue][watch.id] = watch
 
     async def _await_queue(self, queue: _QueueName) -> None:
-        while self._stalled[queue]:
-            await asyncio.sleep(max(_QUEUE_CHECK_S, len(self._stalled) / _QUEUE_CHECKS_PER_S))
+        while self._deferred[queue]:
+            await asyncio.sleep(max(_QUEUE_CHECK_S, len(self._deferred) / _QUEUE_CHECKS_PER_S))
             try:
                 await self._queues.ended_jobs(*queue, [], 0)
             except LogMQError as error:
                 if isinstance(error, _PASSING):
                     continue
             break
-        self._look_up_soon(self._stalled.pop(queue).values())
+        self._look_up_soon(self._deferred.pop(queue).values())

@@ -8,6 +8,6 @@ runs.py              bookmarks, and the counts of a job's earlier runs
 summary.py           what the attempts add up to, by task, release, cause and minute
 job_list.py          millions of jobs in little memory
 ranked_list.py       ready jobs by priority
-stretches.py         the priorities of the messages that were searched
+zones.py             the priorities of the messages that were searched
 dedup_ids.py         the deduplication ids that were seen lately
 """

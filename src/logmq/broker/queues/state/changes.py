@@ -11,7 +11,6 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from logmq.broker.queues.state.stretches import Stretch
 from logmq.broker.queues.state.summary import SummaryUpdate
 from logmq.broker.queues.state.values import (
     Anchor,
@@ -25,6 +24,7 @@ from logmq.broker.queues.state.values import (
     Range,
     SettingsCopy,
 )
+from logmq.broker.queues.state.zones import Zone
 from logmq.wire.jobs import JobId
 
 
@@ -180,9 +180,9 @@ class MessagesRead(Untagged, frozen=True):
 
 
 class Searched(PartitionNote, frozen=True):
-    """Unread messages were searched for priorities. The stretches follow those that the state has."""
+    """Unread messages were searched for priorities. The zones follow those that the state has."""
 
-    stretches: list[Stretch]
+    zones: list[Zone]
 
 
 class AttemptsEnded(PartitionNote, frozen=True):

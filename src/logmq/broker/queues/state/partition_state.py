@@ -14,8 +14,8 @@ from logmq.broker.queues.state.facts import JobFacts, Lifetime
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.runs import Returns, Setbacks
-from logmq.broker.queues.state.stretches import Stretch, append_stretch, stretches_within
 from logmq.broker.queues.state.values import Anchor, Destination, Failure, Lock, ParkingKey, Range
+from logmq.broker.queues.state.zones import Zone, append_zone, zones_within
 from logmq.wire.jobs import JobState
 
 Jobs: TypeAlias = JobList | RankedList
@@ -42,8 +42,8 @@ class PartitionState(JobFacts):
         "ready",
         "revived",
         "running",
-        "stretches",
         "unreadable",
+        "zones",
     )
 
     def __init__(self) -> None:
@@ -51,7 +51,7 @@ class PartitionState(JobFacts):
         self.cursor = 0
         self.gaps: list[Range] = []
         """The unread offsets before the cursor, in ascending order. They are damaged, or later jobs were urgent."""
-        self.stretches: list[Stretch] = []
+        self.zones: list[Zone] = []
         """The unread messages that have been searched for priorities, in ascending order."""
         self.anchors: list[Anchor] = []
         """An early one, and the latest."""
@@ -178,11 +178,11 @@ class PartitionState(JobFacts):
         parts = [(Range(one.start, min(one.end, start)), Range(max(one.start, end), one.end)) for one in self.gaps]
         return [part for pair in parts for part in pair if part.start < part.end]
 
-    def update_stretches(self, new: Iterable[Stretch] = ()) -> None:
-        """Add stretches, and cut all of them down to the messages that are still unread."""
-        for stretch in new:
-            append_stretch(self.stretches, stretch)
-        self.stretches = stretches_within(self.stretches, [*self.gaps, (self.cursor, NEVER)])
+    def update_zones(self, new: Iterable[Zone] = ()) -> None:
+        """Add zones, and cut all of them down to the messages that are still unread."""
+        for zone in new:
+            append_zone(self.zones, zone)
+        self.zones = zones_within(self.zones, [*self.gaps, (self.cursor, NEVER)])
 
     def start_offset(self) -> int:
         """The offset of the first message that the queue still needs, which a dead job does if its letter is lost."""

@@ -12,7 +12,7 @@ from logmq.broker.queues.state.values import in_pieces
 
 _COUNT_BITS = 30
 _COUNT_MAX = (1 << _COUNT_BITS) - 1
-_FRUITLESS_MAX = 0xFFFF
+_NO_PROGRESS_MAX = 0xFFFF
 _BOOKMARKS_PER_ROW = 50
 _BOOKMARK_OVERHEAD = 250
 """The memory for one bookmark, besides its JSON."""
@@ -22,14 +22,14 @@ class Returns(NamedTuple):
     """The runs of a job that have used no attempt. Millions of jobs may snooze, so it is an entry of a `JobList`:
 
     value      was_stopped (1 bit) | interruptions (30 bits) | snoozes (30 bits)
-    attempts   fruitless
+    attempts   no_progress
     """
 
     snoozes: int = 0
     interruptions: int = 0
     was_stopped: bool = False
     """Whether any of them has ended because its worker was stopping."""
-    fruitless: int = 0
+    no_progress: int = 0
     """How many there have been since the last run that changed the bookmark."""
 
     @classmethod
@@ -37,14 +37,14 @@ class Returns(NamedTuple):
         """The opposite of `entry`."""
         if entry is None:
             return cls()
-        _, value, fruitless = entry
-        return cls(value & _COUNT_MAX, value >> _COUNT_BITS & _COUNT_MAX, bool(value >> 2 * _COUNT_BITS), fruitless)
+        _, value, no_progress = entry
+        return cls(value & _COUNT_MAX, value >> _COUNT_BITS & _COUNT_MAX, bool(value >> 2 * _COUNT_BITS), no_progress)
 
     def entry(self, offset: int) -> Entry:
         """As it is kept and stored."""
         value = self.was_stopped << _COUNT_BITS | min(self.interruptions, _COUNT_MAX)
         value = value << _COUNT_BITS | min(self.snoozes, _COUNT_MAX)
-        return offset, value, min(self.fruitless, _FRUITLESS_MAX)
+        return offset, value, min(self.no_progress, _NO_PROGRESS_MAX)
 
 
 class Setbacks(NamedTuple):

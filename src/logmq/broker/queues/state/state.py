@@ -178,7 +178,7 @@ class QueueState:
             case FactsSet():
                 self._set_facts(jobs, change)
             case Searched():
-                jobs.update_stretches(change.stretches)
+                jobs.update_zones(change.zones)
 
     def _note(self, change: QueueNote) -> None:
         match change:
@@ -203,7 +203,7 @@ class QueueState:
     def start_new(self, lock: Lock, cursor: int, anchors: list[Anchor]) -> None:
         """Apply a `MessagesRead` that has only ready jobs and anchors, and the `Locked` of these jobs, in one step.
 
-        The partition must have no stretches and no cancellations.
+        The partition must have no zones and no cancellations.
         """
         jobs = self.partitions[lock.partition]
         jobs.cursor = cursor
@@ -245,8 +245,8 @@ class QueueState:
         if change.gaps is not None:
             jobs.gaps = change.gaps
         jobs.anchors = change.anchors or jobs.anchors
-        if jobs.stretches:
-            jobs.update_stretches()
+        if jobs.zones:
+            jobs.update_zones()
         if change.priorities:
             self._rank(jobs)
             jobs.priorities.add(Columns.unpack(change.priorities))
@@ -362,7 +362,7 @@ class QueueState:
         jobs.forget_waiting(0, change.end)
         self._forget_snoozes(change.partition, [id.offset for id in self.snooze_reasons if id.offset < change.end])
         jobs.gaps = jobs.gaps_without(0, change.end)
-        jobs.update_stretches()
+        jobs.update_zones()
 
     def _seek(self, jobs: PartitionState, change: Sought) -> None:
         start = change.offset if change.keeps_earlier else 0
@@ -384,7 +384,7 @@ class QueueState:
         self.crashes.intersection_update(self.errors)
         self._forget_snoozes(change.partition, [id.offset for id in self.snooze_reasons if id.offset >= start])
         jobs.cursor = change.offset
-        jobs.stretches = []
+        jobs.zones = []
         self.version = change.version
 
 

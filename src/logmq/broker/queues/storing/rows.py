@@ -31,9 +31,9 @@ from logmq.broker.queues.state.changes import (
 )
 from logmq.broker.queues.state.facts import ROW_FACTS
 from logmq.broker.queues.state.runs import Bookmark
-from logmq.broker.queues.state.stretches import Stretch
 from logmq.broker.queues.state.summary import SummaryUpdate
 from logmq.broker.queues.state.values import Anchor, Block, Ending, Failure, Range, SettingsCopy
+from logmq.broker.queues.state.zones import Zone
 from logmq.wire.jobs import JobId
 
 
@@ -58,7 +58,7 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     searched: int | None = None
     """Used only by earlier releases."""
     is_paused: bool | None = None
-    stretches: list[Stretch] = []
+    zones: list[Zone] = []
     crashes: list[JobId] = []
     cancellations: bytes = b""
     moved_results: list[bytes] = []
@@ -82,7 +82,7 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
 
 _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {
     AttemptsEnded: ("endings",),
-    Searched: ("stretches",),
+    Searched: ("zones",),
     Paused: ("is_paused",),
     SettingsCopied: ("settings",),
     RequestsAnswered: ("results",),

@@ -125,7 +125,7 @@ def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterato
     locks = jobs.locks()
     failed = in_pieces(jobs.failed)
     attempts = [lock.attempts.copy() for lock in locks]
-    position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors, stretches=list(jobs.stretches))
+    position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors, zones=list(jobs.zones))
     buried = [(one, letters.packed(), False) for one, letters in jobs.dead.items()]
     buried += [(one, letters.packed(), True) for one, letters in jobs.revived.items()]
     ready = chain(*[one.packed() for one in reversed(jobs.due)])

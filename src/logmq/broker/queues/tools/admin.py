@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Sequence
 
-from logmq.broker.queues.intake.held_back import HeldJobs
+from logmq.broker.queues.intake.unstable import UnstableJobs
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.partition_state import Jobs
 from logmq.limits import JOB_SEARCH_TIME_S
@@ -46,14 +46,14 @@ async def count_latest(queues: Sequence[ServedQueue]) -> None:
 def lists_of(served: ServedQueue, index: int, states: Collection[JobState]) -> list[Jobs]:
     """The lists of a partition that have the jobs in these states, including those behind an open transaction."""
     jobs = served.queue.state.partitions[index]
-    held = held_jobs(served, index)
+    unstable = unstable_jobs(served, index)
     lists: list[Jobs] = []
-    lists += [*jobs.due, held.ready] if JobState.READY in states else []
-    lists += [jobs.delayed, jobs.gated, held.delayed] if JobState.DELAYED in states else []
+    lists += [*jobs.due, unstable.ready] if JobState.READY in states else []
+    lists += [jobs.delayed, jobs.gated, unstable.delayed] if JobState.DELAYED in states else []
     lists += jobs.dead.values() if JobState.DEAD in states else []
     return lists
 
 
-def held_jobs(served: ServedQueue, index: int) -> HeldJobs:
+def unstable_jobs(served: ServedQueue, index: int) -> UnstableJobs:
     """The jobs of a partition that are behind an open transaction."""
-    return (None if served.queue.awaits_topic else served.intake.held_back.jobs(index)) or HeldJobs(0)
+    return (None if served.queue.awaits_topic else served.intake.unstable.jobs(index)) or UnstableJobs(0)

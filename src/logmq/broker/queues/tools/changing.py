@@ -8,7 +8,7 @@ from itertools import groupby, starmap
 from operator import attrgetter
 
 from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
-from logmq.broker.queues.intake.held_back import HeldJobs
+from logmq.broker.queues.intake.unstable import UnstableJobs
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Buried, MessagesRead, Purged, Requeued
 from logmq.broker.queues.state.job_list import NEVER, Columns
@@ -119,7 +119,7 @@ def _drop(served: ServedQueue, index: int, offsets: list[int]) -> None:
     queue.counters.cancelled += len(offsets)
     waiting = [offset for offset in offsets if offset not in running]
     queue.outcomes.finish(index, waiting, queue.records.of_cancelled(index, waiting), "cancelled")
-    served.intake.held_back.drop(index, offsets)
+    served.intake.unstable.drop(index, offsets)
 
 
 async def _purge(served: ServedQueue) -> int:
@@ -247,7 +247,7 @@ def _check_named(served: ServedQueue, id: JobId, states: Collection[JobState], a
     if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):
         state = jobs.state_of(id.offset)
     else:
-        state = _held_state(served.intake.held_back.jobs(id.partition) or HeldJobs(0), id.offset, job, action)
+        state = _unstable_state(served.intake.unstable.jobs(id.partition) or UnstableJobs(0), id.offset, job, action)
     if state is None:
         raise JobFinished(job)
     if state not in states:
@@ -256,11 +256,11 @@ def _check_named(served: ServedQueue, id: JobId, states: Collection[JobState], a
         raise WrongJobState(job, "on its way to the dead-letter topic", action)
 
 
-def _held_state(held: HeldJobs, offset: int, job: str, action: str) -> JobState:
+def _unstable_state(unstable: UnstableJobs, offset: int, job: str, action: str) -> JobState:
     """The state of a job that the queue has not read. Raises: UnknownJob, WrongJobState."""
-    if any(one.state_of(offset) for one in held.undecided.values()):
+    if any(one.state_of(offset) for one in unstable.undecided.values()):
         raise WrongJobState(job, "part of an open transaction", action)
-    if (state := held.state_of(offset)) is None:
+    if (state := unstable.state_of(offset)) is None:
         raise UnknownJob(f"there is no {job}")
     if action == _RETRIED:
         raise WrongJobState(job, "behind an open transaction", action)

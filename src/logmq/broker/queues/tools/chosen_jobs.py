@@ -17,7 +17,7 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.values import Range
-from logmq.broker.queues.tools.admin import held_jobs, lists_of
+from logmq.broker.queues.tools.admin import lists_of, unstable_jobs
 from logmq.wire.jobs import JobState
 
 
@@ -109,13 +109,15 @@ class ChosenJobs:
             return offsets
 
         jobs = state.partitions[index]
-        held = held_jobs(self._served, index)
+        unstable = unstable_jobs(self._served, index)
         if not self._is_retry:
             cancelled = jobs.cancellations.get_many(offsets).offsets
             self.cancelled_with_parents_count += sum([jobs.state_of(one) is None for one in cancelled])
 
         moving = set(state.move.offsets if state.move is not None and state.move.partition == index else ())
-        return [one for one in offsets if (jobs.state_of(one) or held.state_of(one)) in states and one not in moving]
+        return [
+            one for one in offsets if (jobs.state_of(one) or unstable.state_of(one)) in states and one not in moving
+        ]
 
 
 def _gated_since_ms(jobs: PartitionState, offsets: list[int], now_ms: int) -> dict[int, int]:

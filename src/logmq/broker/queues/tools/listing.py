@@ -11,14 +11,14 @@ from operator import attrgetter, itemgetter
 
 from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.intake.held_back import HeldJobs
+from logmq.broker.queues.intake.unstable import UnstableJobs
 from logmq.broker.queues.lookup.by_id import with_message
 from logmq.broker.queues.lookup.states import report_of, waiting_report
 from logmq.broker.queues.messages.scanning import scan
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER, JobList
-from logmq.broker.queues.state.stretches import stretches_within
 from logmq.broker.queues.state.values import Range
+from logmq.broker.queues.state.zones import zones_within
 from logmq.broker.queues.tools.admin import bring_up_to_date, lists_of
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import JOBS_LISTED_SIZE_MAX, READ_SIZE
@@ -61,18 +61,18 @@ async def _page(served: ServedQueue, index: int, state: JobState, start: int, co
 
 
 async def _peek(queue: Queue, index: int, offsets: Range, count: int) -> JobList:
-    """The ready jobs in the stretches of a range, until there are at least `count`. They stay unread."""
+    """The ready jobs in the zones of a range, until there are at least `count`. They stay unread."""
     jobs = queue.state.partitions[index]
     uncommitted = queue.settings.reads_uncommitted
-    seen = HeldJobs(0)
-    for stretch in stretches_within(jobs.stretches, [offsets]):
-        start = stretch.start
+    seen = UnstableJobs(0)
+    for zone in zones_within(jobs.zones, [offsets]):
+        start = zone.start
         with suppress(Damaged, OffsetOutOfRange):  # the queue deals with these when it gets there
-            while start < stretch.end:
+            while start < zone.end:
                 window = await queue.context.reader.read(
                     queue.topic(), index, start, READ_SIZE, uncommitted=uncommitted
                 )
-                async for found, next_offset in scan(window, Range(start, stretch.end), needs_keys=False):
+                async for found, next_offset in scan(window, Range(start, zone.end), needs_keys=False):
                     for item in found:
                         seen.add(item, queue.context.clock.now_ms())
                     seen.drop(jobs.cancelled.offsets_in(start, next_offset))

@@ -13,10 +13,10 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.ranked_list import RankedList
-from logmq.broker.queues.tools.admin import held_jobs, lists_of
+from logmq.broker.queues.tools.admin import lists_of, unstable_jobs
 from logmq.wire.jobs import JobState, PartitionProgress, QueueReport, WorkerReport
 
-_STUCK_ATTEMPTS = 3
+_FAILING_ATTEMPTS = 3
 
 
 def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueReport:
@@ -26,16 +26,16 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
     indexes = range(max(queue.state.partitions, default=0) + 1 if topic is None else topic.partition_count)
     partitions = [queue.state.partitions[index] for index in indexes]
     unread = [0 if topic is None else served.intake.unread_count(topic, index) for index in indexes]
-    held = [held_jobs(served, index) for index in indexes]
+    unstable = [unstable_jobs(served, index) for index in indexes]
     ready = [one for index in indexes for one in lists_of(served, index, {JobState.READY})]
     delayed = [one for index in indexes for one in lists_of(served, index, {JobState.DELAYED})]
     timed = [one for jobs in partitions for one in (jobs.ready, jobs.blocked, *jobs.parked.values())]
-    timed += [one.ready for one in held]
+    timed += [one.ready for one in unstable]
     oldest_ms = min([one.lowest_value() for one in timed if one.count], default=NEVER)
     early = queue.gate.early_jobs(queue)
-    timers = [jobs.delayed for jobs in partitions] + [one.delayed for one in held] + early
+    timers = [jobs.delayed for jobs in partitions] + [one.delayed for one in unstable] + early
     due_ms = min([one.lowest_value() for one in timers])
-    not_read = [count + one.ready.count + one.delayed.count for count, one in zip(unread, held, strict=True)]
+    not_read = [count + one.ready.count + one.delayed.count for count, one in zip(unread, unstable, strict=True)]
     hold_problems = [] if topic is None else problems_of(queue, topic, oldest_ms)
     workers = _workers(queue, lists_tasks)
     activity = served.results.summaries.activity
@@ -60,7 +60,7 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
             *queue.problems.values(),
             *queue.backpressure_problems(),
             *hold_problems,
-            *_stuck_jobs(queue),
+            *_failing_jobs(queue),
             *_unable_workers(workers),
         ],
         version=queue.state.version,
@@ -85,18 +85,20 @@ def _unable_workers(workers: list[WorkerReport]) -> list[str]:
     return [f"worker {unable[0].name}{others} takes no jobs, since {unable[0].profile.problem}; see its log"]
 
 
-def _stuck_jobs(queue: Queue) -> list[str]:
+def _failing_jobs(queue: Queue) -> list[str]:
     """A queue that never skips a job has no failed ones to show, so it reports those that keep failing."""
     if not queue.settings.never_skips:
         return []
     state = queue.state
-    stuck = [id for id in state.errors if state.partitions[id.partition].failed_attempts(id.offset) >= _STUCK_ATTEMPTS]
-    if not stuck:
+    failing = [
+        id for id in state.errors if state.partitions[id.partition].failed_attempts(id.offset) >= _FAILING_ATTEMPTS
+    ]
+    if not failing:
         return []
-    others = "" if len(stuck) == 1 else f", as do at least {len(stuck) - 1} more"
+    others = "" if len(failing) == 1 else f", as do at least {len(failing) - 1} more"
     effect = "later jobs with the same key wait" if queue.settings.is_ordered else "this queue never gives up on a job"
-    command = shlex.join(["logmq", "group", "cancel", state.group, state.topic, str(min(stuck))])
-    return [f"job {min(stuck)} keeps failing{others}, and {effect}; deploy a fix, or skip it with: {command}"]
+    command = shlex.join(["logmq", "group", "cancel", state.group, state.topic, str(min(failing))])
+    return [f"job {min(failing)} keeps failing{others}, and {effect}; deploy a fix, or skip it with: {command}"]
 
 
 def _ready_by_priority(served: ServedQueue, partitions: list[PartitionState]) -> dict[int, int]:

@@ -14,7 +14,7 @@ pages.py, paging.py  read and write the index of old records, which stays in the
 names.py             names the objects that are written in the background
 key_objects.py       stores the index of keys, and reads single batches for it (decision 33)
 switching.py         replaces the logs of a converted topic by their copies
-head_notes.py        notes the heads in the object store, which reveals keys that were restored from an old snapshot
+head_notes.py        notes the heads in the object store, which reveals a KV store from an old snapshot
 damaged_lanes.py     reads what is left of a lane with a missing commit, which then serves only readers (decision 24)
 missing_objects.py   finds recent records whose objects are gone
 """

@@ -5,8 +5,8 @@ commit in a while, every few seconds while there are more, and a second after th
 
     acknowledged/<incarnation>/<number>     JSON: a `Note`
 
-These numbers never decrease. So if the keys have a lower one, they are older than the objects. Then objects must not be
-taken for garbage because the keys do not name them, and no number may be given out again; restoring.py brings the keys
+These numbers never decrease. So if the KV store has a lower one, it is older than the objects. Then objects must not
+be taken for garbage because it does not name them, and no number may be given out again; restoring.py brings it
 up to date. The notes also tell it which commits, and which version of the metadata, it must find.
 """
 
@@ -35,7 +35,7 @@ from logmq.storage.cluster.metadata.catalog import (
 )
 from logmq.storage.cluster.metadata.identity import ForeignObjects
 from logmq.storage.cluster.metadata.leadership import Leadership
-from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, ServiceTimeout
+from logmq.storage.cluster.services.services import KVStore, ObjectMissing, Objects, ServiceTimeout
 
 _log = logger("logmq.storage.cluster.acknowledged")
 
@@ -115,48 +115,46 @@ async def replace_notes(objects: Objects, author: str, heads: Mapping[int, Head]
     await objects.delete(names)
 
 
-async def _counters(keys: Keys) -> dict[str, int]:
-    stored = await keys.get(COUNTERS)
+async def _counters(kv: KVStore) -> dict[str, int]:
+    stored = await kv.get(COUNTERS)
     fields = {} if stored is None else json.loads(stored.value)
     return {name: fields[name] for name in _NUMBERS if name in fields}
 
 
-async def is_outdated(keys: Keys, objects: Objects) -> bool:
+async def is_outdated(kv: KVStore, objects: Objects) -> bool:
     """Whether etcd lacks something that the objects show, or is a restored copy and therefore may.
 
     Raises: ForeignObjects: only an operator can decide that this etcd is to have the objects. ServiceTimeout.
     """
     listing = await list_catalogs(objects)
     if listing.backups:
-        raise ForeignObjects(
-            f"the objects are a backup: restore it into an empty {keys.name} with logmq cluster recover"
-        )
+        raise ForeignObjects(f"the objects are a backup: restore it into an empty {kv.name} with logmq cluster recover")
     notes = await read_notes(objects)
 
-    # The keys are read last, as they can only be newer then.
-    latest = decode_latest(await keys.get(LATEST))
+    # The KV store is read last, as it can only be newer then.
+    latest = decode_latest(await kv.get(LATEST))
     newest = listing.newest
-    if latest is not None and not belongs_to(latest.name, keys):
+    if latest is not None and not belongs_to(latest.name, kv):
         return True
     if newest is not None and (latest is None or not latest.knows(newest)):
-        if latest is not None and not belongs_to(newest, keys):
+        if latest is not None and not belongs_to(newest, kv):
             raise ForeignObjects(
-                f"these objects now belong to another {keys.name} or cluster name (generation {generation_of(newest)}):"
-                f" check --cluster and --objects, or move the cluster to this {keys.name} with logmq cluster recover"
+                f"these objects now belong to another {kv.name} or cluster name (generation {generation_of(newest)}):"
+                f" check --cluster and --objects, or move the cluster to this {kv.name} with logmq cluster recover"
             )
         return True
-    known = Note.of(heads_in(await keys.under(LANES)))
-    known.counters = await _counters(keys)
+    known = Note.of(heads_in(await kv.under(LANES)))
+    known.counters = await _counters(kv)
     # Whether etcd has the newest metadata was decided above, by the name of the catalog.
     known.metadata_version = max((note.metadata_version for note in notes), default=0)
     return any(note.beyond(known) for note in notes)
 
 
-async def check_keys(keys: Keys, objects: Objects) -> None:
+async def check_keys(kv: KVStore, objects: Objects) -> None:
     """Check that etcd speaks for the objects. Raises: ForeignObjects, ServiceTimeout."""
-    if await is_outdated(keys, objects):
+    if await is_outdated(kv, objects):
         raise ForeignObjects(
-            f"{keys.name} is older than the objects, as after restoring an old snapshot: start a broker, which brings"
+            f"{kv.name} is older than the objects, as after restoring an old snapshot: start a broker, which brings"
             " it up to date, or run logmq cluster recover"
         )
 
@@ -178,7 +176,7 @@ class Notes:
         self._writing: asyncio.Task[None] | None = None
 
     def committed(self) -> None:
-        """Write a note at once if there was none for a while: one later commit is enough to notice old keys."""
+        """Write a note at once if there was none for a while: one later commit reveals an old KV store."""
         if self._writing is None and self._clock.monotonic() >= self._due_s:
             self._start()
 
@@ -202,7 +200,7 @@ class Notes:
 
     def _lanes(self) -> Note:
         note = Note.of({lane: head for lane, head in self._leadership.heads.items() if head.commit_number})
-        if FIRST_LANE in self._leadership.heads:  # one witness is enough for a change that no commit follows
+        if FIRST_LANE in self._leadership.heads:  # one note is enough for a change that no commit follows
             note.metadata_version = self._partitions.metadata_version()
         return note
 
@@ -223,7 +221,7 @@ class Notes:
         """`note` includes the lanes that others lead now. Raises: ServiceTimeout."""
         own = f"{ACKNOWLEDGED}{self._leadership.incarnation}/"
         with suppress(ServiceTimeout):  # the note matters most when etcd has just been lost
-            note.add(Note(counters=await _counters(self._leadership.keys)))
+            note.add(Note(counters=await _counters(self._leadership.kv)))
         self._number += 1
         name = f"{own}{self._number:012d}"
         before, self._names = self._names, [*self._names, name]
@@ -237,7 +235,7 @@ class Notes:
     async def _tidy(self) -> None:
         """Delete notes of dead brokers that others repeat or exceed."""
         names = await _names(self._objects)
-        living = {key.removeprefix(BROKERS) for key in await self._leadership.keys.under(BROKERS)}
+        living = {key.removeprefix(BROKERS) for key in await self._leadership.kv.under(BROKERS)}
         notes = await _read(self._objects, names)
         for name in [name for name in notes if name.split("/")[1] not in living]:
             others = Note()

@@ -37,7 +37,7 @@ from logmq.storage.cluster.log.plan import NOTHING, CommitBatch, CommitPlan
 from logmq.storage.cluster.log.uploads import Uploads
 from logmq.storage.cluster.metadata.leadership import Fenced, Leadership
 from logmq.storage.cluster.services.services import (
-    KeysWithObjects,
+    KVWithObjects,
     Objects,
     until_answered,
 )
@@ -61,9 +61,9 @@ class PipelineListener(Protocol):
 
 
 class JointCommits(NamedTuple):
-    """What the pipeline needs in order to write objects through the keys."""
+    """What the pipeline needs in order to write objects through the KV store."""
 
-    keys: KeysWithObjects
+    kv: KVWithObjects
     wait_for_catalog: Callable[[], Awaitable[None]]
     """See `FencedObjects.put`."""
 
@@ -360,7 +360,7 @@ class Pipeline:
         assert self.joint is not None
         data = b"".join(batch.parts())
         began = self._clock.monotonic()
-        if await self._leadership.try_move_with(self.joint.keys, heads, relied_on, batch.name, data):
+        if await self._leadership.try_move_with(self.joint.kv, heads, relied_on, batch.name, data):
             self._metrics.put_seconds.observe(self._clock.monotonic() - began)
             self._metrics.put_bytes += len(data)
         else:
@@ -396,10 +396,10 @@ class Pipeline:
         outcome = error.stored if isinstance(error, Fenced) else None
         for batch in batches[: self._sent]:
             self._give_up(batch, outcome)
-        # No transaction was sent for the later ones. But silent keys may be lost, and a recovery would adopt them.
-        are_keys_silent = self._sent > 0 and outcome is None
+        # No transaction was sent for the later ones. But a recovery from a lost KV store would adopt them.
+        is_kv_silent = self._sent > 0 and outcome is None
         for batch in batches[self._sent :]:
-            self._give_up(batch, None if are_keys_silent else False)
+            self._give_up(batch, None if is_kv_silent else False)
         for call in self._next.calls:
             self.unanswered.answer(call, [self.failure] * len(call.appends))
         for change in self._next.changes:

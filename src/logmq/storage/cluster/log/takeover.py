@@ -66,7 +66,7 @@ async def take(leadership: Leadership, to_take: Mapping[int, StoredValue | None]
     expected = {head_key(lane): 0 if (stored := to_take[lane]) is None else stored.revision for lane in found}
     expected |= {BROKERS + head.owner: 0 for head in found.values() if head is not None}
     puts = {head_key(lane): encode_head(head) for lane, head in heads.items()}
-    revision = await leadership.keys.commit(expected | leadership.alive, puts | {MOVED: b""})
+    revision = await leadership.kv.commit(expected | leadership.alive, puts | {MOVED: b""})
     return {} if revision is None else {lane: StoredValue(puts[head_key(lane)], revision) for lane in found}
 
 

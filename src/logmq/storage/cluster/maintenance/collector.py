@@ -40,7 +40,7 @@ from logmq.storage.cluster.log.pages import Pages, entries_from
 from logmq.storage.cluster.maintenance import garbage
 from logmq.storage.cluster.maintenance.garbage import Survey, UnknownNeeds
 from logmq.storage.cluster.services.parallel import for_each
-from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects
+from logmq.storage.cluster.services.services import KVStore, ObjectMissing, Objects
 
 
 @dataclass(slots=True)
@@ -56,11 +56,11 @@ class _Block:
 class Collector:
     """Deletes garbage, one collection at a time."""
 
-    def __init__(self, keys: Keys, objects: Objects, pages: Pages, clock: Clock) -> None:
+    def __init__(self, kv: KVStore, objects: Objects, pages: Pages, clock: Clock) -> None:
         self.deleted_count = 0
         self.has_more = False
         """Whether the last collection stopped at its limit, so that the next should follow soon."""
-        self._keys = keys
+        self._kv = kv
         self._objects = objects
         self._pages = pages
         self._clock = clock
@@ -71,7 +71,7 @@ class Collector:
     async def collect(self) -> bool:
         """Delete garbage; returns False if some may be left. Raises: ServiceTimeout, ForeignObjects."""
         self.has_more = False
-        survey = await garbage.survey(self._keys, self._objects, self._pages, (WAL, PACKS, CHECKPOINTS, UNSWEPT))
+        survey = await garbage.survey(self._kv, self._objects, self._pages, (WAL, PACKS, CHECKPOINTS, UNSWEPT))
         if survey is None:
             return False
         await self._delete(survey.unnamed(WAL) + survey.unnamed(PACKS))
@@ -119,7 +119,7 @@ class Collector:
 
         older = {name for name, header in headers.items() if header.format == OLDEST_FORMAT}
         if older:
-            segments = await garbage.find(self._keys, self._objects, kinds=(SEGMENTS,))
+            segments = await garbage.find(self._kv, self._objects, kinds=(SEGMENTS,))
             if segments is None:
                 unfinished |= older
             else:

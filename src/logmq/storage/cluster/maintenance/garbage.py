@@ -38,7 +38,7 @@ Why that is safe:
 
 So a mistake in what is looked at can leave garbage behind, but cannot delete a live object.
 
-If the keys are older than the objects, all of this is void, and nothing is collected (log/head_notes.py).
+If the KV store is older than the objects, all of this is void, and nothing is collected (log/head_notes.py).
 
 None of this depends on a clock, or on who collects: any number of brokers may, and so may `logmq cluster gc`, which is
 no broker. Nor does it need to be done at once, as garbage remains garbage: a leader only names objects that its lane
@@ -79,7 +79,7 @@ from logmq.storage.cluster.log.takeover import CheckpointReader
 from logmq.storage.cluster.maintenance.inventory import Inventory, new_inventory
 from logmq.storage.cluster.metadata import identity
 from logmq.storage.cluster.services.parallel import for_each
-from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects
+from logmq.storage.cluster.services.services import KVStore, ObjectMissing, Objects
 
 KINDS = (WAL, SEGMENTS, PACKS, CHECKPOINTS)
 """The kinds of objects that lanes consist of."""
@@ -164,40 +164,40 @@ class Survey:
         return False
 
 
-async def survey(keys: Keys, objects: Objects, pages: Pages, kinds: Sequence[str]) -> Survey | None:
+async def survey(kv: KVStore, objects: Objects, pages: Pages, kinds: Sequence[str]) -> Survey | None:
     """List these kinds of objects and read what lanes need; None if nothing may be deleted now.
 
     Raises: ServiceTimeout, ForeignObjects.
     """
     listed = {kind: [name for name in await objects.names(kind) if origin_of(name)] for kind in kinds}
-    living = {key.removeprefix(BROKERS) for key in await keys.under(BROKERS)}
-    await identity.check(keys, objects)
-    await check_keys(keys, objects)
-    heads = await _heads(keys)
+    living = {key.removeprefix(BROKERS) for key in await kv.under(BROKERS)}
+    await identity.check(kv, objects)
+    await check_keys(kv, objects)
+    heads = await _heads(kv)
     checkpoints = CheckpointReader(objects)
     reach = await _reach(checkpoints, heads)
-    if reach is None or await keys.under(HOLDS):
+    if reach is None or await kv.under(HOLDS):
         return None
     named, given = reach
     return Survey(listed, living, heads, named, given, checkpoints, pages)
 
 
-async def find(keys: Keys, objects: Objects, kinds: Sequence[str] = KINDS) -> list[str] | None:
+async def find(kv: KVStore, objects: Objects, kinds: Sequence[str] = KINDS) -> list[str] | None:
     """All garbage, which may also be deleted much later. Returns None and raises as `survey`."""
     with new_inventory() as inventory:
         for kind in kinds:
             inventory.add_listed(await objects.names(kind))
-        if not await mark_needed(keys, objects, inventory):
+        if not await mark_needed(kv, objects, inventory):
             return None
         return [name async for page in inventory.unneeded() for name in page]
 
 
-async def mark_needed(keys: Keys, objects: Objects, inventory: Inventory) -> bool:
+async def mark_needed(kv: KVStore, objects: Objects, inventory: Inventory) -> bool:
     """Leave only the garbage unneeded in an inventory that has the list of step (1).
 
     Returns False if nothing may be deleted now. Raises: as `survey`.
     """
-    found = await survey(keys, objects, Pages(objects, caches=False), ())
+    found = await survey(kv, objects, Pages(objects, caches=False), ())
     if found is None:
         return False
 
@@ -229,18 +229,18 @@ async def _may_have_pages(found: Survey) -> bool:
     return any(header.format > OLDEST_FORMAT for header in headers)
 
 
-async def causes(keys: Keys) -> object:
+async def causes(kv: KVStore) -> object:
     """The checkpoints and living brokers. While they stay the same, there is no new garbage.
 
     Raises: OutcomeUnknown.
     """
-    heads = await _heads(keys)
-    brokers = await keys.under(BROKERS)
+    heads = await _heads(kv)
+    brokers = await kv.under(BROKERS)
     return frozenset(head.checkpoint for head in heads.values()), frozenset(brokers)
 
 
-async def _heads(keys: Keys) -> dict[int, Head]:
-    stored = await keys.under(LANES)
+async def _heads(kv: KVStore) -> dict[int, Head]:
+    stored = await kv.under(LANES)
     return {int(key.removeprefix(LANES)): decode_head(one.value) for key, one in stored.items()}
 
 

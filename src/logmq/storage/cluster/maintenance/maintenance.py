@@ -80,8 +80,8 @@ class ClusterMaintenance:
         """Objects that this broker's lanes needed at its last checkpoint."""
         self.writer = ObjectWriter(leadership.incarnation, pipeline.uploads.put, gate)
         self.paging = Paging(pages, self.writer)
-        self.collector = Collector(leadership.keys, objects, pages, clock)
-        self._confirmation = Confirmation(leadership.keys, metrics.problems, clock, config.cluster_resume_retention_ms)
+        self.collector = Collector(leadership.kv, objects, pages, clock)
+        self._confirmation = Confirmation(leadership.kv, metrics.problems, clock, config.cluster_resume_retention_ms)
         self._gate = gate
         self._partitions = partitions
         self._leadership = leadership
@@ -288,7 +288,7 @@ class ClusterMaintenance:
 
     async def _try_to_collect(self) -> bool:
         """Returns False if it is not known what is garbage. Raises: ServiceTimeout, ForeignObjects."""
-        causes = await garbage.causes(self._leadership.keys)
+        causes = await garbage.causes(self._leadership.kv)
         if causes != self._collected and await self.collector.collect():
             self._collected = causes
         return causes == self._collected or self.collector.has_more
@@ -303,7 +303,7 @@ class ClusterMaintenance:
             return
 
         reason = "a checkpoint or an index page is missing or cannot be read; see logmq cluster verify"
-        if await self._leadership.keys.under(HOLDS):
+        if await self._leadership.kv.under(HOLDS):
             reason = "a backup is running; stop it if it makes no progress"
         message = f"garbage collection has been suspended for over an hour: {reason}"
         self._metrics.problems.report(ProblemKind.GARBAGE_COLLECTION, message)

@@ -36,7 +36,7 @@ from logmq.storage.cluster.services.services import (
     RETRY_MAX_S,
     RETRY_S,
     TRANSACTION_SIZE_MAX,
-    Keys,
+    KVStore,
     Presence,
     ServiceTimeout,
     follow,
@@ -58,8 +58,8 @@ _HEAD_START_S = 5.0
 _WITHDRAWAL_S = 1.0
 
 
-class Introducer(Protocol):
-    """See `peers/introduction.py`."""
+class Prober(Protocol):
+    """Finds out which process answers at an address (peers/introduction.py). `name` is that of this one."""
 
     name: str
 
@@ -89,9 +89,9 @@ class _TaskForEach:
 class Applicant:
     """One attempt of this broker to be admitted."""
 
-    def __init__(self, keys: Keys, introducer: Introducer, life: Life, address: tuple[str, int], machine: str) -> None:
-        self._keys = keys
-        self._introducer = introducer
+    def __init__(self, kv: KVStore, prober: Prober, life: Life, address: tuple[str, int], machine: str) -> None:
+        self._kv = kv
+        self._prober = prober
         self._life = life
         self._address = address
         self._machine = machine
@@ -117,7 +117,7 @@ class Applicant:
                     await application.withdraw()
 
     async def _wait(self, renewing: asyncio.Task[None]) -> None:
-        watches = [asyncio.create_task(follow(self._keys, prefix, self._wake)) for prefix in (JOINING, BROKERS)]
+        watches = [asyncio.create_task(follow(self._kv, prefix, self._wake)) for prefix in (JOINING, BROKERS)]
         try:
             while not renewing.done():
                 self._changed.clear()
@@ -127,7 +127,7 @@ class Applicant:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(_LOOK_INTERVAL_S):
                         await self._changed.wait()
-            raise ServiceTimeout(f"its lease in {self._keys.name} has ended")
+            raise ServiceTimeout(f"its lease in {self._kv.name} has ended")
         finally:
             self._suspicions.update({})
             for watch in watches:
@@ -137,15 +137,15 @@ class Applicant:
         self._changed.set()
 
     async def _take_turn(self, renewing: asyncio.Task[None]) -> bool:
-        name = self._introducer.name
-        applicants = await read_applicants(self._keys)
-        brokers = await read_brokers(self._keys)  # second: whoever had the turn and has withdrawn is among them
+        name = self._prober.name
+        applicants = await read_applicants(self._kv)
+        brokers = await read_brokers(self._kv)  # second: whoever had the turn and has withdrawn is among them
         if name not in applicants.by_name:
             renewing.cancel()  # the lease may outlive its key
             return False
 
         if earlier := applicants.predecessors_of(name):  # one of them may have the turn
-            await self._keys.commit({}, {}, [APPLICANTS + one for one in earlier])
+            await self._kv.commit({}, {}, [APPLICANTS + one for one in earlier])
         if (obstacle := applicants.obstacle(name, brokers)) is not None:
             self._stand_by(obstacle)
             return False
@@ -154,7 +154,7 @@ class Applicant:
         if not applicants.is_turn_free_for(name):
             return False
         unchanged = {TURN: applicants.turn.revision, APPLICANTS + name: applicants.by_name[name].revision}
-        return await self._keys.commit(unchanged, {TURN: name.encode()}) is not None
+        return await self._kv.commit(unchanged, {TURN: name.encode()}) is not None
 
     def _stand_by(self, obstacle: Obstacle) -> None:
         self._suspicions.update(obstacle.silent)
@@ -176,7 +176,7 @@ class Applicant:
         while True:
             await asyncio.sleep(_SUSPICION_S)
             with suppress(ServiceTimeout):
-                if await self._seems_crashed(member) and await challenge(self._keys, {}, incarnation, member.revision):
+                if await self._seems_crashed(member) and await challenge(self._kv, {}, incarnation, member.revision):
                     _log.warning("evicted a broker that has crashed", extra={"address": member.address})
                     return
 
@@ -184,7 +184,7 @@ class Applicant:
         if (member.node.host, member.node.port) == self._address:
             return member.machine == self._machine  # as when its container was restarted
         try:
-            await self._introducer.name_at(member.node.host, member.node.port)
+            await self._prober.name_at(member.node.host, member.node.port)
         except (OSError, ValueError) as error:
             return isinstance(error, ConnectionRefusedError)
         return False
@@ -193,36 +193,36 @@ class Applicant:
 # -- the members -------------------------------------------------------------------------------------------------------
 
 
-async def reach_applicants(leadership: Leadership, node: Node, introducer: Introducer) -> None:
+async def reach_applicants(leadership: Leadership, node: Node, prober: Prober) -> None:
     """Give this member's verdict on each applicant, until cancelled."""
-    keys = leadership.keys
+    kv = leadership.kv
 
     async def judge(name: str, applicant: Announcement) -> None:
         key = verdict_key(name, leadership.incarnation)
         backoff = Backoff(RETRY_S, RETRY_MAX_S)
         written = None
         while written != "":
-            verdict = await _verdict(introducer, node, name, applicant.node)
+            verdict = await _verdict(prober, node, name, applicant.node)
             if verdict != written:
-                await until_answered(partial(keys.commit, leadership.alive, {key: verdict.encode()}))
+                await until_answered(partial(kv.commit, leadership.alive, {key: verdict.encode()}))
                 written = verdict
             await asyncio.sleep(backoff.next_pause_s())
 
     judges = _TaskForEach(judge)
 
     async def look() -> None:
-        applicants = await read_applicants(keys)
-        judges.update({name: one for name, one in applicants.by_name.items() if name != introducer.name})
+        applicants = await read_applicants(kv)
+        judges.update({name: one for name, one in applicants.by_name.items() if name != prober.name})
         if outdated := applicants.outdated_verdicts():
-            await keys.commit({}, {}, outdated[:TRANSACTION_SIZE_MAX])
+            await kv.commit({}, {}, outdated[:TRANSACTION_SIZE_MAX])
 
     try:
-        await follow(keys, JOINING, look)
+        await follow(kv, JOINING, look)
     finally:
         judges.update({})
 
 
-async def _verdict(introducer: Introducer, own: Node, name: str, applicant: Node) -> str:
+async def _verdict(prober: Prober, own: Node, name: str, applicant: Node) -> str:
     """Empty if the applicant answers at its address; otherwise what is wrong."""
     if (applicant.host, applicant.port) == (
         own.host,
@@ -230,7 +230,7 @@ async def _verdict(introducer: Introducer, own: Node, name: str, applicant: Node
     ):  # a router may lead to either, so asking proves nothing
         return "both advertise that address"
     try:
-        found = await introducer.name_at(applicant.host, applicant.port)
+        found = await prober.name_at(applicant.host, applicant.port)
     except (OSError, ValueError) as error:  # the latter for a malformed host name
         return str(error) or "it does not answer there"
     return "" if found == name else "another server is at that address"

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from logmq.errors import StartupError
 from logmq.storage.cluster.formats import BROKERS, DRAINS
 from logmq.storage.cluster.metadata.view import ClusterView, look
-from logmq.storage.cluster.services.services import Keys
+from logmq.storage.cluster.services.services import KVStore
 
 _POLL_S = 0.1
 
@@ -33,32 +33,32 @@ def find_broker(view: ClusterView, name: str) -> str:
     raise StartupError(f"{len(found) or 'no'} brokers match {name!r}; running brokers: {there or 'none'}")
 
 
-async def drain(keys: Keys, name: str) -> str:
+async def drain(kv: KVStore, name: str) -> str:
     """Begin to drain a broker; returns its incarnation. Raises: StartupError, OutcomeUnknown."""
-    view = await look(keys)
+    view = await look(kv)
     broker = find_broker(view, name)
     if not view.brokers.keys() - view.drained - {broker}:
         raise StartupError(f"no other broker can take the lanes of {name}: start one, or undo another drain")
-    if await keys.commit({BROKERS + broker: view.brokers[broker].revision}, {DRAINS + broker: b""}) is None:
+    if await kv.commit({BROKERS + broker: view.brokers[broker].revision}, {DRAINS + broker: b""}) is None:
         raise StartupError(f"broker {name} stopped before the drain could begin")
     return broker
 
 
-async def undo(keys: Keys, name: str) -> str:
+async def undo(kv: KVStore, name: str) -> str:
     """Undo a drain; the broker gets its lanes back by itself. Raises: StartupError, OutcomeUnknown."""
-    broker = find_broker(await look(keys), name)
-    await keys.commit({}, {}, [DRAINS + broker])
+    broker = find_broker(await look(kv), name)
+    await kv.commit({}, {}, [DRAINS + broker])
     return broker
 
 
-async def wait_until_drained(keys: Keys, broker: str, report: Callable[[int], None]) -> None:
+async def wait_until_drained(kv: KVStore, broker: str, report: Callable[[int], None]) -> None:
     """Return when the broker leads nothing; `report` is called with the number of lanes it still leads, at each change.
 
     Raises: StartupError: the drain was undone. OutcomeUnknown.
     """
     before = -1
     while True:
-        view = await look(keys)
+        view = await look(kv)
         left = sum(owner == broker for owner in view.owners.values())
         if left != before:
             report(left)

@@ -30,14 +30,14 @@ from logmq.diagnostics.log_relay import logger
 from logmq.storage.cluster.formats import BROKERS, SUSPECTS
 from logmq.storage.cluster.metadata.leadership import Leadership
 from logmq.storage.cluster.metadata.view import Announcement, announced
-from logmq.storage.cluster.services.services import Keys, ServiceTimeout, follow
+from logmq.storage.cluster.services.services import KVStore, ServiceTimeout, follow
 from logmq.storage.member_features import MemberFeature
 
 _log = logger("logmq.storage.cluster.suspicion")
 _predecessor_log = logger("logmq.storage.cluster.succession")
 
 REPLY_S = 0.4
-"""How long a suspect has to reply, if the keys answer at once."""
+"""How long a suspect has to reply, if the KV store answers at once."""
 _SLOWNESS_FACTOR = 3
 """It also gets this multiple of the time that the accusation took. Its reply takes more requests, which may queue."""
 _CLEARED_S = 10.0
@@ -54,7 +54,7 @@ class Suspicions:
         """`is_working` says whether this broker can still lead lanes. If not, it does not reply."""
         self._leadership = leadership
         self._is_working = is_working
-        self._keys = leadership.keys
+        self._kv = leadership.kv
         self._cases: dict[str, asyncio.Task[None]] = {}
         """The accusations in progress, by suspect."""
 
@@ -63,10 +63,10 @@ class Suspicions:
         key = SUSPECTS + self._leadership.incarnation
 
         async def reply() -> None:
-            if self._is_working() and await self._keys.get(key) is not None:
-                await self._keys.commit({}, {}, [key])
+            if self._is_working() and await self._kv.get(key) is not None:
+                await self._kv.commit({}, {}, [key])
 
-        await follow(self._keys, key, reply)
+        await follow(self._kv, key, reply)
 
     def accuse(self, suspect: str, announced: Announcement) -> None:
         """Evict the broker with this incarnation unless it replies. Earlier versions cannot, and are left alone."""
@@ -82,29 +82,29 @@ class Suspicions:
     async def _pursue(self, suspect: str, announced: Announcement) -> None:
         facts = {"broker": suspect, "address": announced.address}
         with suppress(ServiceTimeout):  # the next refused connection starts another attempt
-            if await challenge(self._keys, self._leadership.alive, suspect, announced.revision):
+            if await challenge(self._kv, self._leadership.alive, suspect, announced.revision):
                 _log.warning(
-                    f"evicted a broker that refuses connections and does not reply through {self._keys.name}",
+                    f"evicted a broker that refuses connections and does not reply through {self._kv.name}",
                     extra=facts,
                 )
                 return
             await asyncio.sleep(_CLEARED_S)
-            if await self._keys.get(BROKERS + suspect) is not None:  # so it was not just stopping
+            if await self._kv.get(BROKERS + suspect) is not None:  # so it was not just stopping
                 _log.warning("a broker that is alive has refused connections; check the network", extra=facts)
 
 
-async def challenge(keys: Keys, alive: Mapping[str, int], suspect: str, revision: int) -> bool:
+async def challenge(kv: KVStore, alive: Mapping[str, int], suspect: str, revision: int) -> bool:
     """Accuse a broker whose key has this revision; returns whether it was evicted. Raises: ServiceTimeout."""
     key, loop = SUSPECTS + suspect, asyncio.get_running_loop()
     both_exist = {**alive, BROKERS + suspect: revision}
     began_s = loop.time()
-    await keys.commit(both_exist | {key: 0}, {key: b""})  # fails if another broker has accused it already
-    accusation = await keys.get(key)
+    await kv.commit(both_exist | {key: 0}, {key: b""})  # fails if another broker has accused it already
+    accusation = await kv.get(key)
     if accusation is None:
         return False
     await asyncio.sleep(REPLY_S + _SLOWNESS_FACTOR * (loop.time() - began_s))
     unanswered = both_exist | {key: accusation.revision}
-    return await keys.commit(unanswered, {}, [BROKERS + suspect, key]) is not None
+    return await kv.commit(unanswered, {}, [BROKERS + suspect, key]) is not None
 
 
 def this_machine() -> str:
@@ -129,7 +129,7 @@ def place_of(address: tuple[str, int], machine: str) -> str:
     return f"{address[0]}:{address[1]} {machine.partition('/')[2]}" if address[1] else ""
 
 
-async def evict_predecessor(keys: Keys, address: tuple[str, int], machine: str, network: str = "") -> set[int]:
+async def evict_predecessor(kv: KVStore, address: tuple[str, int], machine: str, network: str = "") -> set[int]:
     """Delete the keys of dead brokers that had this address, which this process listens at.
 
     Returns the node ids of all others. Raises: OutcomeUnknown.
@@ -140,12 +140,12 @@ async def evict_predecessor(keys: Keys, address: tuple[str, int], machine: str, 
         return bool(address[1]) and is_same_place and found.network in {"", network}
 
     others: set[int] = set()
-    for key, stored in (await keys.under(BROKERS)).items():
+    for key, stored in (await kv.under(BROKERS)).items():
         found = announced(stored)
         if not is_predecessor(found):
             others.add(found.node.node_id)
         else:
-            await keys.commit({key: stored.revision}, {}, [key])
+            await kv.commit({key: stored.revision}, {}, [key])
             _predecessor_log.warning(
                 "the previous broker at this address did not shut down cleanly; taking over its lanes now",
                 extra={"broker": key.removeprefix(BROKERS), "address": f"{address[0]}:{address[1]}"},

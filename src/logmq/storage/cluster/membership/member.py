@@ -37,10 +37,10 @@ from logmq.storage.cluster.formats import (
 from logmq.storage.cluster.log.pipeline import JointCommits
 from logmq.storage.cluster.log.takeover import MalformedObject, ObjectMissing, take
 from logmq.storage.cluster.membership.eviction import Suspicions
-from logmq.storage.cluster.membership.lookout import Lookout
 from logmq.storage.cluster.membership.membership import ClusterMembership
 from logmq.storage.cluster.membership.moves import Mover, Moves
 from logmq.storage.cluster.membership.store_outage import StoreWatch
+from logmq.storage.cluster.membership.view_cache import ViewCache
 from logmq.storage.cluster.metadata.catalog_writer import CatalogWriter
 from logmq.storage.cluster.metadata.epochs import decode_epochs, lost_from
 from logmq.storage.cluster.metadata.fencing import FencedObjects
@@ -50,7 +50,7 @@ from logmq.storage.cluster.metadata.view import ClusterView, look
 from logmq.storage.cluster.services.hedging import HedgedObjects
 from logmq.storage.cluster.services.refusals import DATABASE_FULL
 from logmq.storage.cluster.services.services import (
-    KeysWithObjects,
+    KVWithObjects,
     Objects,
     ServiceTimeout,
     StoredValue,
@@ -94,16 +94,16 @@ class ClusterMember:
 
         `on_lost` is called on the loop if it is declared dead: it should stop and start anew.
         """
-        keys, incarnation = leadership.keys, leadership.incarnation
+        kv, incarnation = leadership.kv, leadership.incarnation
         hedged = HedgedObjects(objects, self._count_repeated_put)
         self._catalog = CatalogWriter(leadership, hedged, config.objects, clock, self._stop_writing)
-        self.meta = meta = ClusterMeta(keys, incarnation, leadership.alive, config, clock, self._catalog)
+        self.meta = meta = ClusterMeta(kv, incarnation, leadership.alive, config, clock, self._catalog)
         fenced = FencedObjects(hedged, self._catalog.fence, self._catalog.wait_until_saved)
         self.store = ClusterStore(
             leadership, fenced, (), config, clock, on_lost, metrics=metrics, metadata_version=meta.seen_version
         )
-        if config.objects is None and isinstance(keys, KeysWithObjects):
-            self.store.pipeline.joint = JointCommits(keys, self._catalog.wait_until_saved)
+        if config.objects is None and isinstance(kv, KVWithObjects):
+            self.store.pipeline.joint = JointCommits(kv, self._catalog.wait_until_saved)
             self.store.maintenance.segment_size = CLUSTER_DATABASE_SEGMENT_SIZE
         self.suspicions = Suspicions(leadership, lambda: self.store.failure is None)
         self._store_watch = StoreWatch(leadership, hedged, self.store.lose_presence, config)
@@ -112,7 +112,7 @@ class ClusterMember:
         """Whether readers get what is left of lanes with missing objects."""
         self._leadership = leadership
         self._clock = clock
-        self._lookout = Lookout(keys, incarnation)
+        self._view_cache = ViewCache(kv, incarnation)
         self._mover = Mover(leadership.incarnation)
         self._moving: set[int] = set()
         """The lanes that are being taken, read or given away."""
@@ -171,8 +171,8 @@ class ClusterMember:
         self.meta.on_silence(self._note_silence)  # a poll may wait for the topics for longer than the lease lasts
         async with asyncio.TaskGroup() as tasks:
             for prefix in (BROKERS, DRAINS, MOVED):
-                tasks.create_task(follow(self._leadership.keys, prefix, self._kick))
-            tasks.create_task(follow(self._leadership.keys, COUNTERS, self._refresh_topics))
+                tasks.create_task(follow(self._leadership.kv, prefix, self._kick))
+            tasks.create_task(follow(self._leadership.kv, COUNTERS, self._refresh_topics))
             tasks.create_task(self._catalog.run())
             await self._poll()
 
@@ -191,7 +191,7 @@ class ClusterMember:
             try:
                 await self._look()
                 self._drop()  # not in `open`, which must not wait for a lane that nobody can lead
-                self.membership.are_keys_silent = False
+                self.membership.is_kv_silent = False
             except (ServiceTimeout, LogMQError) as error:
                 self._note_silence(str(error))
             self._report_store_outage()
@@ -201,13 +201,13 @@ class ClusterMember:
 
     def _note_silence(self, reason: str) -> None:
         """Report that etcd or PostgreSQL does not answer, until a poll succeeds."""
-        keys = self._leadership.keys
-        message = f"{keys.name} does not answer"
-        if not self.membership.are_keys_silent:
+        kv = self._leadership.kv
+        message = f"{kv.name} does not answer"
+        if not self.membership.is_kv_silent:
             _log.warning(message, extra={"reason": reason})
-        self.membership.are_keys_silent = True
-        kind = keys.problem_kind
-        self.store.metrics.problems.report(kind, message, lasts=lambda: self.membership.are_keys_silent)
+        self.membership.is_kv_silent = True
+        kind = kv.problem_kind
+        self.store.metrics.problems.report(kind, message, lasts=lambda: self.membership.is_kv_silent)
 
     def _report_store_outage(self) -> None:
         problems = self.store.metrics.problems
@@ -232,7 +232,7 @@ class ClusterMember:
             with suppress(ServiceTimeout):
                 if not marked:
                     own = DRAINS + self._leadership.incarnation
-                    marked = await self._leadership.keys.commit(self._leadership.alive, {own: STOPPING}) is not None
+                    marked = await self._leadership.kv.commit(self._leadership.alive, {own: STOPPING}) is not None
             if not self._others:
                 return
             self._kicked.set()
@@ -253,12 +253,12 @@ class ClusterMember:
     async def _look(self) -> None:
         """Poll once and start what follows from it. Raises: ServiceTimeout, Unavailable."""
         busy = set(self._moving)  # the view may show these lanes as they were before
-        view = await self._lookout.current_view(self._leadership.revisions())
+        view = await self._view_cache.current_view(self._leadership.revisions())
         if view is None:
             view = await self._read_view()
             busy |= self._moving
             await self.meta.refresh()  # after the heads: see _read
-            self._lookout.see(view)
+            self._view_cache.see(view)
         if self.store.failure is not None:
             return
         self.membership.see(view)
@@ -273,12 +273,12 @@ class ClusterMember:
         await self._tidy(view)
 
     async def _read_view(self) -> ClusterView:
-        """It also ends the membership if the keys no longer support it. Raises: ServiceTimeout."""
+        """It also ends the membership if the KV store no longer supports it. Raises: ServiceTimeout."""
         written = self._leadership.revisions()
-        view = await look(self._leadership.keys)
+        view = await look(self._leadership.kv)
         if any(lane not in view.heads or view.heads[lane].revision < revision for lane, revision in written.items()):
             _log.critical(
-                f"{self._leadership.keys.name} has gone back to an older state, as after restoring a snapshot while"
+                f"{self._leadership.kv.name} has gone back to an older state, as after restoring a snapshot while"
                 " brokers run"
             )
             self.store.lose_presence()
@@ -410,7 +410,7 @@ class ClusterMember:
         if gone and FIRST_LANE in self.store.partitions.lanes:
             deletes = [kind + one for one in gone for kind in (DRAINS, CHANGES, SUSPECTS, STALLED)]
             with suppress(ServiceTimeout):
-                await self._leadership.keys.commit({BROKERS + one: 0 for one in gone}, {}, deletes)
+                await self._leadership.kv.commit({BROKERS + one: 0 for one in gone}, {}, deletes)
 
 
 def _what_is_wrong(error: Exception) -> str:

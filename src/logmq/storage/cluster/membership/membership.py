@@ -24,9 +24,9 @@ class ClusterMembership:
 
     def __init__(self, node: Node, store: ClusterStore, suspicions: Suspicions, store_watch: StoreWatch) -> None:
         self.features: frozenset[MemberFeature] = frozenset()
-        self.are_keys_silent = False
+        self.is_kv_silent = False
         """Whether a read has had no answer since the last successful poll."""
-        self._keys = store.leadership.keys
+        self._kv = store.leadership.kv
         self._incarnation = store.leadership.incarnation
         self._suspicions = suspicions
         self._store_watch = store_watch
@@ -103,10 +103,10 @@ class ClusterMembership:
     @property
     def outage(self) -> str | None:
         """See `Membership.outage`."""
-        if self.are_keys_silent:
-            return f"{self._keys.name} does not answer"
+        if self.is_kv_silent:
+            return f"{self._kv.name} does not answer"
         if self._store.cluster_metrics.etcd_is_full:
-            return f"{self._keys.name} is full"
+            return f"{self._kv.name} is full"
         do_appends_wait = any(name.startswith(WAL) for name in self._store.pipeline.uploads.stuck)
         if self._store_watch.is_stalled or do_appends_wait:
             return f"{self._store_watch.store_name} cannot be used"
@@ -120,11 +120,11 @@ class ClusterMembership:
         """See `Membership.secret`. The first broker that needs it makes it."""
         if self._secret is None:
             try:
-                await self._keys.commit({SECRET: 0}, {SECRET: secrets.token_bytes(_SECRET_SIZE)})
-                stored = await self._keys.get(SECRET)
+                await self._kv.commit({SECRET: 0}, {SECRET: secrets.token_bytes(_SECRET_SIZE)})
+                stored = await self._kv.get(SECRET)
             except ServiceTimeout as error:
                 raise Unavailable(f"the cluster's secret cannot be read: {error}") from error
             if stored is None:
-                raise Unavailable(f"{self._keys.name} has lost the cluster's secret, as when it is emptied or restored")
+                raise Unavailable(f"{self._kv.name} has lost the cluster's secret, as when it is emptied or restored")
             self._secret = stored.value
         return self._secret

@@ -52,7 +52,7 @@ class Mover:
 
     incarnation: str
     leaving: bool = False
-    """This broker is about to stop, and should lead nothing, whatever the keys say."""
+    """This broker is about to stop, and should lead nothing, whatever the KV store says."""
     _seen_since: dict[str, float] = field(default_factory=dict)
     _orphaned_since: dict[int, float] = field(default_factory=dict)
 

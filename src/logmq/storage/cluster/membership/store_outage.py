@@ -59,10 +59,10 @@ class StoreWatch:
         self.reason = _NO_ANSWER
         """Why the tests have failed since the last one that succeeded."""
         self._leadership = leadership
-        self._keys = leadership.keys
+        self._kv = leadership.kv
         self._objects = objects
-        self.store_name = store_name(self._keys, config.objects)
-        is_in_database = config.objects is None and self._keys.can_hold_objects
+        self.store_name = store_name(self._kv, config.objects)
+        is_in_database = config.objects is None and self._kv.can_hold_objects
         self._test_s = _DATABASE_TEST_LEASES * config.cluster_lease_ms / 1000 if is_in_database else TEST_S
         self._on_resigned = on_resigned
         self._numbers = count()
@@ -71,7 +71,7 @@ class StoreWatch:
     async def run(self) -> None:
         """Watch until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(follow(self._keys, STALLED, self._test_for_others))
+            tasks.create_task(follow(self._kv, STALLED, self._test_for_others))
             await self._watch()
 
     async def _watch(self) -> None:
@@ -87,15 +87,15 @@ class StoreWatch:
                     return self._on_resigned()
                 self.is_stalled = False
                 _log.info(f"this broker can use {self.store_name} again")
-                await until_answered(partial(self._keys.commit, {}, {}, [self._key]))
+                await until_answered(partial(self._kv.commit, {}, {}, [self._key]))
             self._objects.in_doubt.clear()
             await asyncio.sleep(TEST_S)  # a store that is merely slow gets few extra requests
 
     async def _wait_for_store(self) -> bool:
         """Return True when the store works again, or False when this broker should leave the cluster."""
-        await until_answered(partial(self._keys.commit, self._leadership.alive, {self._key: b""}))
+        await until_answered(partial(self._kv.commit, self._leadership.alive, {self._key: b""}))
         while True:
-            mark = await until_answered(partial(self._keys.get, self._key))
+            mark = await until_answered(partial(self._kv.get, self._key))
             if await self._works():
                 return True
             if mark is not None and mark.value:
@@ -108,13 +108,13 @@ class StoreWatch:
     async def _test_for_others(self) -> None:
         """Sign the keys of stalled brokers once this one has passed the test. Raises: ServiceTimeout."""
         while True:
-            marks = await self._keys.under(STALLED)
+            marks = await self._kv.under(STALLED)
             unsigned = {key: mark.revision for key, mark in marks.items() if key != self._key and not mark.value}
             if not unsigned:
                 return
             if await self._works():
                 for key, revision in unsigned.items():
-                    await self._keys.commit({key: revision}, {key: self._leadership.incarnation.encode()})
+                    await self._kv.commit({key: revision}, {key: self._leadership.incarnation.encode()})
 
     async def _works(self) -> bool:
         """Whether a write, a read and a listing succeed in time. No write counts without a recent listing."""

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.metadata.view import Announcement, announced
-from logmq.storage.cluster.services.services import Keys, StoredValue
+from logmq.storage.cluster.services.services import KVStore, StoredValue
 from logmq.storage.member_features import MemberFeature
 
 JOINING = "joining/"
@@ -86,9 +86,9 @@ class Obstacle:
     """Whether a member has tried in vain."""
 
 
-async def read_applicants(keys: Keys) -> Applicants:
+async def read_applicants(kv: KVStore) -> Applicants:
     """Raises: ServiceTimeout."""
-    stored = await keys.under(JOINING)
+    stored = await kv.under(JOINING)
     return Applicants(
         {key.removeprefix(APPLICANTS): announced(one) for key, one in stored.items() if key.startswith(APPLICANTS)},
         {key: one.value.decode() for key, one in stored.items() if key.startswith(VERDICTS)},
@@ -96,6 +96,6 @@ async def read_applicants(keys: Keys) -> Applicants:
     )
 
 
-async def read_brokers(keys: Keys) -> dict[str, Announcement]:
+async def read_brokers(kv: KVStore) -> dict[str, Announcement]:
     """The living brokers, by incarnation. Raises: ServiceTimeout."""
-    return {key.removeprefix(BROKERS): announced(one) for key, one in (await keys.under(BROKERS)).items()}
+    return {key.removeprefix(BROKERS): announced(one) for key, one in (await kv.under(BROKERS)).items()}

@@ -33,7 +33,7 @@ import msgspec
 from logmq.limits import KIB, MIB
 from logmq.runtime.sources import uuid4
 from logmq.storage.cluster.formats import COUNTERS, ENTRIES, LANES, TOPICS, Head, MalformedObject, decode_head
-from logmq.storage.cluster.services.services import Keys, Objects, StoredValue
+from logmq.storage.cluster.services.services import KVStore, Objects, StoredValue
 
 CATALOG = "catalog/"
 QUESTIONS = "catalog/question/"
@@ -117,10 +117,10 @@ async def list_catalogs(objects: Objects) -> Listing:
 # -- names -------------------------------------------------------------------------------------------------------------
 
 
-def next_claim(newest: str | None, keys: Keys) -> str:
-    """The name with number 0 in a new generation, which belongs to these keys and follows that of `newest`."""
+def next_claim(newest: str | None, kv: KVStore) -> str:
+    """The name with number 0 in a new generation, which belongs to this KV store and follows that of `newest`."""
     before = 0 if newest is None else int(generation_of(newest).split("-")[0])
-    return f"{CATALOG}{before + 1:06d}-{keys.identity}-{uuid4().hex[:8]}/{0:012d}"
+    return f"{CATALOG}{before + 1:06d}-{kv.identity}-{uuid4().hex[:8]}/{0:012d}"
 
 
 def generation_of(name: str) -> str:
@@ -128,9 +128,9 @@ def generation_of(name: str) -> str:
     return name.split("/")[1]
 
 
-def belongs_to(name: str, keys: Keys) -> bool:
+def belongs_to(name: str, kv: KVStore) -> bool:
     """Whether the generation of a claim or a catalog was begun with this very etcd, and not with another or a copy."""
-    return generation_of(name).split("-")[1] == keys.identity
+    return generation_of(name).split("-")[1] == kv.identity
 
 
 def number_of(name: str) -> int:

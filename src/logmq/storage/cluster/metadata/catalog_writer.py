@@ -35,7 +35,7 @@ from logmq.storage.cluster.metadata.fencing import CHECK_INTERVAL_S, Fence
 from logmq.storage.cluster.metadata.leadership import Leadership
 from logmq.storage.cluster.services.services import (
     RETRY_MAX_S,
-    Keys,
+    KVStore,
     Objects,
     ServiceTimeout,
     StoredValue,
@@ -57,8 +57,8 @@ class CatalogWriter:
         self, leadership: Leadership, objects: Objects, url: str | None, clock: Clock, on_outdated: Callable[[], None]
     ) -> None:
         """`url` is that of `objects`. `on_outdated` is called if etcd no longer speaks for them."""
-        self.fence = Fence(leadership.keys, objects, on_outdated)
-        self._keys = leadership.keys
+        self.fence = Fence(leadership.kv, objects, on_outdated)
+        self._kv = leadership.kv
         self._alive = leadership.alive
         self._objects = objects
         self._location = location_of(url)
@@ -78,7 +78,7 @@ class CatalogWriter:
         Raises: ServiceTimeout: etcd has gone back to an older state, which must not be used.
         """
         if version < self.seen_version:
-            reason = f"the metadata in {self._keys.name} has gone back from version {self.seen_version} to {version}"
+            reason = f"the metadata in {self._kv.name} has gone back from version {self.seen_version} to {version}"
             self.fence.close(reason)
             raise ServiceTimeout(reason)
         if version > self.seen_version:
@@ -119,7 +119,7 @@ class CatalogWriter:
             if self._saved_version < self._own_version or loop.time() >= deadline:
                 await self.save()
                 return
-            self._note_saved(await self._keys.get(SAVED))
+            self._note_saved(await self._kv.get(SAVED))
             if self._saved_version < version:
                 await asyncio.sleep(_POLL_S)
 
@@ -130,25 +130,25 @@ class CatalogWriter:
     async def _write(self, unless_saved: int | None = None) -> bool:
         """Write the next catalog. Returns False if another broker was quicker. Raises: ServiceTimeout."""
         listing = await self.fence.check()
-        stored = await self._keys.under(CATALOG)
+        stored = await self._kv.under(CATALOG)
         self._note_saved(stored.get(SAVED))
         if unless_saved is not None and self._saved_version >= unless_saved:
             return False
 
-        before = decode_latest(stored.get(LATEST)) or Latest(next_claim(None, self._keys), 0)
+        before = decode_latest(stored.get(LATEST)) or Latest(next_claim(None, self._kv), 0)
         required_version = max(self.seen_version, before.version)
         if not self._values or version_of(self._values) < required_version:
-            self._values = metadata_in(await self._keys.under(""))
+            self._values = metadata_in(await self._kv.under(""))
         values = self._values
         if version_of(values) < required_version or (listing.newest and not before.knows(listing.newest)):
-            reason = f"{self._keys.name} has gone back to an older state"
+            reason = f"{self._kv.name} has gone back to an older state"
             self.fence.close(reason)
             raise ServiceTimeout(reason)
 
         latest = Latest(numbered(before.name, number_of(before.name) + 1), version_of(values))
         expected = {LATEST: stored[LATEST].revision if LATEST in stored else 0}
-        if await self._keys.commit(expected | self._alive, {LATEST: msgspec.json.encode(latest)}) is None:
-            if await self._keys.commit(self._alive, {}) is None:
+        if await self._kv.commit(expected | self._alive, {LATEST: msgspec.json.encode(latest)}) is None:
+            if await self._kv.commit(self._alive, {}) is None:
                 raise ServiceTimeout("this broker was declared dead")
             return False
 
@@ -157,7 +157,7 @@ class CatalogWriter:
         await self.fence.confirm()
         self._saved_version = max(self._saved_version, latest.version)
         with suppress(ServiceTimeout):  # without it, other brokers merely write another catalog
-            await self._keys.commit(self._alive, {SAVED: b"%d" % latest.version})
+            await self._kv.commit(self._alive, {SAVED: b"%d" % latest.version})
         return True
 
     async def run(self) -> None:
@@ -179,25 +179,25 @@ class CatalogWriter:
     async def _check(self) -> None:
         listing = await self.fence.check()
         if listing.questions:
-            _log.warning(f"refusing an attempt to recover this running cluster into another {self._keys.name}")
+            _log.warning(f"refusing an attempt to recover this running cluster into another {self._kv.name}")
         if unwanted := [*listing.questions, *listing.replaced()]:
             await self._objects.delete(unwanted)
         if listing.catalog is None:  # somebody has deleted it
             await self.rewrite()
 
 
-async def wait_for_brokers(keys: Keys) -> None:
+async def wait_for_brokers(kv: KVStore) -> None:
     """Let the brokers save what a command has changed in etcd, and warn if they do not."""
     with suppress(TimeoutError, ServiceTimeout):
         async with asyncio.timeout(_BROKERS_TIME_S):
-            version = version_of(metadata_in(await keys.under(COUNTERS)))
+            version = version_of(metadata_in(await kv.under(COUNTERS)))
             while True:
-                saved = await keys.get(SAVED)
+                saved = await kv.get(SAVED)
                 if saved is None or int(saved.value) >= version:  # a new cluster has no object store yet
                     return
-                if not await keys.under(BROKERS):
+                if not await kv.under(BROKERS):
                     break
                 await asyncio.sleep(_POLL_S)
     _log.warning(
-        f"the latest change is only in {keys.name} so far; the next broker that runs saves it in the object store"
+        f"the latest change is only in {kv.name} so far; the next broker that runs saves it in the object store"
     )

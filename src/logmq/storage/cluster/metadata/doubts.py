@@ -22,7 +22,7 @@ from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.runtime.clock import Clock
 from logmq.storage.cluster.formats import ENTRIES, HOLDS
 from logmq.storage.cluster.metadata.meta import ClusterMeta
-from logmq.storage.cluster.services.services import Keys, ServiceTimeout, StoredValue
+from logmq.storage.cluster.services.services import KVStore, ServiceTimeout, StoredValue
 
 _log = logger("logmq.storage.cluster.confirmation")
 
@@ -75,13 +75,13 @@ def with_doubts(values: Mapping[str, str], doubts: Sequence[str]) -> dict[str, s
     return {**values, DOUBTS: json.dumps(merged)} if merged else dict(values)
 
 
-async def read_doubts(keys: Keys) -> Doubts | None:
+async def read_doubts(kv: KVStore) -> Doubts | None:
     """None if no recovery awaits confirmation. Raises: ServiceTimeout."""
-    stored = await keys.get(DOUBTS)
+    stored = await kv.get(DOUBTS)
     if stored is None:
         return None
-    hold = await keys.get(RECOVERY_HOLD)
-    has_resumed = hold is None and await keys.get(_RESUMED) is not None
+    hold = await kv.get(RECOVERY_HOLD)
+    has_resumed = hold is None and await kv.get(_RESUMED) is not None
     return Doubts(json.loads(stored.value), hold, suspend_deletion=not has_resumed)
 
 
@@ -90,24 +90,24 @@ def timed_hold(now_ms: int) -> dict[str, bytes]:
     return {RECOVERY_HOLD: b"%d" % now_ms}
 
 
-async def add_proof(keys: Keys, meta: ClusterMeta, loss: str) -> None:
+async def add_proof(kv: KVStore, meta: ClusterMeta, loss: str) -> None:
     """A loss that was in doubt is proven, so deletion waits for the operator. Raises: ServiceTimeout, Unavailable."""
 
     def add(text: str | None) -> str | None:
         return None if text is None else with_doubts({DOUBTS: text}, [loss])[DOUBTS]
 
-    doubts = await read_doubts(keys)
+    doubts = await read_doubts(kv)
     if doubts is not None and not doubts.need_operator:
         await meta.revise_entry(_KIND, _NAME, add)
-        while (stored := await keys.get(DOUBTS)) is not None:  # unless the operator has just confirmed
-            if await keys.commit({DOUBTS: stored.revision}, {RECOVERY_HOLD: b""}) is not None:
+        while (stored := await kv.get(DOUBTS)) is not None:  # unless the operator has just confirmed
+            if await kv.commit({DOUBTS: stored.revision}, {RECOVERY_HOLD: b""}) is not None:
                 return
 
 
-async def confirm(keys: Keys, meta: ClusterMeta) -> list[str]:
+async def confirm(kv: KVStore, meta: ClusterMeta) -> list[str]:
     """Let brokers delete again; returns the doubts that there were. Raises: ServiceTimeout, Unavailable."""
-    doubts = await read_doubts(keys)
-    await keys.commit({}, {}, [RECOVERY_HOLD, _RESUMED])  # first, so that the problem is reported until all are gone
+    doubts = await read_doubts(kv)
+    await kv.commit({}, {}, [RECOVERY_HOLD, _RESUMED])  # first, so that the problem is reported until all are gone
     if doubts is None:
         return []
     await meta.change_entries(_KIND, {_NAME: None})
@@ -117,10 +117,10 @@ async def confirm(keys: Keys, meta: ClusterMeta) -> list[str]:
 class Confirmation:
     """Tells one broker whether it may delete."""
 
-    def __init__(self, keys: Keys, problems: Problems, clock: Clock, resume_after_ms: int | None) -> None:
+    def __init__(self, kv: KVStore, problems: Problems, clock: Clock, resume_after_ms: int | None) -> None:
         self.is_awaited = True
-        """True until the keys have shown that deletion is not suspended."""
-        self._keys = keys
+        """True until the KV store has shown that deletion is not suspended."""
+        self._kv = kv
         self._problems = problems
         self._clock = clock
         self._resume_after_ms = resume_after_ms
@@ -132,10 +132,10 @@ class Confirmation:
         if self._is_confirmed:
             return
         with suppress(ServiceTimeout):
-            doubts = await read_doubts(self._keys)
+            doubts = await read_doubts(self._kv)
             self._see(doubts)
             if doubts is not None and doubts.hold is not None and self._has_ended(doubts.hold):
-                await self._keys.commit({RECOVERY_HOLD: doubts.hold.revision}, {_RESUMED: b""}, [RECOVERY_HOLD])
+                await self._kv.commit({RECOVERY_HOLD: doubts.hold.revision}, {_RESUMED: b""}, [RECOVERY_HOLD])
 
     def _has_ended(self, hold: StoredValue) -> bool:
         if self._resume_after_ms is None or not hold.value:

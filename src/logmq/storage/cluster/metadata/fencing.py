@@ -24,7 +24,7 @@ from logmq.model import Octets
 from logmq.runtime.sources import uuid4
 from logmq.storage.cluster.formats import ACKNOWLEDGED
 from logmq.storage.cluster.metadata.catalog import LATEST, QUESTIONS, Listing, decode_latest, list_catalogs, next_claim
-from logmq.storage.cluster.services.services import Keys, Objects, ServiceTimeout
+from logmq.storage.cluster.services.services import KVStore, Objects, ServiceTimeout
 
 _log = logger("logmq.storage.cluster.fencing")
 
@@ -38,9 +38,9 @@ _CONTENTS = b"logmq cluster recover\n"
 class Fence:
     """Knows whether this broker's etcd still speaks for the object store."""
 
-    def __init__(self, keys: Keys, objects: Objects, on_closed: Callable[[], None]) -> None:
+    def __init__(self, kv: KVStore, objects: Objects, on_closed: Callable[[], None]) -> None:
         """`on_closed` is called once it does not: the broker must stop."""
-        self._keys = keys
+        self._kv = kv
         self._objects = objects
         self._on_closed = on_closed
         self._loop = asyncio.get_running_loop()
@@ -55,11 +55,11 @@ class Fence:
         listing = await list_catalogs(self._objects)
         newest = listing.newest
         if newest is not None and newest != self._known:
-            latest = decode_latest(await self._keys.get(LATEST))
+            latest = decode_latest(await self._kv.get(LATEST))
             if latest is None or not latest.knows(newest):
                 self.close(
-                    f"{self._keys.name} does not know {newest}: it was restored, or the cluster has moved to another"
-                    f" {self._keys.name}"
+                    f"{self._kv.name} does not know {newest}: it was restored, or the cluster has moved to another"
+                    f" {self._kv.name}"
                 )
             self._known = newest
         if self._closed_because:
@@ -76,7 +76,7 @@ class Fence:
         """Withdraw the permission to write for good."""
         if not self._closed_because:
             self._closed_because = reason
-            _log.critical(f"{self._keys.name} is outdated, so this broker stops writing", extra={"reason": reason})
+            _log.critical(f"{self._kv.name} is outdated, so this broker stops writing", extra={"reason": reason})
             self._on_closed()
 
 
@@ -129,13 +129,13 @@ async def _gets_notes(objects: Objects) -> bool:
     return not before.issuperset(await objects.names(ACKNOWLEDGED))
 
 
-async def take_over(keys: Keys, objects: Objects) -> str:
+async def take_over(kv: KVStore, objects: Objects) -> str:
     """The second step of a recovery; returns the claim. Raises: StartupError: another one has won. ServiceTimeout."""
-    claim = next_claim((await list_catalogs(objects)).newest, keys)
+    claim = next_claim((await list_catalogs(objects)).newest, kv)
     await objects.put(claim, _CONTENTS)
     await asyncio.sleep(PERMIT_S * _CLOCK_RATE_MARGIN)
     if (await list_catalogs(objects)).newest != claim:
         raise StartupError(
-            f"the cluster is being recovered into another {keys.name} at the same time; this {keys.name} is unchanged"
+            f"the cluster is being recovered into another {kv.name} at the same time; this {kv.name} is unchanged"
         )
     return claim

@@ -1,8 +1,8 @@
 """Marking a location in the object store with the cluster that it belongs to.
 
 Brokers delete all objects that their cluster does not need. Two clusters at one location would delete each other's
-objects, and so would a cluster that started over after losing its keys. So the location is marked with the cluster's
-id, which the keys hold too; if the two differ, nothing is written or deleted.
+objects, and so would a cluster that started over without its KV store. So the location is marked with the cluster's
+id, which the KV store holds too; if the two differ, nothing is written or deleted.
 
     cluster     JSON: the id of the cluster and the format of its objects; beside `wal/` and the others
 
@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 
 from logmq.storage.cluster.formats import COUNTERS, FORMAT, LANES, OLDEST_FORMAT, decode_head
-from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects
+from logmq.storage.cluster.services.services import KVStore, ObjectMissing, Objects
 from logmq.storage.objects.contract import CLUSTER_MARK
 
 _MARK_SIZE_MAX = 1024
@@ -24,15 +24,15 @@ class ForeignObjects(Exception):
     """The objects belong to another cluster than the keys, or to another LogMQ version; the message says what to do."""
 
 
-async def check(keys: Keys, objects: Objects) -> bool:
+async def check(kv: KVStore, objects: Objects) -> bool:
     """Check that the location belongs to this cluster; returns False if it is not marked yet.
 
     Raises: ForeignObjects, OutcomeUnknown.
     """
-    ours = await id_of(keys)
+    ours = await id_of(kv)
     theirs = await _theirs(objects)
     if ours is not None and theirs is None:
-        heads = await keys.under(LANES)
+        heads = await kv.under(LANES)
         if any(decode_head(one.value).object is not None for one in heads.values()):
             theirs = await _theirs(objects)  # another broker may have just marked it
             if theirs is None:
@@ -41,27 +41,27 @@ async def check(keys: Keys, objects: Objects) -> bool:
         return False
     if ours == theirs:
         return True
-    if ours is None or not await keys.under(LANES):  # `logmq user add` leaves an id in an empty etcd
+    if ours is None or not await kv.under(LANES):  # `logmq user add` leaves an id in an empty etcd
         raise ForeignObjects(
-            f"the objects belong to cluster {theirs}, of which {keys.name} knows nothing: check --cluster and"
-            f" --objects, and give a new cluster a path of its own; if {keys.name} was lost or this is a backup, run:"
+            f"the objects belong to cluster {theirs}, of which {kv.name} knows nothing: check --cluster and"
+            f" --objects, and give a new cluster a path of its own; if {kv.name} was lost or this is a backup, run:"
             " logmq cluster recover --cluster ... --objects ..."
         )
     raise ForeignObjects(f"the objects belong to cluster {theirs}, not to {ours}: give each cluster a path of its own")
 
 
-async def claim(keys: Keys, objects: Objects) -> None:
-    """Mark the location as this cluster's. The keys must hold its id. Raises: ForeignObjects, OutcomeUnknown."""
-    if not await check(keys, objects):
-        await objects.put(CLUSTER_MARK, json.dumps({"cluster_id": await id_of(keys), "format": FORMAT}).encode())
+async def claim(kv: KVStore, objects: Objects) -> None:
+    """Mark the location as this cluster's. The KV store must hold its id. Raises: ForeignObjects, OutcomeUnknown."""
+    if not await check(kv, objects):
+        await objects.put(CLUSTER_MARK, json.dumps({"cluster_id": await id_of(kv), "format": FORMAT}).encode())
 
 
-async def raise_format(keys: Keys, objects: Objects) -> bool:
+async def raise_format(kv: KVStore, objects: Objects) -> bool:
     """Write this version's format into the mark, which keeps older brokers out; returns False if there is no mark.
 
     Raises: ForeignObjects, ServiceTimeout.
     """
-    if not await check(keys, objects):
+    if not await check(kv, objects):
         return False
     try:
         mark = json.loads(await objects.get(CLUSTER_MARK, 0, _MARK_SIZE_MAX))
@@ -83,13 +83,13 @@ async def admits_older_brokers(objects: Objects) -> bool:
     return bool(json.loads(await objects.get(CLUSTER_MARK, 0, _MARK_SIZE_MAX))["format"] < FORMAT)
 
 
-async def check_recoverable(keys: Keys, objects: Objects) -> None:
+async def check_recoverable(kv: KVStore, objects: Objects) -> None:
     """Check that the location has a cluster, and etcd no other one. Raises: ForeignObjects, ServiceTimeout."""
     await check_marked(objects)
-    ours = await id_of(keys)
-    if ours != await _theirs(objects) and await keys.under(LANES):
+    ours = await id_of(kv)
+    if ours != await _theirs(objects) and await kv.under(LANES):
         raise ForeignObjects(
-            f"{keys.name} has another cluster ({ours}) under this name: choose another name in --cluster"
+            f"{kv.name} has another cluster ({ours}) under this name: choose another name in --cluster"
         )
 
 
@@ -101,23 +101,23 @@ async def copy_mark(source: Objects, target: Objects) -> None:
     await target.put(CLUSTER_MARK, await source.get(CLUSTER_MARK, 0, _MARK_SIZE_MAX))
 
 
-async def rename(keys: Keys, objects: Objects, cluster_id: str) -> None:
+async def rename(kv: KVStore, objects: Objects, cluster_id: str) -> None:
     """Give a copy its own id, so that its original's bucket and backups refuse it. Raises: ServiceTimeout."""
     await objects.put(CLUSTER_MARK, json.dumps({"cluster_id": cluster_id, "format": FORMAT}).encode())
-    await finish_renaming(keys, objects, cluster_id)
+    await finish_renaming(kv, objects, cluster_id)
 
 
-async def finish_renaming(keys: Keys, objects: Objects, cluster_id: str) -> None:
-    """If the objects have this id, give it to the keys too. Raises: ForeignObjects, ServiceTimeout."""
-    while await _theirs(objects) == cluster_id and (stored := await keys.get(COUNTERS)) is not None:
+async def finish_renaming(kv: KVStore, objects: Objects, cluster_id: str) -> None:
+    """If the objects have this id, give it to the KV store too. Raises: ForeignObjects, ServiceTimeout."""
+    while await _theirs(objects) == cluster_id and (stored := await kv.get(COUNTERS)) is not None:
         counters = json.dumps(json.loads(stored.value) | {"cluster_id": cluster_id})
-        if await keys.commit({COUNTERS: stored.revision}, {COUNTERS: counters.encode()}) is not None:
+        if await kv.commit({COUNTERS: stored.revision}, {COUNTERS: counters.encode()}) is not None:
             return
 
 
-async def id_of(keys: Keys) -> str | None:
+async def id_of(kv: KVStore) -> str | None:
     """The id of the cluster in these keys, if they have one. Raises: ServiceTimeout."""
-    stored = await keys.get(COUNTERS)
+    stored = await kv.get(COUNTERS)
     return None if stored is None else json.loads(stored.value).get("cluster_id")
 
 

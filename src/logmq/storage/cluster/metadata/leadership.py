@@ -17,8 +17,8 @@ from logmq.storage.cluster.formats import BROKERS, MOVED, Head, decode_head, enc
 from logmq.storage.cluster.services.services import (
     RETRY_MAX_S,
     RETRY_S,
-    Keys,
-    KeysWithObjects,
+    KVStore,
+    KVWithObjects,
     Presence,
     ServiceTimeout,
     until_answered,
@@ -41,10 +41,10 @@ class Fenced(Exception):
 class Leadership:
     """The heads of the lanes that this broker leads, as it last wrote them."""
 
-    def __init__(self, keys: Keys, incarnation: str, presence: Presence) -> None:
+    def __init__(self, kv: KVStore, incarnation: str, presence: Presence) -> None:
         self.incarnation = incarnation
         self.heads: dict[int, Head] = {}
-        self.keys = keys
+        self.kv = kv
         """The store that holds the heads."""
         self.alive = {BROKERS + incarnation: presence.revision}
         """The condition of every transaction: this broker's key exists, so that nobody has taken its lanes."""
@@ -75,7 +75,7 @@ class Leadership:
         backoff = Backoff(RETRY_S, RETRY_MAX_S)
         while revision is None:
             try:
-                revision = await self.keys.commit(expected, puts)
+                revision = await self.kv.commit(expected, puts)
             except ServiceTimeout as error:
                 self._count_retry(error)
             if revision is None:
@@ -85,7 +85,7 @@ class Leadership:
         self._moved(heads, revision)
 
     async def try_move_with(
-        self, keys: KeysWithObjects, heads: Mapping[int, Head], also: Iterable[int], name: str, data: bytes
+        self, kv: KVWithObjects, heads: Mapping[int, Head], also: Iterable[int], name: str, data: bytes
     ) -> bool:
         """Try once to write these heads together with their object.
 
@@ -93,7 +93,7 @@ class Leadership:
         """
         expected = self._expected(heads.keys() | set(also))
         try:
-            revision = await keys.commit_with_object(expected, _encoded(heads), name, data)
+            revision = await kv.commit_with_object(expected, _encoded(heads), name, data)
         except ServiceTimeout as error:
             self._count_retry(error)
             return False
@@ -111,7 +111,7 @@ class Leadership:
 
     def _count_retry(self, error: ServiceTimeout) -> None:
         self.retries += 1
-        _log.warning(f"{self.keys.name} did not answer a commit; checking its outcome", extra={"reason": str(error)})
+        _log.warning(f"{self.kv.name} did not answer a commit; checking its outcome", extra={"reason": str(error)})
 
     async def _resolve_outcome(self, heads: Mapping[int, Head]) -> int | None:
         """Find out whether a move was carried out: its revision if so, None to send it again. Raises: Fenced.
@@ -120,13 +120,13 @@ class Leadership:
         broker's own key is read first: if it is gone no move can succeed any more, and the head shows whether this one
         did.
         """
-        lane = self._witness_lane(heads)
-        present = await until_answered(partial(self.keys.get, BROKERS + self.incarnation))
-        stored = await until_answered(partial(self.keys.get, head_key(lane)))
+        lane = self._probe_lane(heads)
+        present = await until_answered(partial(self.kv.get, BROKERS + self.incarnation))
+        stored = await until_answered(partial(self.kv.get, head_key(lane)))
         if stored is None or stored.revision < self._revisions[lane]:
             # A recovery may yet adopt the commit from the object store, so its outcome is unknown.
             raise Fenced(
-                None, f"{self.keys.name} has lost the last commit of lane {lane}, as when it is emptied or restored"
+                None, f"{self.kv.name} has lost the last commit of lane {lane}, as when it is emptied or restored"
             )
         found = decode_head(stored.value)
         if found == heads[lane]:
@@ -137,11 +137,11 @@ class Leadership:
             raise Fenced(stored=False)
         if stored.revision != self._revisions[lane]:
             raise Fenced(
-                None, f"something other than this broker has written the head of lane {lane} in {self.keys.name}"
+                None, f"something other than this broker has written the head of lane {lane} in {self.kv.name}"
             )
         return None
 
-    def _witness_lane(self, heads: Mapping[int, Head]) -> int:
+    def _probe_lane(self, heads: Mapping[int, Head]) -> int:
         """A lane whose head shows whether a move was carried out, even under a later owner: one with a new commit.
 
         A head that only names a new checkpoint does not: a successor's head looks the same in both cases.
@@ -165,7 +165,7 @@ class Leadership:
             revision: int | None = None
             answered = False
             try:
-                revision = await self.keys.commit(expected, puts)
+                revision = await self.kv.commit(expected, puts)
                 answered = True
             except ServiceTimeout as error:
                 self._count_retry(error)
@@ -184,18 +184,18 @@ class Leadership:
 
         It may still name this broker, if the lane was given away and has come back.
         """
-        stored = await until_answered(partial(self.keys.get, head_key(lane)))
+        stored = await until_answered(partial(self.kv.get, head_key(lane)))
         return stored is not None and stored.revision > self._revisions[lane]
 
     async def prove(self, lanes: Iterable[int]) -> None:
         """Check that this broker still leads these lanes. Raises: Fenced."""
         expected = self._expected(lanes)
-        if await until_answered(partial(self.keys.commit, expected, {})) is None:
+        if await until_answered(partial(self.kv.commit, expected, {})) is None:
             raise Fenced(stored=False)
 
     async def is_mine(self, lane: int) -> bool:
         """Whether the lane's head names this broker. Raises: ServiceTimeout."""
-        stored = await self.keys.get(head_key(lane))
+        stored = await self.kv.get(head_key(lane))
         return stored is not None and decode_head(stored.value).owner == self.incarnation
 
 

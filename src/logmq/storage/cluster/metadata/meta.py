@@ -1,4 +1,4 @@
-"""`Meta` on the cluster's keys: a topic is a key, and every change a transaction that requires this broker to be alive.
+"""`Meta` on the KV store: a topic is a key, and every change a transaction that requires this broker to be alive.
 
 topics/<name>          JSON: format, log ids, overrides, created_ms; while the topic is being dropped also `dropping`
                        and the lanes that may still hold its logs; `format_facts`, see `TopicMetadata`; during a
@@ -41,7 +41,7 @@ from logmq.storage.cluster.metadata.view import announced
 from logmq.storage.cluster.services.services import (
     RETRY_MAX_S,
     RETRY_S,
-    Keys,
+    KVStore,
     ServiceTimeout,
     StoredValue,
     until_answered,
@@ -81,7 +81,7 @@ class ClusterMeta:
 
     def __init__(
         self,
-        keys: Keys,
+        kv: KVStore,
         incarnation: str,
         alive: Mapping[str, int],
         config: Config,
@@ -93,7 +93,7 @@ class ClusterMeta:
         Tools have no `catalog` either. The brokers save their changes.
         """
         self._catalog = catalog
-        self._keys = keys
+        self._kv = kv
         self._token_key = CHANGES + incarnation
         self._alive = dict(alive)
         self._config = config
@@ -138,7 +138,7 @@ class ClusterMeta:
     async def _look(self) -> bool:
         # Without the lock, so that the check of users and rules does not queue behind others in a slow database.
         polled = self._polled if self._version == self._last_version else None
-        if polled is not None and await self._keys.is_current(COUNTERS, polled.revision):
+        if polled is not None and await self._kv.is_current(COUNTERS, polled.revision):
             return False
 
         async with self._lock:
@@ -148,7 +148,7 @@ class ClusterMeta:
             if version == self._version:
                 self._polled = counters
                 return False
-            topics = await self._keys.under(TOPICS)
+            topics = await self._kv.under(TOPICS)
             await self._read_counters()  # so that the catalog learns of a newer version before it is used
             self._known = {key.removeprefix(TOPICS): json.loads(one.value) for key, one in sorted(topics.items())}
             self._has_drops = any(fields.get("dropping") for fields in self._known.values())
@@ -159,7 +159,7 @@ class ClusterMeta:
 
     async def _read_counters(self) -> StoredValue | None:
         """Needs the lock. Raises: ServiceTimeout, also if etcd has gone back to an older version."""
-        stored = await self._keys.get(COUNTERS)
+        stored = await self._kv.get(COUNTERS)
         if self._catalog is not None:
             self._catalog.see(_version_in(stored))
         if _version_in(stored) > self._last_version:
@@ -302,7 +302,7 @@ class ClusterMeta:
 
     async def begin_conversion(self, name: str) -> TopicMetadata:
         """See `Meta.begin_conversion`. Each new log is in the lane of the one that it replaces."""
-        brokers = await self._persist(lambda: self._keys.under(BROKERS))
+        brokers = await self._persist(lambda: self._kv.under(BROKERS))
         if not all(MemberFeature.CONVERTS_TOPICS in announced(one).features for one in brokers.values()):
             raise InvalidSetting("format", "it can be changed once all brokers of the cluster have been upgraded")
 
@@ -371,7 +371,7 @@ class ClusterMeta:
         deadline = asyncio.get_running_loop().time() + _TIME_MAX_S
         while asyncio.get_running_loop().time() < deadline:
             self._on_drop()
-            stored = await self._persist(lambda: self._keys.get(f"{TOPICS}{name}"))
+            stored = await self._persist(lambda: self._kv.get(f"{TOPICS}{name}"))
             if stored is None or not json.loads(stored.value).get("dropping"):
                 await self.refresh()
                 await self._save()  # or a recovery would find the drop unfinished, and the name still in use
@@ -414,13 +414,13 @@ class ClusterMeta:
 
     async def is_of_first_release(self) -> bool:
         """Whether only that release has run here. Later ones record places with node ids. Raises: Unavailable."""
-        stored = await self._persist(lambda: self._keys.get(COUNTERS))
+        stored = await self._persist(lambda: self._kv.get(COUNTERS))
         counters = {} if stored is None else json.loads(stored.value)
         return "node_id" in counters and "places" not in counters
 
     async def cluster_id(self) -> str:
         """See `Meta.cluster_id`."""
-        stored = await self._persist(lambda: self._keys.get(COUNTERS))
+        stored = await self._persist(lambda: self._kv.get(COUNTERS))
         if stored is not None:
             return str(json.loads(stored.value)["cluster_id"])
         return str((await self._change(None, lambda _counters, _topic: None))[0]["cluster_id"])
@@ -428,7 +428,7 @@ class ClusterMeta:
     async def entries(self, kind: str) -> dict[str, str]:
         """See `Meta.entries`. Raises: Unavailable."""
         prefix = f"{ENTRIES}{kind}/"
-        stored = await self._persist(lambda: self._keys.under(prefix))
+        stored = await self._persist(lambda: self._kv.under(prefix))
         return {key.removeprefix(prefix): one.value.decode() for key, one in sorted(stored.items())}
 
     async def change_entries(self, kind: str, changes: Mapping[str, str | None]) -> None:
@@ -446,10 +446,10 @@ class ClusterMeta:
     async def forget(self) -> None:
         """Delete the token of the last change. Only for tools, which make no further changes."""
         with suppress(ServiceTimeout):
-            await self._keys.commit({}, {}, [self._token_key])
+            await self._kv.commit({}, {}, [self._token_key])
 
     async def close(self) -> None:
-        """See `Meta.close`. The owner of the keys closes them."""
+        """See `Meta.close`. The owner of the KV store closes it."""
 
     async def _change_topic(self, name: str, change: TopicChange) -> Fields:
         fields = await self._commit_topic(name, change)
@@ -500,7 +500,7 @@ class ClusterMeta:
             async with asyncio.timeout(time_max_s), self._lock:
                 while True:
                     # The key first: if the counters have not changed when this commits, nor has the key.
-                    current = None if key is None else await self._until_answered(lambda: self._keys.get(key))
+                    current = None if key is None else await self._until_answered(lambda: self._kv.get(key))
                     stored = await self._until_answered(self._read_counters)
                     counters: Fields = {"cluster_id": _new_id()} if stored is None else json.loads(stored.value)
                     if made:
@@ -524,21 +524,21 @@ class ClusterMeta:
                         if str(error) != reason:  # log each reason once, not at each attempt
                             reason = str(error)
                             _log.warning(
-                                f"{self._keys.name} did not answer a metadata change; retrying",
+                                f"{self._kv.name} did not answer a metadata change; retrying",
                                 extra={"reason": reason},
                             )
                         pause_s = backoff.next_pause_s()
                     await asyncio.sleep(pause_s)
         except TimeoutError:
-            raise Unavailable(f"timed out changing the metadata in {self._keys.name}: {reason}") from None
+            raise Unavailable(f"timed out changing the metadata in {self._kv.name}: {reason}") from None
 
     async def _last_token(self) -> str:
         """The token of this broker's last successful change; empty if there was none."""
-        stored = await self._keys.get(self._token_key)
+        stored = await self._kv.get(self._token_key)
         return "" if stored is None else stored.value.decode()
 
     async def _is_alive(self) -> bool:
-        return all([await self._keys.get(name) is not None for name in self._alive])
+        return all([await self._kv.get(name) is not None for name in self._alive])
 
     async def _commit(
         self,
@@ -556,7 +556,7 @@ class ClusterMeta:
             changes[key] = new_value
         puts = {name: value.encode() for name, value in changes.items() if value is not None}
         deletes = [name for name, value in changes.items() if value is None]
-        if await self._keys.commit(expected | self._alive, puts | {self._token_key: token.encode()}, deletes) is None:
+        if await self._kv.commit(expected | self._alive, puts | {self._token_key: token.encode()}, deletes) is None:
             return False
         self._last_version = counters.get(_VERSION, 0)
         if self._catalog is not None and (key is not None or entries):
@@ -569,7 +569,7 @@ class ClusterMeta:
             async with asyncio.timeout(_TIME_MAX_S):
                 return await self._until_answered(ask)
         except TimeoutError:
-            raise Unavailable(f"timed out reading the metadata from {self._keys.name}") from None
+            raise Unavailable(f"timed out reading the metadata from {self._kv.name}") from None
 
     async def _until_answered(self, read: Callable[[], Awaitable[T]]) -> T:
         return await until_answered(read, on_failure=self._on_silence)

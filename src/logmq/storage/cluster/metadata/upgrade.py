@@ -16,16 +16,16 @@ from contextlib import suppress
 from logmq.storage.cluster.formats import BROKERS, FORMAT
 from logmq.storage.cluster.metadata import identity
 from logmq.storage.cluster.metadata.view import announced
-from logmq.storage.cluster.services.services import Keys, Objects, ServiceTimeout
+from logmq.storage.cluster.services.services import KVStore, Objects, ServiceTimeout
 
 
 class FormatGate:
     """Tells one broker whether it may write what older brokers cannot read."""
 
-    def __init__(self, keys: Keys, objects: Objects) -> None:
+    def __init__(self, kv: KVStore, objects: Objects) -> None:
         self.is_open = False
         """Once open, it stays open."""
-        self._keys = keys
+        self._kv = kv
         self._objects = objects
 
     async def advance(self) -> None:
@@ -33,10 +33,10 @@ class FormatGate:
         with suppress(ServiceTimeout, identity.ForeignObjects):
             if self.is_open or await self._has_older_brokers():
                 return
-            is_marked = await identity.raise_format(self._keys, self._objects)
+            is_marked = await identity.raise_format(self._kv, self._objects)
             if is_marked and not await self._has_older_brokers():
                 self.is_open = True
 
     async def _has_older_brokers(self) -> bool:
-        brokers = await self._keys.under(BROKERS)
+        brokers = await self._kv.under(BROKERS)
         return any(announced(stored).format < FORMAT for stored in brokers.values())

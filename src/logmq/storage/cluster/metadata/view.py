@@ -1,4 +1,4 @@
-"""The state of the cluster in its keys: the living brokers, the drained ones, and which of them leads what."""
+"""The state of the cluster in its KV store: the living brokers, the drained ones, and which of them leads what."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from logmq.storage.cluster.formats import (
     Head,
     decode_head,
 )
-from logmq.storage.cluster.services.services import Keys, StoredValue
+from logmq.storage.cluster.services.services import KVStore, StoredValue
 from logmq.storage.engine import Node
 from logmq.storage.member_features import ALL_FEATURES, MemberFeature
 
@@ -92,10 +92,10 @@ class ClusterView:
         }  # fmt: skip
 
 
-async def look(keys: Keys) -> ClusterView:
+async def look(kv: KVStore) -> ClusterView:
     """Read the current state. Raises: OutcomeUnknown."""
     stored, brokers, drains, changes = await asyncio.gather(
-        keys.under(LANES), keys.under(BROKERS), keys.under(DRAINS), keys.under(CHANGES)
+        kv.under(LANES), kv.under(BROKERS), kv.under(DRAINS), kv.under(CHANGES)
     )  # fmt: skip
     heads = {int(key.removeprefix(LANES)): one for key, one in stored.items()}
     return ClusterView(

@@ -7,7 +7,7 @@ import asyncio
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.diagnostics.problems import ProblemKind, Problems
-from logmq.storage.cluster.services.services import RETRY_MAX_S, DatabaseKeys, until_answered
+from logmq.storage.cluster.services.services import RETRY_MAX_S, DatabaseKV, until_answered
 
 _log = logger("logmq.storage.cluster.database_split")
 
@@ -15,11 +15,11 @@ _INTERVAL_S = 15.0
 _SUBJECT = "split"
 
 
-async def watch_split(keys: DatabaseKeys, problems: Problems) -> None:
+async def watch_split(kv: DatabaseKV, problems: Problems) -> None:
     """Report a problem while two servers accept writes, until cancelled."""
     reported = None
     while True:
-        message = await keys.split_problem()
+        message = await kv.split_problem()
         if message is None:
             problems.clear(ProblemKind.DATABASE, _SUBJECT)
         elif message != reported:
@@ -29,8 +29,8 @@ async def watch_split(keys: DatabaseKeys, problems: Problems) -> None:
         await asyncio.sleep(_INTERVAL_S)
 
 
-async def watch_size(keys: DatabaseKeys, metrics: ClusterMetrics) -> None:
+async def watch_size(kv: DatabaseKV, metrics: ClusterMetrics) -> None:
     """Keep the size in `metrics` up to date, until cancelled. PostgreSQL does not say how much space is left."""
     while True:
-        metrics.database_bytes = await until_answered(keys.size, RETRY_MAX_S)
+        metrics.database_bytes = await until_answered(kv.size, RETRY_MAX_S)
         await asyncio.sleep(_INTERVAL_S)

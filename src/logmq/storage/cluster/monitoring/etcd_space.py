@@ -15,7 +15,7 @@ from logmq.storage.cluster.services.services import ServiceTimeout
 from logmq.wire.cluster_status import EtcdStatus
 
 if TYPE_CHECKING:
-    from logmq.storage.cluster.services.etcd import EtcdKeys
+    from logmq.storage.cluster.services.etcd import EtcdKV
 
 _log = logger("logmq.storage.cluster.etcd_space")
 
@@ -40,13 +40,13 @@ def space_problem(status: EtcdStatus) -> str | None:
     return FULL if status.is_full else space_warning(status)
 
 
-async def watch_space(keys: EtcdKeys, metrics: ClusterMetrics, problems: Problems) -> None:
+async def watch_space(kv: EtcdKV, metrics: ClusterMetrics, problems: Problems) -> None:
     """Keep etcd's figures in `metrics` up to date, and report when it fills up, until cancelled."""
     loop = asyncio.get_running_loop()
     warning_due_s = loop.time()
     while True:
         with suppress(ServiceTimeout):  # the member's poll reports it
-            status = await keys.status()
+            status = await kv.status()
             if status.is_full and not metrics.etcd_is_full:
                 _log.error(FULL)
             if loop.time() >= warning_due_s and (warning := space_warning(status)):

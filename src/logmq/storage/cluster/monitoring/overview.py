@@ -1,4 +1,4 @@
-"""The state of a cluster from its keys and objects, for brokers and for tools."""
+"""The state of a cluster from its KV store and objects, for brokers and for tools."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from logmq.storage.cluster.log.takeover import load
 from logmq.storage.cluster.metadata.applicants import read_applicants
 from logmq.storage.cluster.metadata.view import look
 from logmq.storage.cluster.monitoring.reports import read_problems
-from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects
+from logmq.storage.cluster.services.services import KVStore, ObjectMissing, Objects
 from logmq.wire.cluster_status import BrokerOverview, LaneOverview, Overview, StandbyOverview
 
 
-async def overview(keys: Keys) -> Overview:
-    """The brokers and lanes according to the keys. Raises: OutcomeUnknown."""
-    seen = await look(keys)
-    applicants = await read_applicants(keys)
+async def overview(kv: KVStore) -> Overview:
+    """The brokers and lanes according to the KV store. Raises: OutcomeUnknown."""
+    seen = await look(kv)
+    applicants = await read_applicants(kv)
     led = Counter(seen.owners.values())
     addresses = {name: one.address for name, one in seen.brokers.items()}
-    problems = await read_problems(keys, seen.brokers)
+    problems = await read_problems(kv, seen.brokers)
     brokers = [
         BrokerOverview(
             incarnation=name,

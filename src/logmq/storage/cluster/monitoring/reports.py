@@ -20,7 +20,7 @@ from typing import Any
 from logmq.diagnostics.problems import Problem, ProblemKind, Problems
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.metadata.leadership import Leadership
-from logmq.storage.cluster.services.services import TRANSACTION_SIZE_MAX, Keys, ServiceTimeout
+from logmq.storage.cluster.services.services import TRANSACTION_SIZE_MAX, KVStore, ServiceTimeout
 from logmq.wire.cluster_status import RequestRates
 
 PROBLEMS = "problems/"
@@ -59,28 +59,28 @@ class Report:
         with suppress(ServiceTimeout):
             deletes = await self._left_behind() if is_first else []
             puts = {self._prefix + self._leadership.incarnation: value}
-            await self._leadership.keys.commit(self._leadership.alive, puts, deletes)
+            await self._leadership.kv.commit(self._leadership.alive, puts, deletes)
             self._published = value
 
     async def _left_behind(self) -> list[str]:
         """The keys of dead brokers, as many as fit into a transaction beside one write."""
-        reports = await self._leadership.keys.under(self._prefix)
-        living = await self._leadership.keys.under(BROKERS)
+        reports = await self._leadership.kv.under(self._prefix)
+        living = await self._leadership.kv.under(BROKERS)
         names = [key.removeprefix(self._prefix) for key in reports]
         dead = [name for name in names if BROKERS + name not in living and name != self._leadership.incarnation]
         return [self._prefix + name for name in dead[: TRANSACTION_SIZE_MAX - 1]]
 
 
-async def read_reports(keys: Keys, prefix: str, incarnations: Collection[str]) -> dict[str, Any]:
+async def read_reports(kv: KVStore, prefix: str, incarnations: Collection[str]) -> dict[str, Any]:
     """What these brokers have published under a prefix, by incarnation. Raises: ServiceTimeout."""
-    stored = await keys.under(prefix)
+    stored = await kv.under(prefix)
     return {name: json.loads(stored[prefix + name].value) for name in incarnations if prefix + name in stored}
 
 
-async def read_problems(keys: Keys, incarnations: Collection[str]) -> dict[str, list[Problem]]:
+async def read_problems(kv: KVStore, incarnations: Collection[str]) -> dict[str, list[Problem]]:
     """The problems that these brokers have published, by incarnation. Raises: ServiceTimeout."""
-    reports = await read_reports(keys, PROBLEMS, incarnations)
-    for name, load in (await read_reports(keys, _LOAD, incarnations)).items():
+    reports = await read_reports(kv, PROBLEMS, incarnations)
+    for name, load in (await read_reports(kv, _LOAD, incarnations)).items():
         reports.setdefault(name, []).extend(load)
     return {name: [Problem(kind, message) for kind, message in report] for name, report in reports.items()}
 
@@ -113,9 +113,9 @@ async def publish_rates(leadership: Leadership, counts: Mapping[str, int]) -> No
         await report.publish(rates)
 
 
-async def request_rates(keys: Keys, incarnations: Collection[str]) -> RequestRates:
+async def request_rates(kv: KVStore, incarnations: Collection[str]) -> RequestRates:
     """The sum of what these brokers have published. Raises: ServiceTimeout."""
-    reports = (await read_reports(keys, REQUESTS, incarnations)).values()
+    reports = (await read_reports(kv, REQUESTS, incarnations)).values()
     rates = {kind: round(sum(report[kind] for report in reports), 2) for kind in _PRICES}
     dollars = _MONTH_S * sum(rates[kind] * price for kind, price in _PRICES.items())
     return RequestRates(rates["put"], rates["get"], rates["list"], round(dollars, 2), len(reports))

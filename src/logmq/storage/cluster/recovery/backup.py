@@ -54,7 +54,7 @@ from logmq.storage.cluster.metadata.view import announced
 from logmq.storage.cluster.recovery.backup_ancestry import MOVE, descends_from, position_of
 from logmq.storage.cluster.services.locks import locked
 from logmq.storage.cluster.services.parallel import for_each
-from logmq.storage.cluster.services.services import Keys, ObjectMissing, Objects, ScannableObjects, answered_within
+from logmq.storage.cluster.services.services import KVStore, ObjectMissing, Objects, ScannableObjects, answered_within
 from logmq.storage.objects.contract import PROBES
 from logmq.storage.objects.retrying import RequestAbandoned
 
@@ -79,7 +79,7 @@ class BackedUp:
 
 
 async def back_up(
-    keys: Keys,
+    kv: KVStore,
     source: Objects,
     target: ScannableObjects,
     urls: tuple[str, str],
@@ -97,14 +97,14 @@ async def back_up(
     """
     source_location, target_location = map(location_of, urls)
     await identity.check_marked(source)
-    await identity.check(keys, source)
-    await check_keys(keys, source)
-    if any(announced(one).format < _FIRST_FORMAT_WITH_HOLDS for one in (await keys.under(BROKERS)).values()):
+    await identity.check(kv, source)
+    await check_keys(kv, source)
+    if any(announced(one).format < _FIRST_FORMAT_WITH_HOLDS for one in (await kv.under(BROKERS)).values()):
         raise StartupError("a running cluster can be backed up once all of its brokers have been upgraded")
 
     # One key both suspends garbage collection and keeps other backups away from this target.
-    async with locked(keys, f"{HOLDS}{sha256(target_location.encode()).hexdigest()[:16]}/", "backup") as lock:
-        stored = await keys.under("")
+    async with locked(kv, f"{HOLDS}{sha256(target_location.encode()).hexdigest()[:16]}/", "backup") as lock:
+        stored = await kv.under("")
         heads = heads_in(stored)
         catalog = Catalog(metadata_in(stored), source_location, clock.now_ms(), heads)
         await _prepare(source, target, catalog, is_replacement=is_replacement)
@@ -125,9 +125,9 @@ async def back_up(
                     " back up to another target until the cluster is repaired"
                 )
 
-            if await answered_within(_RETRY_TIME_S, partial(keys.commit, lock, {})) is None:
+            if await answered_within(_RETRY_TIME_S, partial(kv.commit, lock, {})) is None:
                 raise StartupError(
-                    f"the backup has lost its lease in {keys.name}: run it again to continue where it stopped"
+                    f"the backup has lost its lease in {kv.name}: run it again to continue where it stopped"
                 )
             await _replace_catalog(target, catalog, is_replacement=is_replacement)
             async for names in inventory.unneeded():
@@ -135,7 +135,7 @@ async def back_up(
         return done
 
 
-async def copy_back(source: ScannableObjects, keys: Keys, target: ScannableObjects) -> None:
+async def copy_back(source: ScannableObjects, kv: KVStore, target: ScannableObjects) -> None:
     """Copy a backup into the empty object store of a cluster that is to be recovered from it. It can be repeated.
 
     Raises: StartupError, ForeignObjects, ServiceTimeout.
@@ -145,7 +145,7 @@ async def copy_back(source: ScannableObjects, keys: Keys, target: ScannableObjec
         raise StartupError("there is no complete backup at this address: check --from")
 
     found = await list_catalogs(target)
-    if found.in_generations or await keys.under(LANES):
+    if found.in_generations or await kv.under(LANES):
         raise StartupError(
             "a backup can only be restored into an empty cluster: choose a new one. If a restore was interrupted after"
             " the copying, repeat it without --from"

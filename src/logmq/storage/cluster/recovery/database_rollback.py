@@ -1,6 +1,6 @@
 """Notices that a cluster's database has gone back in time, or is a copy (decision 42).
 
-Keys in a database work with only one *run* of its server (`DatabaseKeys`). So after a restart, a failover or a restore
+A `DatabaseKV` works with only one *run* of its server. So after a restart, a failover or a restore
 every broker rejoins, and comes through here:
 
 1. Whoever reaches a new run first records the revision at which the run before it ended.
@@ -37,14 +37,21 @@ from logmq.storage.cluster.metadata.meta import ClusterMeta
 from logmq.storage.cluster.recovery import restoring
 from logmq.storage.cluster.recovery.backup_ancestry import MOVE, MOVE_KIND, MOVE_NAME
 from logmq.storage.cluster.services.postgresql.pool import KeptConnections
-from logmq.storage.cluster.services.services import RETRY_S, DatabaseKeys, Keys, Objects, ServiceRefused, ServiceTimeout
+from logmq.storage.cluster.services.services import (
+    RETRY_S,
+    DatabaseKV,
+    KVStore,
+    Objects,
+    ServiceRefused,
+    ServiceTimeout,
+)
 
 _log = logger("logmq.storage.cluster.continuity")
 
 _KEY = "continuity"
 _KEPT_MAX = 32
 """How many runs, addresses and incarnations are remembered. Forgetting one can only cause doubt."""
-_WITNESS_LEASES = 3
+_AWAITED_LEASES = 3
 """For how many leases the brokers of the old run are awaited on a new timeline. Each takes one to notice a failover."""
 _EPOCH_MS = 1000
 """Epochs count seconds, so repairs that are this far apart open different ones."""
@@ -54,7 +61,7 @@ class Record(msgspec.Struct, frozen=True):
     """What the database knows of its own past."""
 
     identity: str
-    """See `Keys.identity`. Only the operator's recovery changes it, so it survives a failover."""
+    """See `KVStore.identity`. Only the operator's recovery changes it, so it survives a failover."""
     run: str
     timeline: str
     """That of the last run which brokers were allowed to join."""
@@ -77,41 +84,41 @@ class Record(msgspec.Struct, frozen=True):
     """Whether `loss` is only that nobody could vouch for a promoted standby."""
 
 
-class Witness:
+class LastSeen:
     """What a process remembers of the database from one membership to the next."""
 
     def __init__(self) -> None:
         self.incarnations: deque[str] = deque(maxlen=_KEPT_MAX)
-        self.keys: DatabaseKeys | None = None
-        """Those of its last membership, which know the last revision that it saw."""
+        self.kv: DatabaseKV | None = None
+        """The store of its last membership, which knows the last revision that it saw."""
         self.repaired_ms = 0
         """The last repair before that membership."""
         self.timeline: str | None = None
         """The last one that it has tried to join."""
         self.connections: KeptConnections[Any] = KeptConnections()
 
-    def missing_in(self, record: Record, keys: DatabaseKeys) -> str | None:
+    def missing_in(self, record: Record, kv: DatabaseKV) -> str | None:
         """What this process saw and the database lacks, in words; None if nothing."""
-        if self.keys is None or self.keys is keys:
+        if self.kv is None or self.kv is kv:
             return None
-        seen = self.keys.seen_revision
-        ends = record.ends | {keys.run.name: keys.run.revision}
-        was_refused_here = self.keys.is_broken and self.keys.run.name == keys.run.name  # others may have caught up
-        if was_refused_here or ends.get(self.keys.run.name, 0) < seen:
+        seen = self.kv.seen_revision
+        ends = record.ends | {kv.run.name: kv.run.revision}
+        was_refused_here = self.kv.is_broken and self.kv.run.name == kv.run.name  # others may have caught up
+        if was_refused_here or ends.get(self.kv.run.name, 0) < seen:
             return f"the database has gone back in time, and lacks revision {seen}, which a broker had seen"
         return None
 
 
-async def open_guard(keys: Keys, witness: Witness | None = None) -> RollbackGuard:
+async def open_guard(kv: KVStore, last_seen: LastSeen | None = None) -> RollbackGuard:
     """The guard that this store needs. Ordering: as `DatabaseGuard.open`. Raises: ServiceTimeout."""
-    return await DatabaseGuard.open(keys, witness) if isinstance(keys, DatabaseKeys) else RollbackGuard(keys)
+    return await DatabaseGuard.open(kv, last_seen) if isinstance(kv, DatabaseKV) else RollbackGuard(kv)
 
 
 class RollbackGuard:
     """Keeps brokers and commands from using an outdated store, or a copy. On etcd, the bucket alone shows that."""
 
-    def __init__(self, keys: Keys) -> None:
-        self._keys = keys
+    def __init__(self, kv: KVStore) -> None:
+        self._kv = kv
 
     @property
     def has_bucket(self) -> bool:
@@ -151,47 +158,47 @@ class RollbackGuard:
         self, objects: Objects, config: Config, clock: Clock, *, accepts_loss: bool = False, is_copy: bool = False
     ) -> restoring.Recovered:
         """Rebuild the store from the objects, for the operator."""
-        return await restoring.recover(self._keys, objects, config, clock, accepts_loss=accepts_loss)
+        return await restoring.recover(self._kv, objects, config, clock, accepts_loss=accepts_loss)
 
 
 class DatabaseGuard(RollbackGuard):
     """Reads and changes the `Record` of one database. All methods raise ServiceTimeout."""
 
-    _keys: DatabaseKeys
+    _kv: DatabaseKV
 
-    def __init__(self, keys: DatabaseKeys, witness: Witness) -> None:
-        super().__init__(keys)
-        self._witness = witness
-        self._record = Record(_new_identity(), keys.run.name, keys.run.timeline)
+    def __init__(self, kv: DatabaseKV, last_seen: LastSeen) -> None:
+        super().__init__(kv)
+        self._last_seen = last_seen
+        self._record = Record(_new_identity(), kv.run.name, kv.run.timeline)
         self._revision = 0
         self._waited_s = 0.0
         """For other brokers. Time in which the database did not answer is not held against them."""
 
     @classmethod
-    async def open(cls, keys: DatabaseKeys, witness: Witness | None = None) -> DatabaseGuard:
+    async def open(cls, kv: DatabaseKV, last_seen: LastSeen | None = None) -> DatabaseGuard:
         """Record a new run. Ordering: before any other commit, whose revision would hide a lost one."""
-        guard = cls(keys, witness or Witness())
-        guard._witness.timeline = keys.run.timeline
-        while (record := await guard._read()).run != keys.run.name:
-            awaited = {key.removeprefix(BROKERS) for key in await keys.under(BROKERS)}
-            if record.timeline != keys.run.timeline:  # leases end, but heads still say who could have written last
-                awaited |= {head.owner for head in heads_in(await keys.under(LANES)).values()}
-            ends = [*record.ends.items(), (record.run, keys.run.revision)][-_KEPT_MAX:]
-            begun = replace(record, run=keys.run.name, ends=dict(ends), awaited=sorted(awaited), is_mere_doubt=False)
+        guard = cls(kv, last_seen or LastSeen())
+        guard._last_seen.timeline = kv.run.timeline
+        while (record := await guard._read()).run != kv.run.name:
+            awaited = {key.removeprefix(BROKERS) for key in await kv.under(BROKERS)}
+            if record.timeline != kv.run.timeline:  # leases end, but heads still say who could have written last
+                awaited |= {head.owner for head in heads_in(await kv.under(LANES)).values()}
+            ends = [*record.ends.items(), (record.run, kv.run.revision)][-_KEPT_MAX:]
+            begun = replace(record, run=kv.run.name, ends=dict(ends), awaited=sorted(awaited), is_mere_doubt=False)
             await guard._write(begun)
         return guard
 
     async def _read(self) -> Record:
-        if (stored := await self._keys.get(_KEY)) is not None:
+        if (stored := await self._kv.get(_KEY)) is not None:
             self._record = msgspec.json.decode(stored.value, type=Record)
             self._revision = stored.revision
-        self._keys.identity = self._record.identity
+        self._kv.identity = self._record.identity
         return self._record
 
     async def _write(self, record: Record, deletes: Iterable[str] = ()) -> bool:
         """Replace the record that was last read; returns False if somebody else was quicker."""
         puts = {_KEY: msgspec.json.encode(record)}
-        return await self._keys.commit({_KEY: self._revision}, puts, deletes) is not None
+        return await self._kv.commit({_KEY: self._revision}, puts, deletes) is not None
 
     @property
     def has_bucket(self) -> bool:
@@ -201,7 +208,7 @@ class DatabaseGuard(RollbackGuard):
     @property
     def may_be_copy(self) -> bool:
         """Whether this process has never been a member on this database."""
-        return self._witness.keys is None
+        return self._last_seen.kv is None
 
     def address_problem(self, *, any_user_counts: bool = False) -> str | None:
         """A message if this may be a copy, whose peers and bucket are those of its original.
@@ -209,8 +216,8 @@ class DatabaseGuard(RollbackGuard):
         A run that brokers have joined is the same server under any address, such as that of a pooler. Logins are
         rotated, so unless `any_user_counts`, only the part of a name counts by which a pooler has chosen the server.
         """
-        record, run = self._record, self._keys.run
-        if record.awaited is None or self._witness.keys is not None:
+        record, run = self._record, self._kv.run
+        if record.awaited is None or self._last_seen.kv is not None:
             return None
 
         if any_user_counts:
@@ -247,7 +254,7 @@ class DatabaseGuard(RollbackGuard):
         A copy may have inherited the settings. Nothing tells it from a replacement, so it must be harmless as either.
         """
         await self._read()
-        cluster_id = await identity.id_of(self._keys)
+        cluster_id = await identity.id_of(self._kv)
         is_named = config.cluster_id is not None and config.cluster_id == cluster_id
         if config.cluster_id is not None and not is_named:
             _log.warning("cluster_id is not the id of this cluster, and has no effect", extra={"id": cluster_id})
@@ -265,65 +272,65 @@ class DatabaseGuard(RollbackGuard):
 
     async def _record_move(self, config: Config, clock: Clock) -> None:
         """Cut the ties to what may be an original: the secret of its brokers, and the right to replace its backups."""
-        keys, run = self._keys, self._keys.run
-        recorded = await keys.get(MOVE)
+        kv, run = self._kv, self._kv.run
+        recorded = await kv.get(MOVE)
         if recorded is not None and recorded.value.decode() == run.name:
             return
-        if not await self._write(self._record, [SECRET, *await keys.under(APPLICANTS)]):
+        if not await self._write(self._record, [SECRET, *await kv.under(APPLICANTS)]):
             raise ServiceTimeout("another broker is joining at the same time")
-        meta = ClusterMeta(keys, f"command-{uuid4().hex}", {}, config, clock)
+        meta = ClusterMeta(kv, f"command-{uuid4().hex}", {}, config, clock)
         await meta.change_entries(MOVE_KIND, {MOVE_NAME: run.name})
         _log.warning("accepting the database's new address because of cluster_id", extra={"address": run.addresses[0]})
 
     async def settle(self, incarnation: str, objects: Objects, config: Config, clock: Clock) -> None:
         """Return when this broker may announce itself. Raises: StartupError, ForeignObjects."""
-        keys, witness = self._keys, self._witness
+        kv, last_seen = self._kv, self._last_seen
         location = location_of(config.objects)
         while True:
             record = await self._read()
             self.check_objects(config.objects)
-            missing = witness.missing_in(record, keys)
+            missing = last_seen.missing_in(record, kv)
             if record.loss is not None:
                 await self._repair(objects, config, clock)
-            elif missing and record.repaired_ms <= witness.repaired_ms:
+            elif missing and record.repaired_ms <= last_seen.repaired_ms:
                 await self._report(missing)
             elif record.awaited is not None:
                 await self._review(record.awaited, config.cluster_lease_ms / 1000)
             elif self._revision == 0:
-                await identity.check(keys, objects)  # another cluster's bucket must not be recorded
+                await identity.check(kv, objects)  # another cluster's bucket must not be recorded
                 await self._write(replace(record, objects=location))
-            elif location != record.objects and not await identity.check(keys, objects):  # a moved bucket is marked
+            elif location != record.objects and not await identity.check(kv, objects):  # a moved bucket is marked
                 raise self._wrong_objects()
             else:
                 if missing:  # it has been repaired, but perhaps as a mere doubt
-                    await doubts.add_proof(keys, ClusterMeta(keys, incarnation, {}, config, clock), missing)
-                witness.incarnations.append(incarnation)
-                witness.keys = keys
-                witness.repaired_ms = record.repaired_ms
+                    await doubts.add_proof(kv, ClusterMeta(kv, incarnation, {}, config, clock), missing)
+                last_seen.incarnations.append(incarnation)
+                last_seen.kv = kv
+                last_seen.repaired_ms = record.repaired_ms
                 return
 
     async def _report(self, loss: str, *, is_mere_doubt: bool = False) -> None:
-        if not await self._keys.under(LANES):  # a restore may be under way
+        if not await self._kv.under(LANES):  # a restore may be under way
             raise ServiceRefused(
                 "the database no longer has this cluster: restore it, or restart the brokers to begin a new one"
             )
-        repaired_ms = max(self._record.repaired_ms, self._witness.repaired_ms)
+        repaired_ms = max(self._record.repaired_ms, self._last_seen.repaired_ms)
         await self._write(replace(self._record, loss=loss, is_mere_doubt=is_mere_doubt, repaired_ms=repaired_ms))
 
     async def _review(self, awaited: list[str], lease_s: float) -> None:
         """Take the next step towards a verdict on a new run, in which this broker misses nothing."""
-        record, keys = self._record, self._keys
-        is_new_timeline = record.timeline != keys.run.timeline
-        others = [one for one in awaited if one not in self._witness.incarnations]
+        record, kv = self._record, self._kv
+        is_new_timeline = record.timeline != kv.run.timeline
+        others = [one for one in awaited if one not in self._last_seen.incarnations]
         if others != awaited:
             await self._write(replace(record, awaited=others))
-        elif others and self._waited_s < lease_s * (_WITNESS_LEASES if is_new_timeline else 1):
+        elif others and self._waited_s < lease_s * (_AWAITED_LEASES if is_new_timeline else 1):
             await asyncio.sleep(RETRY_S)
             self._waited_s += RETRY_S
-        elif others and is_new_timeline and await keys.under(LANES):
+        elif others and is_new_timeline and await kv.under(LANES):
             doubt = f"the database has failed over or was restored, and broker {others[0]} is not there to vouch for it"
-            await self._report(doubt, is_mere_doubt=await keys.was_promoted_from(record.timeline))
-        elif await self._write(replace(record, awaited=None, timeline=keys.run.timeline), await keys.under(BROKERS)):
+            await self._report(doubt, is_mere_doubt=await kv.was_promoted_from(record.timeline))
+        elif await self._write(replace(record, awaited=None, timeline=kv.run.timeline), await kv.under(BROKERS)):
             what = "failed over" if is_new_timeline else "restarted"
             _log.info(f"the database has {what}, and no broker misses anything")
 
@@ -334,10 +341,10 @@ class DatabaseGuard(RollbackGuard):
         """
         while True:
             record = await self._read()
-            if record.loss is not None or record.repaired_ms != self._witness.repaired_ms:
+            if record.loss is not None or record.repaired_ms != self._last_seen.repaired_ms:
                 raise ServiceTimeout("the cluster is being repaired")
-            addresses = list(dict.fromkeys([*record.addresses, *self._keys.run.addresses]))[-_KEPT_MAX:]
-            users = list(dict.fromkeys([*record.users, self._keys.run.user]))[-_KEPT_MAX:]
+            addresses = list(dict.fromkeys([*record.addresses, *self._kv.run.addresses]))[-_KEPT_MAX:]
+            users = list(dict.fromkeys([*record.users, self._kv.run.user]))[-_KEPT_MAX:]
             joined = replace(record, addresses=addresses, users=users, objects=location_of(config.objects))
             if joined == record or await self._write(joined):
                 return
@@ -345,27 +352,27 @@ class DatabaseGuard(RollbackGuard):
     # -- repairs -----------------------------------------------------------------------------------------------------
 
     async def _repair(self, objects: Objects, config: Config, clock: Clock) -> None:
-        keys = self._keys
-        await identity.check(keys, objects)
-        async with restoring.recovery_lock(keys) as lock:
+        kv = self._kv
+        await identity.check(kv, objects)
+        async with restoring.recovery_lock(kv) as lock:
             loss = (await self._read()).loss
             if loss is None:  # another broker was quicker
                 return
             now_ms = self._repair_time_ms(clock)
             await self._evict_all(lock)
             if config.objects is None:
-                earlier = await doubts.read_doubts(keys)
-                recovered = await restoring.open_epoch(keys, objects, lock, loss, now_ms, accepts_loss=False)
+                earlier = await doubts.read_doubts(kv)
+                recovered = await restoring.open_epoch(kv, objects, lock, loss, now_ms, accepts_loss=False)
                 if self._record.is_mere_doubt and (earlier is None or not earlier.need_operator):
                     await self._commit_locked(lock, doubts.timed_hold(now_ms), [])
             else:
                 _log.warning("recovering the database from the bucket, which takes a while", extra={"reason": loss})
                 # A member knows that the bucket is its own. Peers that have yet to notice the failover would object.
                 recovered = await restoring.rebuild(
-                    keys, objects, config, clock, lock, accepts_loss=False, asks_first=self._witness.keys is None
+                    kv, objects, config, clock, lock, accepts_loss=False, asks_first=self._last_seen.kv is None
                 )
             await self._finish(self._record, lock, now_ms)
-            restoring.log_outcome(keys, recovered)
+            restoring.log_outcome(kv, recovered)
 
     def check_copy(self, config: Config) -> None:
         """Raises: StartupError: a copy would take over the bucket of its original."""
@@ -384,34 +391,34 @@ class DatabaseGuard(RollbackGuard):
 
         Raises: StartupError, ForeignObjects. It can then be called again.
         """
-        keys = self._keys
-        async with restoring.recovery_lock(keys) as lock:
+        kv = self._kv
+        async with restoring.recovery_lock(kv) as lock:
             record = await self._read()
-            copy_id = sha256(f"{record.identity} {keys.run.addresses} {keys.run.user}".encode()).hexdigest()[:22]
-            await identity.finish_renaming(keys, objects, copy_id)
-            await identity.check_recoverable(keys, objects)
+            copy_id = sha256(f"{record.identity} {kv.run.addresses} {kv.run.user}".encode()).hexdigest()[:22]
+            await identity.finish_renaming(kv, objects, copy_id)
+            await identity.check_recoverable(kv, objects)
             if record.awaited is not None:  # they belong to an earlier run
                 await self._evict_all(lock)
-            await restoring.wait_for_leases(keys, config)
+            await restoring.wait_for_leases(kv, config)
 
             now_ms = self._repair_time_ms(clock)
-            keys.identity = _new_identity()
+            kv.identity = _new_identity()
             if config.objects is None:
                 loss = record.loss or "the database was recovered with logmq cluster recover"
-                if await keys.under(LANES) and not await self._write(replace(record, loss=loss, is_mere_doubt=False)):
+                if await kv.under(LANES) and not await self._write(replace(record, loss=loss, is_mere_doubt=False)):
                     raise ServiceTimeout("a broker has started during the recovery: stop all of them, and try again")
                 await self._evict_all(lock)
-                recovered = await restoring.open_epoch(keys, objects, lock, loss, now_ms, accepts_loss=accepts_loss)
+                recovered = await restoring.open_epoch(kv, objects, lock, loss, now_ms, accepts_loss=accepts_loss)
             else:
-                recovered = await restoring.rebuild(keys, objects, config, clock, lock, accepts_loss=accepts_loss)
+                recovered = await restoring.rebuild(kv, objects, config, clock, lock, accepts_loss=accepts_loss)
 
             if is_copy:
-                await identity.rename(keys, objects, copy_id)
+                await identity.rename(kv, objects, copy_id)
             moved = replace(
                 record,
-                identity=keys.identity,
-                addresses=list(keys.run.addresses),
-                users=[keys.run.user],
+                identity=kv.identity,
+                addresses=list(kv.run.addresses),
+                users=[kv.run.user],
                 objects=location_of(config.objects),
             )
             await self._finish(moved, lock, now_ms)
@@ -422,14 +429,14 @@ class DatabaseGuard(RollbackGuard):
 
     async def _evict_all(self, lock: Mapping[str, int]) -> None:
         """The secret goes too, so that brokers which still use the former database are no peers of the new ones."""
-        await self._commit_locked(lock, {}, [SECRET, *await self._keys.under(BROKERS)])
+        await self._commit_locked(lock, {}, [SECRET, *await self._kv.under(BROKERS)])
 
     async def _finish(self, record: Record, lock: Mapping[str, int], now_ms: int) -> None:
-        repaired = replace(record, timeline=self._keys.run.timeline, awaited=None, loss=None, repaired_ms=now_ms)
+        repaired = replace(record, timeline=self._kv.run.timeline, awaited=None, loss=None, repaired_ms=now_ms)
         await self._commit_locked(lock, {_KEY: msgspec.json.encode(repaired)}, [])
 
     async def _commit_locked(self, lock: Mapping[str, int], puts: Mapping[str, bytes], deletes: list[str]) -> None:
-        if await self._keys.commit(lock, puts, deletes) is None:
+        if await self._kv.commit(lock, puts, deletes) is None:
             raise ServiceTimeout("the lease of this recovery has expired")
 
 

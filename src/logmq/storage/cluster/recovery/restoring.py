@@ -68,7 +68,7 @@ from logmq.storage.cluster.recovery.stray_logs import with_strays
 from logmq.storage.cluster.services.locks import locked
 from logmq.storage.cluster.services.services import (
     TRANSACTION_SIZE_MAX,
-    Keys,
+    KVStore,
     ObjectMissing,
     Objects,
     ServiceTimeout,
@@ -123,46 +123,46 @@ class Recovered:
     """Where the records are that the catalog did not know of, in words."""
 
 
-async def bring_up_to_date(keys: Keys, objects: Objects, config: Config, clock: Clock) -> None:
+async def bring_up_to_date(kv: KVStore, objects: Objects, config: Config, clock: Clock) -> None:
     """Recover if etcd has this cluster, but is outdated. Each broker calls this at its start. Raises: as `recover`."""
-    await identity.check(keys, objects)
-    if not await is_outdated(keys, objects):
+    await identity.check(kv, objects)
+    if not await is_outdated(kv, objects):
         return
-    async with recovery_lock(keys) as lock:
-        if await is_outdated(keys, objects):  # else another broker was quicker
+    async with recovery_lock(kv) as lock:
+        if await is_outdated(kv, objects):  # else another broker was quicker
             _log.warning(
-                f"{keys.name} was restored or is older than the objects; bringing it up to date, which takes a while"
+                f"{kv.name} was restored or is older than the objects; bringing it up to date, which takes a while"
             )
-            log_outcome(keys, await rebuild(keys, objects, config, clock, lock, accepts_loss=False))
+            log_outcome(kv, await rebuild(kv, objects, config, clock, lock, accepts_loss=False))
 
 
 async def recover(
-    keys: Keys, objects: Objects, config: Config, clock: Clock, *, accepts_loss: bool = False
+    kv: KVStore, objects: Objects, config: Config, clock: Clock, *, accepts_loss: bool = False
 ) -> Recovered:
     """Rebuild etcd, whatever it has of this cluster. With `accepts_loss`, gaps are given up, and a new epoch begins.
 
     Raises: StartupError, ForeignObjects, ServiceTimeout. It can then be called again.
     """
-    await identity.check_recoverable(keys, objects)
-    async with recovery_lock(keys) as lock:
-        return await rebuild(keys, objects, config, clock, lock, accepts_loss=accepts_loss)
+    await identity.check_recoverable(kv, objects)
+    async with recovery_lock(kv) as lock:
+        return await rebuild(kv, objects, config, clock, lock, accepts_loss=accepts_loss)
 
 
-def recovery_lock(keys: Keys) -> AbstractAsyncContextManager[Mapping[str, int]]:
+def recovery_lock(kv: KVStore) -> AbstractAsyncContextManager[Mapping[str, int]]:
     """The lock that `rebuild` and `open_epoch` need. Raises: ServiceTimeout."""
-    return locked(keys, _RECOVERING, "recovery")
+    return locked(kv, _RECOVERING, "recovery")
 
 
-def log_outcome(keys: Keys, recovered: Recovered) -> None:
+def log_outcome(kv: KVStore, recovered: Recovered) -> None:
     """Report a recovery that a broker has made by itself."""
     if recovered.loss is None:
-        _log.warning(f"{keys.name} is up to date again", extra={"topics": recovered.topic_count})
+        _log.warning(f"{kv.name} is up to date again", extra={"topics": recovered.topic_count})
     else:
         _log.error("the newest data may have been lost, so a new epoch begins", extra={"reason": recovered.loss})
 
 
 async def rebuild(
-    keys: Keys,
+    kv: KVStore,
     objects: Objects,
     config: Config,
     clock: Clock,
@@ -175,35 +175,35 @@ async def rebuild(
     location = location_of(config.objects)
 
     # Until the claim, brokers can join an etcd that is not outdated. So each wait is followed by another look.
-    await wait_for_leases(keys, config)
+    await wait_for_leases(kv, config)
     if asks_first:
         await fencing.check_unused(objects)
-        await wait_for_leases(keys, config)
-    await _examine(keys, objects, location, accepts_loss=accepts_loss)
-    claim = await fencing.take_over(keys, objects)
-    await wait_for_leases(keys, config)
-    examined = await _examine(keys, objects, location, accepts_loss=accepts_loss)
+        await wait_for_leases(kv, config)
+    await _examine(kv, objects, location, accepts_loss=accepts_loss)
+    claim = await fencing.take_over(kv, objects)
+    await wait_for_leases(kv, config)
+    examined = await _examine(kv, objects, location, accepts_loss=accepts_loss)
 
     declared = "--accept-loss was given" if accepts_loss else None
-    return await _install(keys, objects, lock, examined, claim, declared, clock.now_ms())
+    return await _install(kv, objects, lock, examined, claim, declared, clock.now_ms())
 
 
 async def open_epoch(
-    keys: Keys, objects: Objects, lock: Mapping[str, int], reason: str, now_ms: int, *, accepts_loss: bool
+    kv: KVStore, objects: Objects, lock: Mapping[str, int], reason: str, now_ms: int, *, accepts_loss: bool
 ) -> Recovered:
     """Continue after a loss in a database that has both keys and objects, and no brokers. Raises: as `recover`.
 
-    No other keys can speak for these objects, so there is nobody to fence and wait for.
+    No other KV store can speak for these objects, so there is nobody to fence and wait for.
     """
-    examined = await _examine(keys, objects, "", accepts_loss=accepts_loss)
+    examined = await _examine(kv, objects, "", accepts_loss=accepts_loss)
     # The lost producer ids are only seconds old, and came from the clocks of other machines too.
     examined.found.used.add(Note(counters={"producer_id": (now_ms + _CLOCK_SKEW_MS) * PRODUCER_ID_BLOCK_SIZE}))
-    claim = next_claim((await list_catalogs(objects)).newest, keys)
-    return await _install(keys, objects, lock, examined, claim, reason, now_ms)
+    claim = next_claim((await list_catalogs(objects)).newest, kv)
+    return await _install(kv, objects, lock, examined, claim, reason, now_ms)
 
 
 class _Examined(NamedTuple):
-    """What the keys and the objects at `location` have."""
+    """What the KV store and the objects at `location` have."""
 
     location: str
     stored: Mapping[str, StoredValue]
@@ -211,10 +211,10 @@ class _Examined(NamedTuple):
     logs: Mapping[int, LaneLog]
 
 
-async def _examine(keys: Keys, objects: Objects, location: str, *, accepts_loss: bool) -> _Examined:
-    stored = await keys.under("")
+async def _examine(kv: KVStore, objects: Objects, location: str, *, accepts_loss: bool) -> _Examined:
+    stored = await kv.under("")
     if heads_in(stored) and (await list_catalogs(objects)).backups:
-        raise StartupError(f"a backup can only be restored into an empty {keys.name}: choose another name in --cluster")
+        raise StartupError(f"a backup can only be restored into an empty {kv.name}: choose another name in --cluster")
     found = await survey(objects, stored, location)
     if found.gaps and not accepts_loss:
         raise StartupError(
@@ -225,7 +225,7 @@ async def _examine(keys: Keys, objects: Objects, location: str, *, accepts_loss:
 
 
 async def _install(
-    keys: Keys,
+    kv: KVStore,
     objects: Objects,
     lock: Mapping[str, int],
     examined: _Examined,
@@ -248,11 +248,11 @@ async def _install(
     await objects.put(latest.name, await encode_catalog(Catalog(values, location, now_ms)))
     listing = await list_catalogs(objects)
     if listing.newest is None or not latest.knows(listing.newest):
-        raise StartupError(f"another recovery has taken over the objects; this {keys.name} is unchanged")
+        raise StartupError(f"another recovery has taken over the objects; this {kv.name} is unchanged")
     await replace_notes(objects, owner, heads)
     for name in listing.backups:  # in order, so that an interruption leaves the newest
         await objects.delete([name])
-    await _write_keys(keys, lock, stored, values, heads, latest)
+    await _write_keys(kv, lock, stored, values, heads, latest)
     return Recovered(sum(not topic.internal for topic in topics_in(values)), loss, doubts_in(values), strays)
 
 
@@ -278,30 +278,30 @@ def _recovered_metadata(
     return values, strays
 
 
-async def wait_for_leases(keys: Keys, config: Config) -> None:
+async def wait_for_leases(kv: KVStore, config: Config) -> None:
     """Wait until etcd names no brokers. It does so for dead ones, and for those in a snapshot, until their leases end.
 
     Raises: StartupError: after two leases or more, some have renewed their leases.
     """
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + 2 * config.cluster_lease_ms / 1000 + _LEASE_MARGIN_S
-    named = await keys.under(BROKERS)
+    named = await kv.under(BROKERS)
     if not named:
         return
 
-    left_s = await _longest_lease_s(keys, named) + _LEASE_ROUNDING_S
+    left_s = await _longest_lease_s(kv, named) + _LEASE_ROUNDING_S
     end_s = loop.time() + left_s
-    _log.warning(f"{keys.name} still names {len(named)} brokers; waiting about {left_s:.0f} s for their leases to end")
-    while named := await keys.under(BROKERS):
-        if loop.time() > deadline_s and loop.time() + await _longest_lease_s(keys, named) > end_s:
+    _log.warning(f"{kv.name} still names {len(named)} brokers; waiting about {left_s:.0f} s for their leases to end")
+    while named := await kv.under(BROKERS):
+        if loop.time() > deadline_s and loop.time() + await _longest_lease_s(kv, named) > end_s:
             raise StartupError(
-                f"{keys.name} cannot be recovered while {len(named)} brokers use it: stop all of them first"
+                f"{kv.name} cannot be recovered while {len(named)} brokers use it: stop all of them first"
             )
         await asyncio.sleep(_POLL_S)
 
 
-async def _longest_lease_s(keys: Keys, names: Iterable[str]) -> float:
-    return max([await keys.lease_left_s(name) for name in names])
+async def _longest_lease_s(kv: KVStore, names: Iterable[str]) -> float:
+    return max([await kv.lease_left_s(name) for name in names])
 
 
 # -- reading -----------------------------------------------------------------------------------------------------------
@@ -404,7 +404,7 @@ def _counters_beyond(text: str, used: Note) -> str:
 
 
 async def _write_keys(
-    keys: Keys,
+    kv: KVStore,
     lock: Mapping[str, int],
     stored: Mapping[str, StoredValue],
     values: Mapping[str, str],
@@ -419,9 +419,9 @@ async def _write_keys(
     expected = {key: stored[key].revision if key in stored else 0 for key in last} | dict(lock)
 
     async def commit(puts: Mapping[str, bytes], deletes: list[str]) -> None:
-        if await keys.commit(expected, puts, deletes) is None:
+        if await kv.commit(expected, puts, deletes) is None:
             raise ServiceTimeout(
-                f"{keys.name} was changed during the recovery, or the recovery's lease expired; try again"
+                f"{kv.name} was changed during the recovery, or the recovery's lease expired; try again"
             )
 
     old = metadata_in(stored)

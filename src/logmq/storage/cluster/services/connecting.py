@@ -7,49 +7,49 @@ from typing import TYPE_CHECKING, Any
 
 from logmq.config.kinds import is_postgresql
 from logmq.errors import StartupError
-from logmq.storage.cluster.services.services import Keys, ScannableObjects
+from logmq.storage.cluster.services.services import KVStore, ScannableObjects
 from logmq.storage.objects.connecting import connect
 from logmq.version import install_advice
 
 if TYPE_CHECKING:
-    from logmq.storage.cluster.services.etcd import EtcdKeys
-    from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
+    from logmq.storage.cluster.services.etcd import EtcdKV
+    from logmq.storage.cluster.services.postgresql.kv import PostgresKV
     from logmq.storage.cluster.services.postgresql.pool import KeptConnections
 
 # ruff: noqa: PLC0415
 
 
-async def connect_keys(
+async def connect_kv(
     url: str, *, creates: bool = True, seen_timeline: str | None = None, kept: KeptConnections[Any] | None = None
-) -> EtcdKeys | PostgresKeys:
-    """The keys at `--cluster`. For the options, see `Database.connect`. Raises: StartupError."""
+) -> EtcdKV | PostgresKV:
+    """The KV store at `--cluster`. For the options, see `Database.connect`. Raises: StartupError."""
     if is_postgresql(url):
         _require("postgresql", "psycopg")
-        from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
+        from logmq.storage.cluster.services.postgresql.kv import PostgresKV
 
-        return await PostgresKeys.connect(url, creates=creates, seen_timeline=seen_timeline, kept=kept)
+        return await PostgresKV.connect(url, creates=creates, seen_timeline=seen_timeline, kept=kept)
 
     if "=" in url.partition("://")[0]:  # not quoted, as it may have a password
         raise StartupError("--cluster takes a URL, not libpq's host=... form: write postgresql://user@host/database")
 
     require_etcd()
-    from logmq.storage.cluster.services.etcd import EtcdKeys
+    from logmq.storage.cluster.services.etcd import EtcdKV
 
-    return await EtcdKeys.connect(url)
+    return await EtcdKV.connect(url)
 
 
-async def connect_objects(keys: Keys, url: str | None, *, to_read: bool = False) -> ScannableObjects:
-    """The objects at `--objects`; without one, those in the database of the keys. Raises: StartupError."""
+async def connect_objects(kv: KVStore, url: str | None, *, to_read: bool = False) -> ScannableObjects:
+    """The objects at `--objects`; without one, those in the database of the KV store. Raises: StartupError."""
     if is_postgresql(url):
         raise StartupError("--objects cannot be a database: name that in --cluster, and leave --objects out")
     if url is not None:
         return await connect(url, to_read=to_read)
 
-    from logmq.storage.cluster.services.postgresql.keys import PostgresKeys
+    from logmq.storage.cluster.services.postgresql.kv import PostgresKV
     from logmq.storage.cluster.services.postgresql.objects import PostgresObjects
 
-    assert isinstance(keys, PostgresKeys)
-    return PostgresObjects(keys.database)
+    assert isinstance(kv, PostgresKV)
+    return PostgresObjects(kv.database)
 
 
 def endpoints_of(url: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""`Keys` on etcd 3.
+"""`KVStore` on etcd 3.
 
 Every call has a timeout and is sent once: the caller decides what a missing answer means. The keys have a prefix with
 the cluster's name, so that several clusters can share an etcd.
@@ -34,7 +34,7 @@ _WATCH_S = 10.0
 """How long a watch lasts. The next one goes to the node that is in use by then."""
 
 
-class EtcdKeys:
+class EtcdKV:
     """Created by `connect`."""
 
     can_hold_objects = False
@@ -51,31 +51,31 @@ class EtcdKeys:
         """These keys count with the revision of their creation, since moving them to a new lease rewrites them."""
 
     @classmethod
-    async def connect(cls, url: str) -> EtcdKeys:
+    async def connect(cls, url: str) -> EtcdKV:
         """Connect to an address, see `EtcdAddress`.
 
         Raises: StartupError: the address is invalid, or etcd does not answer as it should.
         """
         address = EtcdAddress.parse(url)
         nodes = Nodes(address)
-        keys = cls(nodes, f"/logmq/{address.name}/")
+        kv = cls(nodes, f"/logmq/{address.name}/")
 
         async def probe() -> None:
             await nodes.log_in()
-            await keys._identify()
+            await kv._identify()
 
         try:
             await nodes.until_one_answers(probe, _START_TIMEOUT_S)
         except ServiceTimeout as error:
-            await keys.close()
+            await kv.close()
             raise StartupError(_unusable(address, error)) from error
         except BaseException:
-            await keys.close()
+            await kv.close()
             raise
-        return keys
+        return kv
 
     async def _identify(self) -> None:
-        """Set `Keys.identity`. Raises: ServiceTimeout."""
+        """Set `KVStore.identity`. Raises: ServiceTimeout."""
         header = await self._header()
         self.identity = sha256(f"{header.cluster_id}{self._prefix}".encode()).hexdigest()[:16]
 
@@ -91,21 +91,21 @@ class EtcdKeys:
         await self._nodes.close()
 
     async def get(self, key: str) -> StoredValue | None:
-        """See `Keys.get`."""
+        """See `KVStore.get`."""
         answer = await self._nodes.ask(lambda node: node.kv.get(self._prefix + key, timeout=TIMEOUT_S))
         return self._stored(key, answer.kvs[0]) if answer.kvs else None
 
     async def is_current(self, key: str, revision: int) -> bool:
-        """See `Keys.is_current`."""
+        """See `KVStore.is_current`."""
         answer = await self._nodes.ask(lambda node: node.kv.get(self._prefix + key, keys_only=True, timeout=TIMEOUT_S))
         return any(one.mod_revision == revision for one in answer.kvs)
 
     async def revision(self) -> int:
-        """See `Keys.revision`."""
+        """See `KVStore.revision`."""
         return int((await self._header()).revision)
 
     async def under(self, prefix: str) -> dict[str, StoredValue]:
-        """See `Keys.under`."""
+        """See `KVStore.under`."""
         found: dict[str, StoredValue] = {}
         start, end = (self._prefix + prefix).encode(), prefix_range_end(self._prefix + prefix)
         revision, count = 0, _PAGE
@@ -142,7 +142,7 @@ class EtcdKeys:
     async def commit(
         self, expected: Mapping[str, int], puts: Mapping[str, bytes], deletes: Iterable[str] = ()
     ) -> int | None:
-        """See `Keys.commit`."""
+        """See `KVStore.commit`."""
         compares = [self._compare(key, revision) for key, revision in expected.items()]
         operations = [KVService.txn_op_put(self._prefix + key, value) for key, value in puts.items()]
         operations += [KVService.txn_op_delete(self._prefix + key) for key in deletes]
@@ -150,7 +150,7 @@ class EtcdKeys:
         return int(answer.header.revision) if answer.succeeded else None
 
     async def watch(self, prefix: str, on_change: Callable[[], None]) -> None:
-        """See `Keys.watch`."""
+        """See `KVStore.watch`."""
 
         async def follow(node: EtcdNode) -> None:
             stream = node.watch(self._prefix + prefix)
@@ -166,7 +166,7 @@ class EtcdKeys:
         await self._nodes.follow(follow, _WATCH_S)
 
     async def lease_left_s(self, key: str) -> float:
-        """See `Keys.lease_left_s`."""
+        """See `KVStore.lease_left_s`."""
         found = await self._nodes.ask(lambda node: node.kv.get(self._prefix + key, timeout=TIMEOUT_S))
         if not found.kvs:
             return 0.0
@@ -174,7 +174,7 @@ class EtcdKeys:
         return max(0.0, float(answer.TTL))
 
     async def announce(self, key: str, value: bytes, ttl_s: float) -> EtcdPresence:
-        """See `Keys.announce`."""
+        """See `KVStore.announce`."""
         self._announced.add(key)
         return await EtcdPresence.create(self._nodes, self._prefix + key, value, ttl_s)
 

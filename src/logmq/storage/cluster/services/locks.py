@@ -10,7 +10,7 @@ from functools import partial
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.sources import uuid4
 from logmq.storage.cluster.services.lease import renew
-from logmq.storage.cluster.services.services import Keys, ServiceTimeout, answered_within
+from logmq.storage.cluster.services.services import KVStore, ServiceTimeout, answered_within
 
 _log = logger("logmq.storage.cluster.locks")
 
@@ -19,17 +19,17 @@ _POLL_S = 0.25
 
 
 @asynccontextmanager
-async def locked(keys: Keys, prefix: str, purpose: str) -> AsyncIterator[Mapping[str, int]]:
+async def locked(kv: KVStore, prefix: str, purpose: str) -> AsyncIterator[Mapping[str, int]]:
     """Create a key with this prefix, and wait until it is the oldest one.
 
     Yields the condition with which a transaction checks that the lock is still held. Raises: ServiceTimeout.
     """
     key = prefix + uuid4().hex
-    presence = await keys.announce(key, b"", _LEASE_S)
+    presence = await kv.announce(key, b"", _LEASE_S)
     renewing = asyncio.create_task(renew(presence, _LEASE_S))
 
     async def is_taken() -> bool:
-        holders = await answered_within(_LEASE_S, partial(keys.under, prefix))
+        holders = await answered_within(_LEASE_S, partial(kv.under, prefix))
         if key not in holders:
             raise ServiceTimeout(f"the lease of this {purpose} has expired")
         return any(one.revision < presence.revision for one in holders.values())

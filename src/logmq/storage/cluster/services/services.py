@@ -59,13 +59,13 @@ class Presence(Protocol):
         ...
 
 
-class Keys(Protocol):
-    """Small keys with revisions and transactions (etcd)."""
+class KVStore(Protocol):
+    """The key-value store for a cluster's metadata, with revisions and transactions: etcd or PostgreSQL."""
 
     name: str
     """Of the service, for messages."""
     identity: str
-    """16 hexadecimal digits that tell these keys from a copy in another etcd cluster, or under another name."""
+    """16 hexadecimal digits that tell this store from a copy in another etcd cluster, or under another name."""
     can_hold_objects: bool
     """Whether a cluster on this service can do without a bucket."""
     renewals: int
@@ -136,10 +136,10 @@ class Run(NamedTuple):
 
 
 @runtime_checkable
-class DatabaseKeys(Keys, Protocol):
-    """Keys in a database, which can go back in time (recovery/database_rollback.py).
+class DatabaseKV(KVStore, Protocol):
+    """A KV store in a database, which can go back in time (recovery/database_rollback.py).
 
-    They *break* when they meet another run, or a revision below `seen_revision`. That request and all later ones have
+    It *breaks* when it meets another run, or a revision below `seen_revision`. That request and all later ones have
     no effect and fail, and so do those for objects in the same database.
     """
 
@@ -152,7 +152,7 @@ class DatabaseKeys(Keys, Protocol):
 
     @property
     def is_broken(self) -> bool:
-        """Whether they have broken."""
+        """Whether the store has met another run, and refuses all requests."""
         ...
 
     async def split_problem(self) -> str | None:
@@ -169,19 +169,19 @@ class DatabaseKeys(Keys, Protocol):
 
 
 @runtime_checkable
-class KeysWithObjects(Protocol):
-    """Keys in a database that can hold the objects too."""
+class KVWithObjects(Protocol):
+    """A KV store in a database that can hold the objects too."""
 
     async def commit_with_object(
         self, expected: Mapping[str, int], puts: Mapping[str, bytes], name: str, data: bytes
     ) -> int | None:
-        """As `Keys.commit`, and writes an object in the same transaction, which saves a round trip and a sync."""
+        """As `KVStore.commit`, and writes an object in the same transaction, which saves a round trip and a sync."""
         ...
 
 
-def store_name(keys: Keys, objects_url: str | None) -> str:
+def store_name(kv: KVStore, objects_url: str | None) -> str:
     """What messages call the place of a cluster's objects."""
-    return keys.name if objects_url is None and keys.can_hold_objects else OBJECT_STORE
+    return kv.name if objects_url is None and kv.can_hold_objects else OBJECT_STORE
 
 
 async def until_answered(
@@ -200,7 +200,7 @@ async def until_answered(
         await asyncio.sleep(pause_s)
 
 
-async def follow(keys: Keys, prefix: str, react: Callable[[], Awaitable[object]]) -> None:
+async def follow(kv: KVStore, prefix: str, react: Callable[[], Awaitable[object]]) -> None:
     """Call `react` soon after every change of the keys with this prefix, until cancelled.
 
     The calls do not overlap, and one that raises ServiceTimeout is repeated. There are also calls without a change.
@@ -209,7 +209,7 @@ async def follow(keys: Keys, prefix: str, react: Callable[[], Awaitable[object]]
 
     async def watch() -> None:
         while True:
-            await until_answered(partial(keys.watch, prefix, changed.set))
+            await until_answered(partial(kv.watch, prefix, changed.set))
 
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(watch())

@@ -1,7 +1,7 @@
 """The objects of a backup.
 
 A *point* describes the data directory at one commit. It has no records itself: it says which *streams* make up each
-file. A stream is a stretch of one file that one generation of the backup has uploaded. Its bytes never change, so they
+file. A stream is a range of one file that one generation of the backup has uploaded. Its bytes never change, so they
 can move from one object to another without any point being rewritten.
 
     generations/<g>, claims/<g>/<token>    each start of a broker begins a generation (ownership.py)

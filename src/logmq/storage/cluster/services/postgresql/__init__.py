@@ -1,4 +1,4 @@
-"""A cluster's keys and objects in PostgreSQL; see docs/adr/0042-a-cluster-on-postgresql.md.
+"""A cluster's KV store and objects in PostgreSQL; see docs/adr/0042-a-cluster-on-postgresql.md.
 
 address.py      parses the URL
 schema.sql      the tables, and one procedure for each request
@@ -9,7 +9,7 @@ primaries.py    chooses among several servers
 pool.py         shares a few connections, with one reserved for the lease
 database.py     sends statements only to the server that this process knows
 gathering.py    combines concurrent reads
-keys.py         `Keys` and `Presence`
+kv.py           `KVStore` and `Presence`
 watches.py      one poll for all watches
 objects.py      `Objects`
 """

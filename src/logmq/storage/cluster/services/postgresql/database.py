@@ -46,7 +46,7 @@ class Database:
         self.revision = 0
         """The highest that this process has seen."""
         self.is_broken = False
-        """See `DatabaseKeys`."""
+        """See `DatabaseKV`."""
         self.on_break: Callable[[], None] = lambda: None
         self._creates = creates
         self._kept = kept
@@ -138,7 +138,7 @@ class Database:
         return bool(await self._pool.run(purpose, lambda connection: connection.query(statement, *values)))
 
     async def split_problem(self) -> str | None:
-        """See `DatabaseKeys.split_problem`."""
+        """See `DatabaseKV.split_problem`."""
         if len(self._listed) > 1:
             with suppress(ServiceTimeout):
                 primaries = await find_primaries(self._listed, self._watchdog)

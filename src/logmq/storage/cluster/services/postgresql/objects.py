@@ -24,7 +24,7 @@ _FIRST_CHARACTER, _LAST_CHARACTER = "\x01", "\x7f"
 
 
 class PostgresObjects:
-    """They share the connections of the keys."""
+    """Objects in a table, which share the connections of the KV store."""
 
     def __init__(self, database: Database) -> None:
         self._database = database

@@ -50,7 +50,7 @@ class Watches:
         self._polling = asyncio.Lock()
 
     async def watch(self, prefix: str, on_change: Callable[[], None]) -> None:
-        """See `Keys.watch`. A poll cannot break unnoticed, so this never returns."""
+        """See `KVStore.watch`. A poll cannot break unnoticed, so this never returns."""
         watch = _Watch(prefix, on_change)
         self._watches.append(watch)
         try:

@@ -59,7 +59,7 @@ def service_names(config: Config) -> list[str]:
     return [keys] if config.objects is None else [keys, "the object store"]
 
 
-class Lobby:
+class Fallback:
     """The connections of one event loop that no broker has taken."""
 
     def __init__(self, life: Life, config: Config, name: str) -> None:
@@ -159,7 +159,7 @@ class Lobby:
 
 
 class _Visitor(asyncio.Protocol):
-    """Keeps the first bytes of a connection until the lobby has decided on it."""
+    """Keeps the first bytes of a connection until the fallback has decided on it."""
 
     def __init__(
         self,

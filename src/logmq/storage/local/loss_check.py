@@ -51,7 +51,7 @@ class _History(Struct, frozen=True):
     """What identifies the files, by name. None while the broker runs without `sync=always`."""
 
 
-class Continuity:
+class LossCheck:
     """The epoch of one run of the broker."""
 
     def __init__(self, directory: Directory, meta: SqliteMeta, store: LocalStore, config: Config) -> None:

@@ -11,15 +11,15 @@ from collections.abc import Mapping
 
 from logmq.storage.cluster.formats import BROKERS, CHANGES, COUNTERS, DRAINS, MOVED, head_key
 from logmq.storage.cluster.metadata.view import ClusterView
-from logmq.storage.cluster.services.services import Keys, StoredValue
+from logmq.storage.cluster.services.services import KVStore, StoredValue
 from logmq.storage.member_features import MemberFeature
 
 
-class Lookout:
+class ViewCache:
     """Call `current_view`, and if there is none, read a new one and the topics, and then call `see`."""
 
-    def __init__(self, keys: Keys, incarnation: str) -> None:
-        self._keys = keys
+    def __init__(self, kv: KVStore, incarnation: str) -> None:
+        self._kv = kv
         self._incarnation = incarnation
         self._view: ClusterView | None = None
         self._small_keys: list[dict[str, StoredValue]] = []
@@ -45,13 +45,13 @@ class Lookout:
         return are_moves_marked and owned == written.keys() and not view.orphans()
 
     async def _has_news(self, view: ClusterView, written: Mapping[int, int]) -> bool:
-        revision = await self._keys.revision()
+        revision = await self._kv.revision()
         if revision == self._revision and written == self._written:
             return False
 
         prefixes = [BROKERS, DRAINS, CHANGES, MOVED, COUNTERS]
         has_gone_back, small_keys = await asyncio.gather(
-            self._lacks_last_commit(written), asyncio.gather(*map(self._keys.under, prefixes))
+            self._lacks_last_commit(written), asyncio.gather(*map(self._kv.under, prefixes))
         )
         # A key in the view may have been created and deleted between two listings.
         shown = {BROKERS + one for one in view.brokers} | {DRAINS + one for one in view.drained}
@@ -67,5 +67,5 @@ class Lookout:
             return False
         lane = max(written, key=written.__getitem__)
         key = head_key(lane)
-        head = (await self._keys.under(key)).get(key)  # unlike `get`, it shares a statement with the other listings
+        head = (await self._kv.under(key)).get(key)  # unlike `get`, it shares a statement with the other listings
         return head is None or head.revision < written[lane]

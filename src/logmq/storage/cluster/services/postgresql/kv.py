@@ -1,4 +1,4 @@
-"""`Keys` and `Presence` on PostgreSQL. Every call is sent once: the caller decides what a missing answer means."""
+"""`KVStore` and `Presence` on PostgreSQL. Every call is sent once: the caller decides what a missing answer means."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _WAS_STANDBY = "select where pg_last_wal_receive_lsn() is not null"
 """A server that was restored from archived WAL has received none."""
 
 
-class PostgresKeys:
+class PostgresKV:
     """Created by `connect`."""
 
     can_hold_objects = True
@@ -73,7 +73,7 @@ class PostgresKeys:
         creates: bool = True,
         seen_timeline: str | None = None,
         kept: KeptConnections[Connection] | None = None,
-    ) -> PostgresKeys:
+    ) -> PostgresKV:
         """See `Database.connect`."""
         return cls(await Database.connect(url, creates=creates, seen_timeline=seen_timeline, kept=kept))
 
@@ -82,7 +82,7 @@ class PostgresKeys:
         await self.database.close()
 
     async def get(self, key: str) -> StoredValue | None:
-        """See `Keys.get`.
+        """See `KVStore.get`.
 
         Durability: this is how callers learn the outcome of an unanswered commit. After a restart or a cancelled wait,
         the server shows a commit that its synchronous standby may lack. An empty commit waits for the standby.
@@ -96,18 +96,18 @@ class PostgresKeys:
         return StoredValue(value, revision)
 
     async def is_current(self, key: str, revision: int) -> bool:
-        """See `Keys.is_current`."""
+        """See `KVStore.is_current`."""
         return await self.database.has_row(Purpose.CHECK, _SAME_KEY, key.encode(), revision, self.seen_revision)
 
     async def revision(self) -> int:
-        """See `Keys.revision`."""
+        """See `KVStore.revision`."""
         seen = self.seen_revision
         if seen == self._quiet_revision and await self.database.has_row(Purpose.READ, _NOTHING_NEW, seen):
             return seen
         return (await self._read([], None)).revision
 
     async def under(self, prefix: str) -> dict[str, StoredValue]:
-        """See `Keys.under`."""
+        """See `KVStore.under`."""
         return await self._listings.ask(prefix)
 
     async def _under_each(self, prefixes: list[str]) -> list[dict[str, StoredValue]]:
@@ -122,7 +122,7 @@ class PostgresKeys:
 
         encoded = [prefix.encode() for prefix in prefixes]
         unless_revision = None if earlier is None else earlier.revision
-        latest, keys, values, revisions = await self.database.call(Purpose.READ, "read_keys", encoded, unless_revision)
+        latest, kv, values, revisions = await self.database.call(Purpose.READ, "read_keys", encoded, unless_revision)
         self.database.see(latest)
         if latest == self._read_revision:
             self._quiet_revision = latest
@@ -130,7 +130,7 @@ class PostgresKeys:
 
         if earlier is not None and latest == earlier.revision:
             return earlier
-        rows = sorted(zip(keys, values, revisions, strict=True)) if keys else []
+        rows = sorted(zip(kv, values, revisions, strict=True)) if kv else []
         return Snapshot(latest, {key.decode(): StoredValue(value, revision) for key, value, revision in rows})
 
     async def _is_latest(self, snapshot: Snapshot) -> bool:
@@ -140,13 +140,13 @@ class PostgresKeys:
     async def commit(
         self, expected: Mapping[str, int], puts: Mapping[str, bytes], deletes: Iterable[str] = ()
     ) -> int | None:
-        """See `Keys.commit`."""
+        """See `KVStore.commit`."""
         return await self._commit(expected, {**puts, **dict.fromkeys(deletes)}, None, None)
 
     async def commit_with_object(
         self, expected: Mapping[str, int], puts: Mapping[str, bytes], name: str, data: bytes
     ) -> int | None:
-        """See `KeysWithObjects.commit_with_object`."""
+        """See `KVWithObjects.commit_with_object`."""
         return await self._commit(expected, puts, name, data)
 
     async def _commit(
@@ -186,40 +186,40 @@ class PostgresKeys:
         self._watches.tell(keys)
 
     async def watch(self, prefix: str, on_change: Callable[[], None]) -> None:
-        """See `Keys.watch`."""
+        """See `KVStore.watch`."""
         await self._watches.watch(prefix, on_change)
 
     async def lease_left_s(self, key: str) -> float:
-        """See `Keys.lease_left_s`."""
+        """See `KVStore.lease_left_s`."""
         (left_s,) = await self.database.call(Purpose.READ, "read_lease", key.encode())
         return max(0.0, left_s or 0.0)
 
     async def announce(self, key: str, value: bytes, ttl_s: float) -> PostgresPresence:
-        """See `Keys.announce`."""
+        """See `KVStore.announce`."""
         (revision,) = await self.database.call(Purpose.COMMIT, "announce", key.encode(), value, f"{ttl_s:f} seconds")
         self._committed(revision, [key])
         return PostgresPresence(self, key, revision)
 
     @property
     def seen_revision(self) -> int:
-        """See `DatabaseKeys.seen_revision`."""
+        """See `DatabaseKV.seen_revision`."""
         return self.database.revision
 
     @property
     def is_broken(self) -> bool:
-        """See `DatabaseKeys.is_broken`."""
+        """See `DatabaseKV.is_broken`."""
         return self.database.is_broken
 
     def on_break(self, callback: Callable[[], None]) -> None:
-        """See `Keys.on_break`."""
+        """See `KVStore.on_break`."""
         self.database.on_break = callback
 
     async def split_problem(self) -> str | None:
-        """See `DatabaseKeys.split_problem`."""
+        """See `DatabaseKV.split_problem`."""
         return await self.database.split_problem()
 
     async def was_promoted_from(self, timeline: str) -> bool:
-        """See `DatabaseKeys.was_promoted_from`."""
+        """See `DatabaseKV.was_promoted_from`."""
         if not is_next_timeline(self.run.timeline, timeline):
             return False
         try:
@@ -228,7 +228,7 @@ class PostgresKeys:
             return False
 
     async def size(self) -> int:
-        """See `DatabaseKeys.size`."""
+        """See `DatabaseKV.size`."""
         ((size,),) = await self.database.query(_SIZE, self.database.address.schema)
         return int(size)
 
@@ -237,15 +237,15 @@ class PostgresKeys:
 class PostgresPresence:
     """A key with a lease, which counts on the server's clock. The first reader after its end deletes the key."""
 
-    keys: PostgresKeys
+    kv: PostgresKV
     key: str
     revision: int
 
     async def renew(self) -> bool:
         """See `Presence.renew`."""
-        (is_renewed,) = await self.keys.database.call(Purpose.LEASE, "renew_lease", self.key.encode())
+        (is_renewed,) = await self.kv.database.call(Purpose.LEASE, "renew_lease", self.key.encode())
         return bool(is_renewed)
 
     async def withdraw(self) -> None:
         """See `Presence.withdraw`."""
-        await self.keys.commit({}, {}, [self.key])
+        await self.kv.commit({}, {}, [self.key])

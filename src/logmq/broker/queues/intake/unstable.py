@@ -1,4 +1,4 @@
-"""The jobs that wait behind an open transaction.
+"""The jobs that wait behind an open transaction: they are *unstable*, being beyond the last stable offset.
 
 A queue that reads only committed messages stops where the oldest open transaction begins. The messages after it that
 are committed, or in no transaction, are jobs all the same, so they are looked at when somebody asks: to count, list or
@@ -24,14 +24,14 @@ from logmq.records.markers import is_commit
 from logmq.wire.jobs import JobState
 
 
-class HeldJobs:
+class UnstableJobs:
     """What one partition has behind its last stable offset, up to `position`."""
 
     def __init__(self, position: int) -> None:
         self.position = position
         self.ready = JobList()
         self.delayed = DueList()
-        self.undecided: defaultdict[int, HeldJobs] = defaultdict(lambda: HeldJobs(0))
+        self.undecided: defaultdict[int, UnstableJobs] = defaultdict(lambda: UnstableJobs(0))
         """The messages of open transactions, by producer id. They are not jobs yet."""
 
     @property
@@ -73,13 +73,13 @@ def _arrival_ms(time_ms: int, now_ms: int) -> int:
     return time_ms if 0 <= time_ms < now_ms else now_ms
 
 
-class HeldBack:
-    """The held-back jobs of one queue. Not thread-safe."""
+class UnstableIntake:
+    """The unstable jobs of one queue. Not thread-safe."""
 
     def __init__(self, queue: Queue, backlog: Backlog) -> None:
         self._queue = queue
         self._backlog = backlog
-        self._partitions: dict[int, HeldJobs] = {}
+        self._partitions: dict[int, UnstableJobs] = {}
         self._lock = asyncio.Lock()
         state = queue.state
         for index, jobs in state.partitions.items():
@@ -98,7 +98,7 @@ class HeldBack:
         self._partitions.clear()
 
     def tidy(self) -> None:
-        """Forget the partitions in which nothing is held back any more."""
+        """Forget the partitions in which no transaction is open any more."""
         for index in list(self._partitions):
             self.jobs(index)
 
@@ -109,31 +109,31 @@ class HeldBack:
         cursor = self._queue.state.partitions[index].cursor
         return Range(max(self._backlog.end_of(bounds), cursor, bounds.log_start_offset), bounds.high_watermark)
 
-    def jobs(self, index: int) -> HeldJobs | None:
-        """The jobs of a partition that have been looked at; None if nothing is held back."""
+    def jobs(self, index: int) -> UnstableJobs | None:
+        """The jobs of a partition that have been looked at; None if no transaction is open."""
         start, end = self._range(index)
         if start >= end:
             self._partitions.pop(index, None)
             return None
-        held = self._partitions.get(index)
-        if held is None or held.position < start:
-            held = self._partitions[index] = HeldJobs(start)
-        held.ready.remove_range(0, start)
-        held.delayed.remove_range(0, start)
-        while held.delayed.wake_ms() <= (now_ms := self._queue.context.clock.now_ms()):
-            held.ready.add(held.delayed.pop_due(now_ms))
-        return held
+        unstable = self._partitions.get(index)
+        if unstable is None or unstable.position < start:
+            unstable = self._partitions[index] = UnstableJobs(start)
+        unstable.ready.remove_range(0, start)
+        unstable.delayed.remove_range(0, start)
+        while unstable.delayed.wake_ms() <= (now_ms := self._queue.context.clock.now_ms()):
+            unstable.ready.add(unstable.delayed.pop_due(now_ms))
+        return unstable
 
     def drop(self, index: int, offsets: list[int]) -> None:
         """Forget jobs that were cancelled."""
-        if (held := self._partitions.get(index)) is not None:
-            held.drop(offsets)
+        if (unstable := self._partitions.get(index)) is not None:
+            unstable.drop(offsets)
 
     def unread_count(self, index: int) -> int:
         """At most how many jobs have not been looked at."""
-        if (held := self.jobs(index)) is None:
+        if (unstable := self.jobs(index)) is None:
             return 0
-        return max(0, self._range(index).end - held.position)
+        return max(0, self._range(index).end - unstable.position)
 
     async def read(self, index: int, *, through: int = -1, chunk_count: int = NEVER) -> None:
         """Look at as many messages as a queue reads ahead, and at all up to `through`. Raises: Unavailable."""
@@ -141,19 +141,19 @@ class HeldBack:
         with suppress(Damaged, OffsetOutOfRange):  # the queue deals with these when it gets there
             for _ in range(chunk_count):
                 async with self._lock:
-                    held = self.jobs(index)
-                    if held is None or held.position >= end:
+                    unstable = self.jobs(index)
+                    if unstable is None or unstable.position >= end:
                         return
-                    if held.position > through and held.count >= QUEUE_READ_AHEAD_COUNT:
+                    if unstable.position > through and unstable.count >= QUEUE_READ_AHEAD_COUNT:
                         return
-                    if not await self._read_chunk(index, held):
+                    if not await self._read_chunk(index, unstable):
                         return
                 await asyncio.sleep(0)
 
-    async def _read_chunk(self, index: int, held: HeldJobs) -> bool:
+    async def _read_chunk(self, index: int, unstable: UnstableJobs) -> bool:
         """Returns whether there was anything to read."""
         queue = self._queue
-        start = held.position
+        start = unstable.position
         window = await queue.context.reader.read(queue.topic(), index, start, READ_SIZE, uncommitted=True)
         batches = deque(one for one in window.headers if one[1].next_offset > start)
         cancelled = queue.state.partitions[index].cancelled
@@ -162,16 +162,16 @@ class HeldBack:
             while batches and batches[0][1].next_offset <= offset:
                 position, header = batches.popleft()
                 if header.attributes & CONTROL and header.record_count:
-                    held.decide(header.producer_id, commit=is_commit(window.chunk.data, position))
+                    unstable.decide(header.producer_id, commit=is_commit(window.chunk.data, position))
 
         async for found, next_offset in scan(window, Range(start, NEVER), needs_keys=False):
             for item in found:
                 pass_batches(item.next_offset - 1)
                 header = batches[0][1]
-                target = held.undecided[header.producer_id] if header.attributes & TRANSACTIONAL else held
+                target = unstable.undecided[header.producer_id] if header.attributes & TRANSACTIONAL else unstable
                 target.add(item, queue.context.clock.now_ms())
                 if cancelled.count:
                     target.drop(cancelled.offsets_in(item.first_offset, item.next_offset))
             pass_batches(next_offset)
-            held.position = max(start, next_offset)
-        return held.position > start
+            unstable.position = max(start, next_offset)
+        return unstable.position > start

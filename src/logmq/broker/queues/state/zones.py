@@ -1,4 +1,4 @@
-"""What a queue knows about the messages that it has searched but not read. This module does no I/O."""
+"""The zone map of a queue: bounds on the messages that it has searched but not read. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from operator import attrgetter
 from typing import NamedTuple
 
 _COUNT_MAX = 1_000
-"""Stretches in a partition. Beyond that, short ones are merged, so the queue reads more to get at an urgent job."""
+"""Zones in a partition. Beyond that, short ones are merged, so the queue reads more to get at an urgent job."""
 
 
-class Stretch(NamedTuple):
+class Zone(NamedTuple):
     """The unread messages with offsets in `[start, end)`."""
 
     start: int
@@ -29,45 +29,45 @@ class Stretch(NamedTuple):
         """How many offsets it has."""
         return self.end - self.start
 
-    def is_like(self, other: Stretch) -> bool:
+    def is_like(self, other: Zone) -> bool:
         """Whether the two differ only in their offsets."""
         return self[2:] == other[2:]
 
-    def merged(self, following: Stretch) -> Stretch:
-        """One stretch for this one and the next."""
+    def merged(self, following: Zone) -> Zone:
+        """One zone for this one and the next."""
         lowest = min(self.lowest, following.lowest)
         highest = max(self.highest, following.highest)
         has_ids = self.has_ids or following.has_ids
         has_delays = self.has_delays or following.has_delays
-        return Stretch(self.start, following.end, lowest, highest, has_ids, has_delays)
+        return Zone(self.start, following.end, lowest, highest, has_ids, has_delays)
 
 
-def append_stretch(stretches: list[Stretch], new: Stretch) -> None:
-    """Add a stretch after the others."""
-    if stretches and stretches[-1].end == new.start and stretches[-1].is_like(new):
-        stretches[-1] = stretches[-1].merged(new)
+def append_zone(zones: list[Zone], new: Zone) -> None:
+    """Add a zone after the others."""
+    if zones and zones[-1].end == new.start and zones[-1].is_like(new):
+        zones[-1] = zones[-1].merged(new)
         return
-    if len(stretches) >= _COUNT_MAX:
-        _merge_shortest_pair(stretches)
-    stretches.append(new)
+    if len(zones) >= _COUNT_MAX:
+        _merge_shortest_pair(zones)
+    zones.append(new)
 
 
-def _merge_shortest_pair(stretches: list[Stretch]) -> None:
-    pairs = enumerate(pairwise(stretches))
+def _merge_shortest_pair(zones: list[Zone]) -> None:
+    pairs = enumerate(pairwise(zones))
     lengths = [(second.end - first.start, number) for number, (first, second) in pairs if first.end == second.start]
     if lengths:
         _, number = min(lengths)
-        following = stretches.pop(number + 1)
-        stretches[number] = stretches[number].merged(following)
+        following = zones.pop(number + 1)
+        zones[number] = zones[number].merged(following)
 
 
-def stretches_within(stretches: list[Stretch], ranges: Iterable[tuple[int, int]]) -> list[Stretch]:
-    """The parts of the stretches that lie in these ascending ranges."""
+def zones_within(zones: list[Zone], ranges: Iterable[tuple[int, int]]) -> list[Zone]:
+    """The parts of the zones that lie in these ascending ranges."""
     parts = []
     for start, end in ranges:
-        first = bisect_right(stretches, start, key=attrgetter("end"))
-        stop = bisect_left(stretches, end, key=attrgetter("start"))
-        some = stretches[first:stop]
+        first = bisect_right(zones, start, key=attrgetter("end"))
+        stop = bisect_left(zones, end, key=attrgetter("start"))
+        some = zones[first:stop]
         if some and some[0].start < start:
             some[0] = some[0]._replace(start=start)
         if some and some[-1].end > end:

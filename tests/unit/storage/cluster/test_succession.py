@@ -13,6 +13,7 @@ from logmq.storage.cluster.engine import _Joining
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.membership.eviction import evict_predecessor, place_of, this_machine
 from logmq.storage.cluster.metadata.view import announcement
+from logmq.storage.cluster.recovery.database_rollback import RollbackGuard
 from logmq.storage.cluster.services.services import ServiceTimeout
 from logmq.storage.engine import Node
 from logmq.storage.life import Life
@@ -63,9 +64,9 @@ def test_a_start_outlasts_missing_answers(seed: int) -> None:
     async def start() -> None:
         world = World()
         link = Link(world, Random(seed), Faults(lost_reply=0.3, delay_max_s=0))
-        node, leadership, _ = await _Joining(link, LinkObjects(link), Config(), ("10.0.0.1", 8080), None).join(
-            None, Life()
-        )
+        node, leadership, _ = await _Joining(
+            link, LinkObjects(link), Config(), ("10.0.0.1", 8080), RollbackGuard(link)
+        ).join(None, Life())
         assert [key for key in world.values if key.startswith(BROKERS)] == [BROKERS + leadership.incarnation]
         assert node.node_id == 1
 
@@ -78,7 +79,9 @@ def test_a_start_does_not_wait_for_ever() -> None:
     async def start() -> None:
         link = Link(World(), Random(1), Faults(lost_request=1))
         with pytest.raises(ServiceTimeout, match="the request was lost"):
-            await _Joining(link, LinkObjects(link), Config(), ("10.0.0.1", 8080), None).join(None, Life())
+            await _Joining(link, LinkObjects(link), Config(), ("10.0.0.1", 8080), RollbackGuard(link)).join(
+                None, Life()
+            )
 
     run(start())
 

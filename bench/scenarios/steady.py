@@ -32,6 +32,7 @@ class Contender(NamedTuple):
 
 _LOGMQ = Contender("LogMQ", LogMQ(), clients.LogMQClient)
 _PREFETCHING = Contender("with `prefetch`", LogMQ(), clients.PrefetchingClient)
+_BATCHING = Contender("with batches", LogMQ(), clients.BatchingClient)
 _REDIS = Contender("Redis", Redis(), clients.RedisClient)
 _DRAMATIQ = Contender("Dramatiq", Redis(), clients.DramatiqClient)
 _NATS = Contender("NATS JetStream", Nats(), clients.NatsClient)
@@ -56,7 +57,7 @@ def steady_others(run: Run) -> Rows:
 
 
 def _jobs(run: Run) -> Rows:
-    contenders = [_LOGMQ, _PREFETCHING, _REDIS]
+    contenders = [_LOGMQ, _PREFETCHING, _BATCHING, _REDIS]
     yield from _compare(run, "jobs", "jobs", "1 group", [*contenders, _DRAMATIQ])
     yield from _compare(run, "jobs", "jobs", "10 groups", contenders)  # Dramatiq has no groups
 

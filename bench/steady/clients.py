@@ -86,6 +86,17 @@ class PrefetchingClient(LogMQClient):
     work_options: ClassVar[dict[str, int]] = {"prefetch": PREFETCH}
 
 
+class BatchingClient(LogMQClient):
+    """As in Redis's loop, each group handles one batch at a time."""
+
+    async def jobs(self, group: str, handle: Handler) -> None:
+        async def work(batch: list[logmq.Record[bytes]]) -> None:
+            for message in batch:
+                handle(message.value)
+
+        await self._topic.work(work, group, batch_size=CONCURRENCY)
+
+
 class RedisClient(Client):
     """Its worker is a bare loop, which acknowledges whole batches, and has no timeouts, retries or concurrency."""
 

@@ -294,6 +294,7 @@ class AsyncTopic(TopicHandle[T]):
         session = self._session()
         return AsyncSubscription(follow(session), self._codec, session, self)
 
+    @overload
     async def work(
         self,
         handler: Callable[[AsyncJob[T]], Awaitable[object]],
@@ -316,6 +317,60 @@ class AsyncTopic(TopicHandle[T]):
         stuck_timeout: Duration | None = STUCK_TIMEOUT_S,
         abandon_pools: bool = False,
         release: str | None = None,
+        batch_size: None = None,
+    ) -> None: ...
+
+    @overload
+    async def work(
+        self,
+        handler: Callable[[list[Record[T]]], Awaitable[object]],
+        group: str,
+        *,
+        concurrency: int = 1,
+        prefetch: int | Literal["auto"] = 0,
+        time_limit: Duration | None = None,
+        grace_period: Duration | None = GRACE_PERIOD_S,
+        stop: StopEvent | None = None,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - it returns instead of raising
+        lock_time: Duration | None = None,
+        name: str | None = None,
+        raise_errors: bool = False,
+        processes: int | None = None,
+        max_jobs_per_process: int | None = None,
+        max_memory_per_process: int | None = None,
+        lifespan: Callable[[], AbstractAsyncContextManager[object] | AbstractContextManager[object]] | None = None,
+        keep_context: bool | None = None,
+        stuck_timeout: Duration | None = STUCK_TIMEOUT_S,
+        abandon_pools: bool = False,
+        release: str | None = None,
+        batch_size: int,
+        batch_wait: Duration = 0,
+    ) -> None: ...
+
+    async def work(
+        self,
+        handler: Callable[[Any], Awaitable[object]],
+        group: str,
+        *,
+        concurrency: int = 1,
+        prefetch: int | Literal["auto"] = 0,
+        time_limit: Duration | None = None,
+        grace_period: Duration | None = GRACE_PERIOD_S,
+        stop: StopEvent | None = None,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - it returns instead of raising
+        lock_time: Duration | None = None,
+        name: str | None = None,
+        raise_errors: bool = False,
+        processes: int | None = None,
+        max_jobs_per_process: int | None = None,
+        max_memory_per_process: int | None = None,
+        lifespan: Callable[[], AbstractAsyncContextManager[object] | AbstractContextManager[object]] | None = None,
+        keep_context: bool | None = None,
+        stuck_timeout: Duration | None = STUCK_TIMEOUT_S,
+        abandon_pools: bool = False,
+        release: str | None = None,
+        batch_size: int | None = None,
+        batch_wait: Duration = 0,
     ) -> None:
         """Run `handler` in a task for each job that `group` takes from this topic, until the worker is stopped.
 
@@ -330,6 +385,9 @@ class AsyncTopic(TopicHandle[T]):
         - `prefetch="auto"` takes short jobs in advance, so that they need not wait for the broker. A number takes so
           many jobs of any length: other workers cannot have these, and each loses an attempt if this one is killed.
         - `time_limit` cancels and retries a job that has run for this many seconds. A child that goes on is killed.
+        - `batch_size` calls `handler` with a list of up to so many `Record`s, at most 1,000, which counts as one job in
+          the other options. If it fails, its halves are run again until the bad message is alone, so `handler` must be
+          atomic or idempotent. `batch_wait` is how long a free slot waits for a full batch, at most 60 seconds.
         - `grace_period` is how long running jobs may take to finish once the worker stops. They are then released
           without using up an attempt. `None` waits for them.
         - `stop` is an event of `threading` or `asyncio` that stops the worker.
@@ -375,6 +433,8 @@ class AsyncTopic(TopicHandle[T]):
             stuck_timeout=stuck_timeout,
             abandon_pools=abandon_pools,
             release=release,
+            batch_size=batch_size,
+            batch_wait=batch_wait,
         )
         await work_on_loop(handler, options, self._session)
 

@@ -284,6 +284,7 @@ class Topic(TopicHandle[T]):
 
         return Subscription(runner.call(opened()), self._codec, runner, self)
 
+    @overload
     def work(
         self,
         handler: Callable[[Job[T]], object],
@@ -306,6 +307,60 @@ class Topic(TopicHandle[T]):
         stuck_timeout: Duration | None = STUCK_TIMEOUT_S,
         abandon_pools: bool = False,
         release: str | None = None,
+        batch_size: None = None,
+    ) -> None: ...
+
+    @overload
+    def work(
+        self,
+        handler: Callable[[list[Record[T]]], object],
+        group: str,
+        *,
+        concurrency: int = 1,
+        prefetch: int | Literal["auto"] = 0,
+        time_limit: Duration | None = None,
+        grace_period: Duration | None = GRACE_PERIOD_S,
+        stop: StopEvent | None = None,
+        timeout: Duration | None = None,
+        lock_time: Duration | None = None,
+        name: str | None = None,
+        raise_errors: bool = False,
+        processes: int | None = None,
+        max_jobs_per_process: int | None = None,
+        max_memory_per_process: int | None = None,
+        lifespan: Callable[[], AbstractContextManager[object]] | None = None,
+        keep_context: bool | None = None,
+        stuck_timeout: Duration | None = STUCK_TIMEOUT_S,
+        abandon_pools: bool = False,
+        release: str | None = None,
+        batch_size: int,
+        batch_wait: Duration = 0,
+    ) -> None: ...
+
+    def work(
+        self,
+        handler: Callable[[Any], object],
+        group: str,
+        *,
+        concurrency: int = 1,
+        prefetch: int | Literal["auto"] = 0,
+        time_limit: Duration | None = None,
+        grace_period: Duration | None = GRACE_PERIOD_S,
+        stop: StopEvent | None = None,
+        timeout: Duration | None = None,
+        lock_time: Duration | None = None,
+        name: str | None = None,
+        raise_errors: bool = False,
+        processes: int | None = None,
+        max_jobs_per_process: int | None = None,
+        max_memory_per_process: int | None = None,
+        lifespan: Callable[[], AbstractContextManager[object]] | None = None,
+        keep_context: bool | None = None,
+        stuck_timeout: Duration | None = STUCK_TIMEOUT_S,
+        abandon_pools: bool = False,
+        release: str | None = None,
+        batch_size: int | None = None,
+        batch_wait: Duration = 0,
     ) -> None:
         """Call `handler` for each job that `group` takes from this topic, until the worker is stopped.
 
@@ -321,6 +376,9 @@ class Topic(TopicHandle[T]):
           many jobs of any length: other workers cannot have these, and each loses an attempt if this one is killed.
         - `time_limit` retries a job that has run for this many seconds. In a child it gets an exception, and is killed
           if it goes on. A thread cannot be stopped: it runs on beside a new one, and its outcome is ignored.
+        - `batch_size` calls `handler` with a list of up to so many `Record`s, at most 1,000, which counts as one job in
+          the other options. If it fails, its halves are run again until the bad message is alone, so `handler` must be
+          atomic or idempotent. `batch_wait` is how long a free slot waits for a full batch, at most 60 seconds.
         - `grace_period` is how long running jobs may take to finish once the worker stops. They are then released
           without using up an attempt. `None` waits for them.
         - `stop` is an event of `threading` or `asyncio` that stops the worker.
@@ -366,6 +424,8 @@ class Topic(TopicHandle[T]):
             stuck_timeout=stuck_timeout,
             abandon_pools=abandon_pools,
             release=release,
+            batch_size=batch_size,
+            batch_wait=batch_wait,
         )
         work(handler, options, self._runner)
 

@@ -61,8 +61,11 @@ class JobTracing(JobHooks):
         self._provider = provider
 
     def running(self, job: HeldJob[Any]) -> Processing | None:
-        """Begin the job's span."""
-        return Processing(self._tracer, job, job._attempt.group) if is_instrumentation_enabled() else None
+        """Begin the span of the job, or of its batch."""
+        if not is_instrumentation_enabled():
+            return None
+        attempt = job._attempt
+        return Processing(self._tracer, attempt.records if attempt.others else job, attempt.group)
 
     def killed(self, attempt: Attempt, group: str, error: Exception, duration_s: float) -> None:
         """Record the span that the job's own process could not end."""

@@ -101,20 +101,20 @@ class Processing:
 def record_killed_job(tracer: trace.Tracer, attempt: Attempt, group: str, error: Exception, duration_s: float) -> None:
     """Record the failed span of a job that has run for `duration_s` in another process, which has just ended."""
     record = attempt.record
-    sender = conventions.context_of(record.raw_headers)
-    attributes = {
-        **conventions.operation_attributes("process", attempt.topic),
-        **conventions.position_attributes(attempt.partition, record.offset),
-        **conventions.task_attributes(attempt.topic, record.value),
-        _ATTEMPT: attempt.number,
-        _GROUP: group,
-    }
+    senders = [conventions.context_of(one.raw_headers) for one in attempt.records]
+    attributes = conventions.operation_attributes("process", attempt.topic) | {_GROUP: group}
+    if attempt.others:
+        attributes |= _attributes_of(attempt.records)
+    else:
+        attributes |= conventions.position_attributes(attempt.partition, record.offset)
+        attributes |= conventions.task_attributes(attempt.topic, record.value)
+        attributes[_ATTEMPT] = attempt.number
     span = tracer.start_span(
         f"process {attempt.topic}",
-        sender,
+        context.Context() if attempt.others else senders[0],
         trace.SpanKind.CONSUMER,
         attributes,
-        conventions.links_to([sender]),
+        conventions.links_to(senders),
         start_time=time.time_ns() - round(duration_s * 1e9),
     )
     span.record_exception(error)

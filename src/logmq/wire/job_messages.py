@@ -25,6 +25,8 @@ The `limit` counts all jobs since the start, so it stays right while deliveries 
 a lower one, no job beyond it follows. Requests may overlap. The first response and each delivery take the next id from
 `take.id` on, so a worker that loses its connection knows which ids it has missed.
 
+A batch counts as one job, since it takes one slot.
+
 A request with `prefetch` also allows one delivery beyond the limit, of jobs that are ready when its outcomes are
 durable. An older broker ignores that.
 
@@ -66,6 +68,8 @@ class TimeLimit(Struct, frozen=True, array_like=True):
     token: int
     offset: int
     keep_ms: int
+    is_batch: bool = False
+    """Whether it applies to the other jobs of the lock too."""
 
 
 class CancellationQuery(Struct, frozen=True, array_like=True):

@@ -7,7 +7,7 @@ Offsets are those of the text protocol and HTTP: in a plain topic, the position 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from enum import IntEnum
 from operator import attrgetter
 from typing import Annotated, Literal, NamedTuple, TypeAlias
@@ -18,9 +18,11 @@ from msgspec.structs import astuple
 from logmq.errors import InvalidJobId, InvalidJobRequest
 from logmq.limits import (
     DECOMPRESSED_SIZE_MAX,
+    JOB_BATCH_WAIT_MAX_MS,
     JOB_LOCK_MAX_MS,
     JOB_LOCK_MIN_MS,
     JOB_PREFETCHED_WAIT_MAX_MS,
+    JOBS_BATCHED_MAX,
     JOBS_TAKEN_MAX,
     JOBS_TAKEN_SIZE,
     QUEUE_COUNT_MAX,
@@ -135,6 +137,13 @@ class Prefetch(Struct, frozen=True, array_like=True):
         return range(self.first_id, self.last_id + 1)
 
 
+class Batching(Struct, frozen=True, array_like=True):
+    """How many jobs a handler takes in one call, and how long a free slot waits for so many."""
+
+    size: Annotated[int, Meta(ge=1, le=JOBS_BATCHED_MAX)]
+    wait_ms: Annotated[int, Meta(ge=0, le=JOB_BATCH_WAIT_MAX_MS)] = 0
+
+
 class TakeRequest(Struct, frozen=True, array_like=True):
     """A worker's request for jobs."""
 
@@ -167,6 +176,8 @@ class TakeRequest(Struct, frozen=True, array_like=True):
     profile: WorkerProfile = WorkerProfile()
     prefetch: Prefetch | None = None
     """Set by the broker, for the takes of a stream."""
+    batching: Annotated[dict[str, Batching], Meta(max_length=QUEUE_COUNT_MAX)] = {}
+    """The topics whose jobs it wants in batches, each of which counts as one job. An older broker sends single jobs."""
 
     @property
     def names_unanswered(self) -> bool:
@@ -273,6 +284,8 @@ class Taken(Struct, frozen=True, array_like=True):
     """Whether all brokers know `Ack.is_resumable`."""
     forgiven: dict[int, int] | None = None
     """For some of the jobs, how many of their attempts do not count towards a limit or the back-off."""
+    is_batch: bool = False
+    """Whether they share one slot and one outcome. If their lock expires, they keep their attempts."""
 
     def returned(self) -> Ack:
         """The acknowledgement that gives these jobs back."""
@@ -291,6 +304,14 @@ class Taken(Struct, frozen=True, array_like=True):
             for position, header in batches.headers(self.data)
             for value in values(self.data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
         ]
+
+
+def credit_used(taken: Iterable[Taken]) -> int:
+    """How many jobs these count as."""
+    count = 0
+    for one in taken:
+        count += 1 if one.is_batch else len(one.offsets)
+    return count
 
 
 def records_of(data: bytes) -> list[BatchRecord]:
@@ -351,6 +372,8 @@ class Ack(Struct, frozen=True, array_like=True):
     """For SAVE: whether a change forgives the job's earlier failures, and a cancelled job gets WrongJobState."""
     task: Annotated[str, Meta(max_length=TASK_NAME_LENGTH_MAX)] = ""
     """For SAVE: the job's task, which spares the broker a read."""
+    splits_batch: bool = False
+    """For RETURN: whether the jobs have failed as a batch, and so have to come back in smaller ones."""
 
     @property
     def is_snooze(self) -> bool:
@@ -359,7 +382,9 @@ class Ack(Struct, frozen=True, array_like=True):
 
     def __reduce__(self) -> tuple[type[Ack], tuple[object, ...]]:
         """A worker process pickles it for its parent, whose release may lack the fields from `ran_ms` on."""
-        fields = astuple(self)
+        if self.splits_batch:
+            return Ack, astuple(self)
+        fields = astuple(self)[:-1]
         if self.builds_on or self.is_resumable or self.task:
             return Ack, fields
         return Ack, fields[:-3] if self.ran_ms or self.is_interrupted or self.sequence else fields[:-6]

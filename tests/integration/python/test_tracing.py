@@ -222,6 +222,16 @@ def test_batches_and_single_messages_link_to_their_senders(broker: logmq.Broker,
     assert batch.attributes["messaging.batch.message_count"] == 2
 
 
+def test_a_handler_has_one_span_for_each_batch(broker: logmq.Broker, name: str, traces: Traces) -> None:
+    topic, seen = broker.topic(name), []
+    topic.send(b"a", key="k")
+    topic.send(b"b", key="k")
+    topic.work(lambda _: seen.append(current_id()), name, batch_size=2, timeout=0)
+    (batch,) = traces.named("process")
+    assert [link.context.span_id for link in batch.links] == traces.ids("send")
+    assert (seen, batch.attributes["messaging.batch.message_count"]) == ([batch.context.span_id], 2)
+
+
 @pytest.mark.parametrize("way", ["threads", "tasks", "loop", "take"])
 def test_a_job_has_one_span_with_its_outcome(broker: logmq.Broker, name: str, traces: Traces, way: str) -> None:
     seen = []

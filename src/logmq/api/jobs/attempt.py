@@ -5,6 +5,8 @@
 It starts as RUNNING unless it was taken in advance. It may skip a state, but never goes back. Its outcome, `ack`, is
 chosen once, by whoever is first: the program, with `decide`, or the worker, with `give_up`.
 
+A batch is one attempt: its jobs share a lock, a slot and an outcome. If it fails, they go back to be split.
+
 Several threads use an attempt without a lock. Each change is safe because the interpreter does not switch threads
 between reading and setting an attribute.
 """
@@ -12,6 +14,7 @@ between reading and setting an attribute.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from enum import IntEnum
 from math import inf
 from typing import Any
@@ -77,6 +80,9 @@ class Attempt(Struct, eq=False):
     """These two are JSON that the program has set."""
     is_cancelled: bool = False
 
+    others: Sequence[Record[Any]] = ()
+    """In a batch, the messages after `record`."""
+
     # For a worker with `prefetch="auto"`; see `Taken`.
     is_prefetched: bool = False
     after: int | None = None
@@ -130,6 +136,10 @@ class Attempt(Struct, eq=False):
     """Why `ack` is a failure in place of the result that the program has set."""
 
     def __str__(self) -> str:
+        if self.others:
+            ids = f"{self.partition}-{self.record.offset} to {self.partition}-{self.others[-1].offset}"
+            batch = f"a batch of {1 + len(self.others)}, {ids} of topic {self.topic}"
+            return f"handler {self.handler} ({batch})" if self.handler else batch
         if self.handler:
             return f"handler {self.handler} (event {self.partition}-{self.record.offset} of topic {self.topic})"
         if fields := self.log_fields():
@@ -145,9 +155,19 @@ class Attempt(Struct, eq=False):
         return {} if task is None else {"task": task, "job": uuid or f"{self.partition}-{self.record.offset}"}
 
     @property
+    def records(self) -> list[Record[Any]]:
+        """All its messages, in the order of their offsets."""
+        return [self.record, *self.others]
+
+    @property
+    def offsets(self) -> list[int]:
+        """Those of its `records`."""
+        return [record.offset for record in self.records]
+
+    @property
     def is_last(self) -> bool:
         """Whether the job fails for good if this attempt fails."""
-        return self.is_hopeless or self.number - self.forgiven >= self.attempts_max
+        return not self.others and (self.is_hopeless or self.number - self.forgiven >= self.attempts_max)
 
     @property
     def never_fails(self) -> bool:
@@ -274,6 +294,12 @@ class Attempt(Struct, eq=False):
 
     def ack_for(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Ack:
         """What tells the broker of an outcome. The policy may give a retry its delay, or turn it into a rejection."""
+        offsets = self.offsets if self.others else [self.record.offset]
+        if self.others and (outcome in {Outcome.RETRY, Outcome.REJECT} or delay_ms is not None):
+            # A snooze splits a batch too, or one event could put the others off for ever.
+            ack = Ack(self.topic, self.partition, offsets, Outcome.RETURN, self.token, delay_ms, reason)
+            return replace(ack, splits_batch=True)
+
         if outcome is Outcome.RETRY and (policy := self.policy) is not None:
             retry = retry_after(self.number - self.forgiven, policy, delay_ms, RANDOM.random())
             if retry is None or self.is_hopeless:
@@ -287,7 +313,6 @@ class Attempt(Struct, eq=False):
                 reason = f"{summary}\n{RESUMABLE_HINT}{reason.removeprefix(summary)}"
 
         result = self.result if outcome is Outcome.DONE else None
-        offsets = [self.record.offset]
         ack = Ack(self.topic, self.partition, offsets, outcome, self.token, delay_ms, reason, None, result)
         if self.last_save is not None and self.counts_progress and outcome in {Outcome.SAVE, Outcome.DONE}:
             ack = replace(ack, builds_on=self.last_save.sequence)
@@ -306,7 +331,7 @@ class Attempt(Struct, eq=False):
         """Add the time since `waited_until_s` to the outcome, once."""
         started_s, self.waited_until_s = self.waited_until_s, None
         if started_s is not None and self.ack is not None:
-            self.ack = replace(self.ack, ran_ms=[round((monotonic() - started_s) * 1000)])
+            self.ack = replace(self.ack, ran_ms=[round((monotonic() - started_s) * 1000)] * len(self.ack.offsets))
 
     def claim_failure(self) -> bool:
         """True only for the first caller. Both the attempt and its worker may be about to tell the middleware."""

@@ -44,6 +44,7 @@ from logmq.limits import (
 )
 from logmq.records import frames
 from logmq.values.arguments import check_count, checked
+from logmq.wire.failure_causes import summary_of
 from logmq.wire.job_records import identity_in
 from logmq.wire.jobs import Ack, Outcome, WorkerProfile, check_release, check_worker
 from logmq.wire.masking import masked_repr
@@ -61,6 +62,7 @@ _IN_TRANSACTION = (
     "saves its bookmark inside a database transaction. If that rolls back, as it does when the worker stops,"
     " the next run skips the work; commit first, and then save"
 )
+_SPLIT = "%s failed, so it is split to find the cause: %s"
 _OLD_BROKER = "is resumable, but all its attempts count until every broker and this worker have been upgraded"
 _DROPPED = "the program dropped the job without acknowledging it; use `with job:`, or call done(), retry() or reject()"
 
@@ -195,18 +197,18 @@ class JobHandle(ABC):
 
     def job(self, kind: type[J], attempt: Attempt, codec: ValueCodec) -> J | None:
         """The job for the program; None if its value does not have the topic's type, in which case it is rejected."""
-        record = attempt.record
-        if attempt.is_plain:
-            record.next_offset = record.offset + frames.HEADER_SIZE + len(record.value or b"")
-        if not codec.is_raw and isinstance(record := codec.typed(record), UndecodableMessage):
-            try:
-                _ = record.value
-            except DecodeError as error:
-                _log.error("rejected %s: %s", attempt, error)
-                self.submit(attempt.decide(Outcome.REJECT, None, reason_text(f"DecodeError: {error}")))
-            return None
+        for record in (attempt.record, *attempt.others):
+            if attempt.is_plain:
+                record.next_offset = record.offset + frames.HEADER_SIZE + len(record.value or b"")
+            if not codec.is_raw and isinstance(typed := codec.typed(record), UndecodableMessage):
+                try:
+                    _ = typed.value
+                except DecodeError as error:
+                    log_rejection(attempt, str(error))
+                    self.submit(attempt.decide(Outcome.REJECT, None, reason_text(f"DecodeError: {error}")))
+                return None
         fields: tuple[Any, ...] = (
-            *msgspec.structs.astuple(record),
+            *msgspec.structs.astuple(attempt.record),
             attempt.number,
             attempt.attempts_max + attempt.forgiven,
             attempt,
@@ -523,8 +525,19 @@ def _already_decided(attempt: Attempt) -> ServerError:
     return ServerError("JOB_FINISHED", f"this attempt at {attempt} has already been {_PAST[attempt.ack.outcome]}{why}")
 
 
+def log_rejection(attempt: Attempt, reason: str) -> None:
+    """Log that the worker fails a job at once."""
+    if attempt.others:
+        _log.warning(_SPLIT, attempt, reason, extra=attempt.log_fields())
+    else:
+        _log.error("rejected %s: %s", attempt, reason)
+
+
 def log_failure(attempt: Attempt, error: BaseException) -> None:
     """Log the exception with which an attempt has failed, and report it to Sentry."""
+    if attempt.others:  # the job that has caused it is reported once it is alone
+        _log.warning(_SPLIT, attempt, summary_of(reason_text(error)), extra=attempt.log_fields())
+        return
     observing.failed(error)
     log = partial(_log.error, exc_info=error, extra=attempt.log_fields())
     if attempt.never_fails and not attempt.is_hopeless:

@@ -109,7 +109,7 @@ class LockKeeper:
                 by_lock.setdefault(key, []).append(attempt)
         parts = [by_lock[key] for key in sorted(by_lock)]  # an older broker applies the last limit to the whole lock
         while parts:
-            count = count_for_one_request(parts)
+            count = count_for_one_request(list(map(_offsets_of, parts)))
             refused = await self._extend(links, worker, parts[:count], interval_s)
             parts = refused + parts[count:]
 
@@ -157,9 +157,13 @@ def count_for_one_request(locks: Sequence[Sized]) -> int:
     return max(1, bisect_right(job_counts, JOBS_ACKNOWLEDGED_MAX))
 
 
+def _offsets_of(part: list[Attempt]) -> list[int]:
+    return [offset for one in part for offset in one.offsets]
+
+
 def _extension(part: list[Attempt], state: WorkerState) -> Ack:
     first = part[0]
-    offsets = [one.record.offset for one in part]
+    offsets = _offsets_of(part)
     deadlines_s = [one.renewed_until_s for one in part]
     # One may have started or ended since the part was put together, or may save and then freeze the worker.
     if first.state is WAITING or None in deadlines_s or any(one.is_resumable for one in part):

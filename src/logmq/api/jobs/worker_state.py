@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import itertools
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from math import ceil, inf
 from typing import Any, NamedTuple
 
@@ -31,7 +31,7 @@ from logmq.records import batches
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.wire.failures import EncodedError
 from logmq.wire.job_messages import END_OF_STREAM, JobsRequest, JobsResponse, TimeLimit
-from logmq.wire.jobs import Outcome, Taken, TakeRequest, WorkerProfile
+from logmq.wire.jobs import Batching, Outcome, Taken, TakeRequest, WorkerProfile
 
 _log = logger("logmq.jobs")
 
@@ -39,6 +39,8 @@ ACKS_MAX = 400
 """Acknowledgements in one request. Together they are no larger than the largest result, so the request is accepted."""
 _ACK_SIZE = 300
 """The size of an acknowledgement with the longest name of a topic, without its result and its reason."""
+_SIZE_PER_JOB = 16
+"""What each further job of a batch adds to that."""
 _REQUEST_INTERVAL_MIN_S = 0.5
 
 UNSTORABLE = (InvalidJobRequest, MessageTooLarge)
@@ -63,6 +65,8 @@ class WorkPlan(NamedTuple):
     profile: WorkerProfile = WorkerProfile()
     auto_prefetch: bool = False
     """Whether `work` was called with `prefetch="auto"`."""
+    batching: Mapping[str, Batching] = {}
+    """For the topics whose handlers take lists."""
 
     def time_limit_of(self, attempt: Attempt) -> float:
         """The time limit of one job, in seconds. One that waits has the longest, since any job may hold it up."""
@@ -142,7 +146,9 @@ class WorkerState:
         size = 0
         for number, attempt in enumerate(attempts):
             assert attempt.ack is not None
-            size += _ACK_SIZE + len(attempt.ack.json or attempt.ack.reason.encode())
+            size += (
+                _ACK_SIZE + _SIZE_PER_JOB * len(attempt.others) + len(attempt.ack.json or attempt.ack.reason.encode())
+            )
             if number and size > (attempt.result_size_max or JOB_RESULT_SIZE_MAX):
                 return attempts[:number]
         return attempts
@@ -150,6 +156,9 @@ class WorkerState:
     def new_take(self, topics: Sequence[str], count: int, wait_s: float = 0) -> TakeRequest:
         """A request for jobs. It also makes the broker return the jobs of lost takes."""
         lost = self.lost_takes[:UNANSWERED_TAKES_MAX]
+        batching = dict(self.plan.batching)
+        if batching and not wait_s:  # it must not conclude that the queue is empty while a batch is filling
+            batching = {topic: Batching(one.size) for topic, one in batching.items()}
         return TakeRequest(
             topics=dict.fromkeys(topics),
             worker=self.plan.name,
@@ -160,6 +169,7 @@ class WorkerState:
             unanswered=[ids.start for ids in lost if len(ids) == 1],
             unanswered_ranges=[(ids.start, ids.stop) for ids in lost if len(ids) > 1],
             profile=self.plan.profile,
+            batching=batching,
         )
 
     def begin(
@@ -190,9 +200,8 @@ class WorkerState:
         for attempt in attempts:
             limit_ms = keep_ms(min(self.plan.time_limit_of(attempt), self.silence_max_s))
             if limit_ms is not None and limit_ms != self._keep_ms:
-                limits.append(
-                    TimeLimit(attempt.topic, attempt.partition, attempt.token, attempt.record.offset, limit_ms)
-                )
+                job = (attempt.topic, attempt.partition, attempt.token, attempt.record.offset)
+                limits.append(TimeLimit(*job, limit_ms, is_batch=bool(attempt.others)))
         return limits
 
     def failed(self, exchange: Exchange, error: BaseException) -> None:
@@ -243,7 +252,7 @@ class WorkerState:
         """The jobs that the broker has sent at some time after `asked_s`, which are held from now on."""
         attempts: list[Attempt] = []
         for taken in locks:
-            attempts += self._unpack(taken)
+            attempts += self._unpack_batch(taken) if taken.is_batch else self._unpack(taken)
             if taken.lock_ms < self.lock_ms:
                 self._shorter_locks_ms.append(taken.lock_ms)
         note_locked(attempts, asked_s)
@@ -269,6 +278,27 @@ class WorkerState:
         self.held.discard(attempt)
         if attempt.error is not None and attempt.awaited_since_s is None and attempt.ack.outcome is not Outcome.RETURN:
             _log.warning("cannot acknowledge %s: %s", attempt, attempt.error)
+
+    def _unpack_batch(self, taken: Taken) -> list[Attempt]:
+        """The jobs of one lock as a single attempt; none if any of them cannot be decoded."""
+        if len(taken.offsets) == 1:
+            return self._unpack(taken)
+        origin = RecordOrigin(taken.topic, taken.partition, 0)
+        records: list[Record[Any]] = []
+        is_readable = True
+        try:
+            for position, header in batches.headers(taken.data):
+                records += records_of(taken.data, position, header, origin)
+        except UnreadableBatch:
+            records = [Record(taken.topic, taken.partition, offset, None) for offset in taken.offsets]
+            is_readable = False
+
+        attempt = _attempt_of(taken, 1, records[0], self.plan)
+        attempt.others = records[1:]
+        if is_readable:
+            return [attempt]
+        self._unwanted.append(attempt.decide(Outcome.REJECT))
+        return []
 
     def _unpack(self, taken: Taken) -> list[Attempt]:
         """The jobs of one lock. Those of a batch that cannot be decoded are rejected: no worker could run them."""

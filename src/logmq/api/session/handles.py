@@ -115,6 +115,8 @@ class TopicHandle(Generic[T]):
         types: object = None,
         never_skip: bool = False,
         resumable: bool = False,
+        batch_size: int | None = None,
+        batch_wait: Duration = 0,
     ) -> Callable[[F], F]:
         """Return a decorator that makes the client's workers call a function for each message of this topic.
 
@@ -130,6 +132,9 @@ class TopicHandle(Generic[T]):
         - `types` is a class, or a union or list of classes. The other types of the topic's union are passed over.
         - `never_skip=True` lets no key go past an event that fails or cannot be decoded. The event is tried again at
           least once a minute, until it succeeds or is cancelled. It replaces `max_attempts` and `retry_on`.
+        - `batch_size` calls the function with a list of up to so many values or messages, at most 1,000. If that fails,
+          its halves are run again until the bad event is alone, so the function must be atomic or idempotent.
+        - `batch_wait` is how long a free slot waits for a full batch, at most 60 seconds. By default it does not wait.
         - `max_attempts`, `retry_on`, `backoff`, `time_limit` and `resumable` are the same as for `task`.
 
         This makes no request, and leaves the function as it is. Raises `TypeError` or `ValueError` for a wrong
@@ -140,9 +145,10 @@ class TopicHandle(Generic[T]):
         given = {"name": name, "max_attempts": max_attempts, "backoff": backoff, "time_limit": time_limit}
         options: dict[str, Any] = {option: value for option, value in given.items() if value is not None}
         options |= {"retry_on": retry_on, "resumable": resumable}
+        choices = {"types": types, "never_skip": never_skip, "batch_size": batch_size, "batch_wait": batch_wait}
 
         def decorate(function: F) -> F:
-            self._add_handler(self._codec, group, function, options, types=types, never_skip=never_skip)
+            self._add_handler(self._codec, group, function, options, **choices)
             return function
 
         return decorate

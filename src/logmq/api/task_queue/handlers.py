@@ -6,7 +6,7 @@ A handler is run like a task. Its jobs are the topic's messages, in the queue of
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from types import MappingProxyType, NoneType
@@ -17,12 +17,13 @@ from msgspec.structs import replace
 
 from logmq.api.admin.queues import QueueAdmin
 from logmq.api.arguments.unions import members_of
-from logmq.api.arguments.values import ValueCodec, duration_ms, group_name
+from logmq.api.arguments.values import Duration, ValueCodec, duration_ms, group_name
 from logmq.api.record import Record
 from logmq.api.task_queue.applications import queue_prefix
 from logmq.api.task_queue.conversion.annotations import resolved, signature_of
 from logmq.api.task_queue.definition import Definition, TaskClient
 from logmq.api.task_queue.options import TaskArguments, task_options
+from logmq.api.worker.options import checked_batching
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import NotAuthorized
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_UNSKIPPED_BACKOFF_MAX_MS
@@ -31,12 +32,15 @@ from logmq.values.arguments import checked
 from logmq.wire.http.tasks import DEFAULT_GROUP
 
 if TYPE_CHECKING:
+    from logmq.api.jobs.attempt import Attempt
     from logmq.api.session.session import ClientSession
 
 _log = logger("logmq.jobs")
 
 UNWANTED = object()
 """Stands for an event whose type its handler has not chosen."""
+
+_LISTS = (list, Sequence, Collection, Iterable)
 
 _DEFINED: WeakValueDictionary[tuple[Callable[..., Any], str, str], EventHandler] = WeakValueDictionary()
 """The handlers of this process, by function, group and topic."""
@@ -55,6 +59,8 @@ class EventHandler(Definition[..., Any]):
         *,
         types: object,
         never_skip: bool,
+        batch_size: int | None,
+        batch_wait: Duration,
     ) -> None:
         """Raises: TypeError, ValueError, RequestError."""
         _check_function(function)
@@ -69,6 +75,9 @@ class EventHandler(Definition[..., Any]):
         self.group = group
         self.topic = codec.topic
         self.never_skips = never_skip
+        self.batching = checked_batching(batch_size, batch_wait)
+        if self.batching is not None and options.rules.is_resumable:
+            raise ValueError("a batch has no bookmark, so use either batch_size or resumable")
         self._codec = codec
         self._types = None if types is None else _chosen_types(types, codec)
         self._parameter = _event_parameter(function, self.name)
@@ -92,9 +101,18 @@ class EventHandler(Definition[..., Any]):
             annotation = resolved(self._function, self._parameter)
         except NameError as error:
             raise TypeError(f"the type of the event of handler {self.name} must exist at run time: {error}") from None
+        if self.batching is not None:
+            annotation = self._item_type(annotation)
         takes_record = Record in (annotation, get_origin(annotation))
         self._check_type(next(iter(get_args(annotation)), Any) if takes_record else annotation)
         return _EventParameters(self._function, self._options.provided, takes_record=takes_record)
+
+    def _item_type(self, annotation: Any) -> Any:
+        """The type of the events in a batch. Raises: TypeError."""
+        if annotation not in (Any, object) and (get_origin(annotation) or annotation) not in _LISTS:
+            problem = f"handler {self.name} has a batch_size, so it gets a list"
+            raise TypeError(f"{problem}; annotate {self._parameter} as list[{self._codec.type_name}]")
+        return next(iter(get_args(annotation)), Any)
 
     def _check_type(self, wanted: Any) -> None:
         """The topic decodes the events, so another annotation would be untrue. Only plain classes are compared."""
@@ -112,8 +130,15 @@ class EventHandler(Definition[..., Any]):
             problem = f"handler {self.name} takes {_named(declared)}, but is also called for {_named(others)}"
             _log.warning("%s; pass types=%s, or widen its annotation", problem, _named(declared))
 
-    def argument_for(self, message: Record[Any]) -> object:
-        """What the function gets for a message whose value is bytes, or else `UNWANTED`. Raises: DecodeError."""
+    def argument_for(self, attempt: Attempt) -> object:
+        """What the function gets for a job, or else `UNWANTED`. Raises: DecodeError."""
+        if self.batching is not None:
+            return [event for event in map(self._event_in, attempt.records) if event is not UNWANTED] or UNWANTED
+        if attempt.others:  # a child process has imported newer code than its parent runs
+            raise TypeError(f"handler {self.name} no longer takes batches; restart the worker")
+        return self._event_in(attempt.record)
+
+    def _event_in(self, message: Record[Any]) -> object:
         event = self._codec.typed(replace(message))
         value = event.value
         if self._types is not None and not isinstance(value, self._types):

@@ -65,7 +65,8 @@ class TaskCall:
     - `headers` are the application's own. What `Middleware.enqueueing` puts there is stored with the job.
       Changes to anything else have no effect, and are logged once.
 
-    For an event, `task` is the name of its handler, `queue` is its topic, and `uuid` is `None`.
+    For an event, `task` is the name of its handler, `queue` is its topic, and `uuid` is `None`. A batch of events
+    has no `headers`.
     """
 
     def __init__(

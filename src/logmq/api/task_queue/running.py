@@ -12,6 +12,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, cast
 
 from logmq.api.arguments.values import Duration, duration_ms
+from logmq.api.jobs.handles import log_rejection
 from logmq.api.task_queue import failures
 from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
 from logmq.api.task_queue.deployments import Waits, can_snooze, next_delay_s, refuse
@@ -33,6 +34,7 @@ from logmq.wire.jobs import Outcome
 
 if TYPE_CHECKING:
     from logmq.api.jobs.attempt import Attempt
+    from logmq.api.record import Record
     from logmq.api.task_queue.definition import Definition, TaskClient, TaskDefinition
 
 _log = logger("logmq.jobs")
@@ -88,7 +90,7 @@ class TaskRunner:
         try:
             if (handler := self._handler_of(attempt)) is not None:
                 task = handler
-                args, kwargs = [handler.argument_for(attempt.record)], dict[str, Any]()
+                args, kwargs = [handler.argument_for(attempt)], dict[str, Any]()
                 if args[0] is UNWANTED:
                     return None
             else:
@@ -97,7 +99,7 @@ class TaskRunner:
                 args, kwargs = known._signature.arguments_of(stored)
         except (ValueError, KeyError, TypeError):
             return None
-        return task, call_in(attempt.record, task, args, kwargs, is_event=handler is not None)
+        return task, _task_call(attempt.record, task, args, kwargs)
 
     def run(self, job: AnyJob) -> Awaitable[None] | None:
         """Run the task in a job, or its handler. If that is async, return what the worker has to await."""
@@ -128,7 +130,7 @@ class TaskRunner:
         if self._unchecked_set_up:
             self._check_set_up(handler._log)
         try:
-            event = handler.argument_for(job._attempt.record)
+            event = handler.argument_for(job._attempt)
         except DecodeError as error:
             if handler.never_skips:
                 raise
@@ -144,7 +146,7 @@ class TaskRunner:
         is_async = task._options.rules.is_async
         if task._log._tasks.middleware or task._options.provided:
             call_in_middleware = self._await_in_middleware if is_async else self._call_in_middleware
-            call = call_in(job, task, args, kwargs, is_event=self._handler_of(job._attempt) is not None)
+            call = _task_call(job, task, args, kwargs)
             return call_in_middleware(job, task, call)
         if is_async:
             return _await_task(job, task, args, kwargs)
@@ -207,6 +209,13 @@ class TaskRunner:
             refuse(job, reason, delay_s, self._instance, covers_shape=covers_shape)
         else:
             _snooze(job, delay_s)
+
+
+def _task_call(job: Record[bytes], task: Definition[..., Any], args: list[Any], kwargs: dict[str, Any]) -> TaskCall:
+    call = call_in(job, task, args, kwargs, is_event=isinstance(task, EventHandler))
+    if isinstance(task, EventHandler) and task.batching is not None:
+        call.headers = {}  # those of the first event, such as its tenant, would be taken for those of all
+    return call
 
 
 def _set_up_of(log: TaskClient) -> set[str]:
@@ -310,5 +319,5 @@ def _snooze(job: AnyJob, delay: Duration) -> None:
 
 
 def _reject(job: AnyJob, reason: str) -> None:
-    _log.error("rejected %s: %s", job._attempt, reason)
+    log_rejection(job._attempt, reason)
     job._decide(Outcome.REJECT, wait=False, reason=reason)

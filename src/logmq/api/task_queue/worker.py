@@ -31,6 +31,7 @@ from logmq.api.worker.options import (
     WorkOptions,
     check_handler,
     is_coroutine_handler,
+    job_handler,
     work_options,
 )
 from logmq.api.worker.rules import JobRules
@@ -105,6 +106,8 @@ def plan_work(
         if group is not None:
             remedy = "to choose among the declared handlers, use groups"
             raise ValueError(f"group needs handlers; tasks always run in the group {registry.group!r}; {remedy}")
+        if arguments.get("batch_size") is not None:
+            raise ValueError("batch_size needs handlers; for a declared handler, pass it to @topic.handler")
         return _work_on_tasks(registry, queues, groups, arguments, label)
     if group is None or queues is not None or groups is not None:
         raise ValueError("handlers need a group, and cannot be combined with queues or groups")
@@ -145,7 +148,8 @@ def _work_on_tasks(
         topics.setdefault(handler.group, []).append(handler.topic)
 
     names = [(one.group, one.topic, one.name[:TASK_NAME_LENGTH_MAX]) for one in handlers]
-    options = _options_for_groups(topics, arguments, label)._replace(handlers=names)
+    batching = {(one.group, one.topic): one.batching for one in handlers if one.batching is not None}
+    options = _options_for_groups(topics, arguments, label)._replace(handlers=names, batching=batching)
     runner = TaskRunner(tasks, handlers, options.plan.profile.instance)
     if tasks and all(handler.group != registry.group for handler in handlers):
         options = _listing_tasks(options, tasks)
@@ -235,6 +239,7 @@ class _TopicHandlers(NamedTuple):
 def _work_on_topics(handlers: Handlers, group: str, arguments: WorkArguments) -> Work:
     if not checked(handlers, Mapping, "handlers"):
         raise ValueError("handlers must not be empty")
+    options = work_options(handlers, group, **arguments)
     by_topic = _TopicHandlers({}, {})
     for topic, handler in handlers.items():
         name = topic.name if isinstance(topic, TopicHandle) else topic
@@ -242,9 +247,8 @@ def _work_on_topics(handlers: Handlers, group: str, arguments: WorkArguments) ->
             raise ValueError(f"topic {name} has two handlers")
         is_async = is_coroutine_handler(handler)
         check_handler(handler, is_async_wanted=is_async)
-        by_topic.handlers[name] = handler
+        by_topic.handlers[name] = job_handler(handler, options)
         by_topic.rules[name] = JobRules(is_async)
-    options = work_options(handlers, group, **arguments)
     return _work(by_topic.run, options, by_topic.rules_of, list(by_topic.rules.values()))
 
 

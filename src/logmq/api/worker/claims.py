@@ -52,9 +52,11 @@ def _claims_of(attempt: Attempt) -> dict[Hashable, int]:
     record = attempt.record
     partition = (attempt.group, attempt.topic, attempt.partition)
     # After a loss of data, a new job may have the offset of one that is still running.
-    claims: dict[Hashable, int] = {("job", partition, record.offset, record.timestamp_ms): 1}
-    if attempt.is_ordered and record.raw_key is not None:
-        claims["message key", partition, record.raw_key] = 1
+    claims: dict[Hashable, int] = {}
+    for one in (record, *attempt.others):
+        claims["job", partition, one.offset, one.timestamp_ms] = 1
+        if attempt.is_ordered and one.raw_key is not None:
+            claims["message key", partition, one.raw_key] = 1
 
     if record.raw_headers and EXCLUSIVE in dict(record.raw_headers):
         with suppress(InvalidJobHeader):  # a broker that hands such a job out knows no conditions

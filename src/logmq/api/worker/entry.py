@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Any, Generic, NoReturn, TypeVar
 
-from logmq.api.jobs.asynchronous import AsyncJob, TaskHandle
+from logmq.api.jobs.asynchronous import TaskHandle
 from logmq.api.jobs.blocking import ThreadHandle
 from logmq.api.jobs.handles import WorkerHandle
 from logmq.api.session.runner import SessionThread
@@ -18,7 +18,7 @@ from logmq.api.session.session import ClientSession
 from logmq.api.worker import exits
 from logmq.api.worker.contexts import Kept, living_async
 from logmq.api.worker.driver import Driver
-from logmq.api.worker.options import WorkOptions, WrongHandler, check_handler
+from logmq.api.worker.options import WorkOptions, WrongHandler, check_handler, job_handler
 from logmq.api.worker.signals import listening_for_signals
 from logmq.api.worker.slots import to_thread
 from logmq.api.worker.slots.contract import SlotOwner, SupervisedSlots
@@ -43,6 +43,7 @@ def work(handler: Handler, options: WorkOptions, client: ClientThread, *, has_co
     """Block until the worker stops. Returns whether a signal has stopped it."""
     if options.rules_of is None:
         check_handler(handler, is_async_wanted=False)
+        handler = job_handler(handler, options)
     if options.processes is not None:
         return _worker_with_processes(handler, options, client, has_coroutines=has_coroutines).run()
     if not has_coroutines:
@@ -72,10 +73,11 @@ async def work_beside_loop(
 
 
 async def work_on_loop(
-    handler: Callable[[AsyncJob[Any]], Awaitable[object]], options: WorkOptions, session: Callable[[], ClientSession]
+    handler: Callable[[Any], Awaitable[object]], options: WorkOptions, session: Callable[[], ClientSession]
 ) -> None:
     """`AsyncTopic.work`. Without processes, the driver shares the running event loop with the jobs."""
     check_handler(handler, is_async_wanted=True)
+    handler = job_handler(handler, options)
     if options.processes is not None:
         with closing(SessionThread(session()._new_session)) as twin:
             twin.session.connect_child = session().connect_child

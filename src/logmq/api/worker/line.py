@@ -117,6 +117,8 @@ class UnconfirmedResults:
 
 
 def size_of(attempt: Attempt) -> int:
-    """The size of a job's key and value."""
+    """The size of a job's key and value, or of all in a batch."""
+    if attempt.others:
+        return sum([len(one.value or b"") + len(one.raw_key or b"") for one in attempt.records])
     record = attempt.record
     return len(record.value or b"") + len(record.raw_key or b"")

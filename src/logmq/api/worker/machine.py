@@ -9,6 +9,8 @@ A job starts when it arrives, or waits in line if it was taken in advance. It ha
                      |           |                         |                            |
                   Release      Finish                    Finish                      Abandon
 
+A batch counts as one job. The broker forms it, and splits it after a failure.
+
 A job is *held back* while its lock is in doubt, or while it would run beside one that has lost its lock (claims.py).
 
 The worker as a whole goes through four phases. Stopping does not by itself cost a job an attempt:

@@ -12,16 +12,17 @@ from typing import Any, Literal, NamedTuple, TypedDict
 
 from msgspec.structs import replace
 
-from logmq.api.arguments.values import Duration, ValueCodec
+from logmq.api.arguments.values import Duration, ValueCodec, duration_ms
 from logmq.api.jobs.attempt import Attempt
-from logmq.api.jobs.handles import codecs_of, job_count, work_plan
+from logmq.api.jobs.handles import HeldJob, codecs_of, job_count, work_plan
 from logmq.api.jobs.worker_state import WorkPlan
 from logmq.api.session.handles import GRACE_PERIOD_S, StopEvent, TopicHandle
 from logmq.api.worker.contexts import Kept, Lifespan
 from logmq.api.worker.rules import JobRules
-from logmq.limits import JOBS_TAKEN_MAX, STUCK_TIMEOUT_S
+from logmq.limits import JOB_BATCH_WAIT_MAX_MS, JOBS_BATCHED_MAX, JOBS_TAKEN_MAX, STUCK_TIMEOUT_S
 from logmq.values.arguments import check_count, check_seconds, checked
 from logmq.values.pickles import pickled_in
+from logmq.wire.jobs import Batching
 
 Label = Callable[[str], str]
 """Gives the name by which an error message refers to an argument. A command passes one that gives its flags."""
@@ -55,6 +56,8 @@ class WorkArguments(TypedDict, total=False):
     keep_context: bool | None
     stuck_timeout: Duration | None
     abandon_pools: bool
+    batch_size: int | None
+    batch_wait: Duration
 
 
 class WorkOptions(NamedTuple):
@@ -113,20 +116,23 @@ class WorkOptions(NamedTuple):
     """The groups besides that of `plan` whose jobs share the slots, each with its topics."""
     handlers: Sequence[tuple[str, str, str]] = ()
     """The group, the topic and the name of each event handler."""
+    batching: Mapping[tuple[str, str], Batching] = {}
+    """By group and topic, for the handlers that take lists."""
 
     @property
     def plans(self) -> list[WorkPlan]:
         """One for each group."""
         if not self.other_groups:
-            return [self._naming_handlers(self.plan)]
+            return [self._with_handlers(self.plan)]
         first = self.plan._replace(lets_jobs_wait=True)
         other = first._replace(profile=replace(first.profile, tasks=None))  # only the first group can have tasks
         others = [other._replace(group=group, topics=topics) for group, topics in self.other_groups]
-        return list(map(self._naming_handlers, [first, *others]))
+        return list(map(self._with_handlers, [first, *others]))
 
-    def _naming_handlers(self, plan: WorkPlan) -> WorkPlan:
+    def _with_handlers(self, plan: WorkPlan) -> WorkPlan:
         handlers = [(topic, name) for group, topic, name in self.handlers if group == plan.group]
-        return plan._replace(profile=replace(plan.profile, handlers=tuple(handlers)))
+        batching = {topic: one for (group, topic), one in self.batching.items() if group == plan.group}
+        return plan._replace(profile=replace(plan.profile, handlers=tuple(handlers)), batching=batching)
 
 
 def work_options(
@@ -152,6 +158,8 @@ def work_options(
     keep_context: bool | None = None,
     stuck_timeout: Duration | None = STUCK_TIMEOUT_S,
     abandon_pools: bool = False,
+    batch_size: int | None = None,
+    batch_wait: Duration = 0,
 ) -> WorkOptions:
     """Check the arguments. Raises: TypeError, ValueError, RequestError."""
     if stop is not None and not callable(getattr(stop, "is_set", None)):
@@ -166,6 +174,7 @@ def work_options(
     prefetch = 0 if is_auto else _prefetch_count(prefetch, slot_count, label)
     plan = plan._replace(lets_jobs_wait=is_auto or prefetch > 0, auto_prefetch=is_auto)
     profile = replace(plan.profile, slots=slot_count)
+    batching = checked_batching(batch_size, batch_wait)
     return WorkOptions(
         plan._replace(topics=list(codecs), time_limit_s=time_limit_s, profile=profile),
         codecs,
@@ -181,7 +190,21 @@ def work_options(
         inf if stuck_timeout is None else check_seconds(stuck_timeout, label("stuck_timeout")),
         checked(abandon_pools, bool, "abandon_pools"),
         processes=_process_limits(processes, max_jobs_per_process, max_memory_per_process, label),
+        batching={} if batching is None else {(plan.group, topic): batching for topic in codecs},
     )
+
+
+def checked_batching(size: int | None, wait: Duration) -> Batching | None:
+    """Check `batch_size` and `batch_wait`. Raises: TypeError, ValueError."""
+    wait_ms = duration_ms(wait, "batch_wait", 0, JOB_BATCH_WAIT_MAX_MS)
+    if size is None:
+        if wait_ms:
+            raise ValueError("batch_wait needs batch_size")
+        return None
+    size = check_count(size, "batch_size", 1)
+    if size > JOBS_BATCHED_MAX:
+        raise ValueError(f"batch_size must be at most {JOBS_BATCHED_MAX}, not {size}")
+    return Batching(size, wait_ms)
 
 
 def _checked_lifespan(lifespan: Lifespan | None) -> Lifespan:
@@ -264,6 +287,23 @@ def check_handler(handler: Callable[..., object], *, is_async_wanted: bool) -> N
     is_async = inspect.iscoroutinefunction(function)
     if is_async != is_async_wanted and (is_async or not _may_return_awaitable(function)):
         raise wrong_handler(handler, is_async_wanted=is_async_wanted)
+
+
+class _ListHandler(NamedTuple):
+    """Calls a function with the messages of a batch. It can be passed to a child process."""
+
+    function: Callable[[Any], object]
+
+    def __call__(self, job: HeldJob[Any]) -> object:
+        return self.function(job._attempt.records)
+
+    def __repr__(self) -> str:
+        return repr(self.function)
+
+
+def job_handler(handler: Callable[[Any], Any], options: WorkOptions) -> Callable[[Any], Any]:
+    """The program's handler as a function that takes a job."""
+    return _ListHandler(handler) if options.batching else handler
 
 
 def is_coroutine_handler(handler: Callable[..., object]) -> bool:

@@ -120,7 +120,7 @@ class Runner:
     def run(
         self, attempt: Attempt, handle: JobHandle, kind: type[J], call: Callable[[J], None]
     ) -> BaseException | None:
-        """Run a job with a blocking call, and give it an outcome. Returns the failure that was logged, if any."""
+        """Run a job with a blocking call, and give it an outcome. Returns the failure that was reported, if any."""
         with observing.job_scope(attempt):
             is_in_job.set(True)
             try:
@@ -193,7 +193,7 @@ class Runner:
             return None
         with reporting():
             log_failure(attempt, shown)
-        return shown
+        return None if attempt.others else shown
 
 
 def decide_failure(attempt: Attempt, error: BaseException, was_signalled: Callable[[], bool]) -> bool:

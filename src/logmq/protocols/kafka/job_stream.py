@@ -33,7 +33,7 @@ from logmq.protocols.kafka.framing import Frame, respond
 from logmq.protocols.kafka.kept_locks import KeptLocks
 from logmq.wire.failures import failure_of
 from logmq.wire.job_messages import DELIVERY, END_OF_STREAM, JobsRequest, JobsResponse
-from logmq.wire.jobs import Prefetch, Taken, TakeRequest
+from logmq.wire.jobs import Prefetch, Taken, TakeRequest, credit_used
 
 _HEAD = struct.Struct(">ii")
 _encode = msgspec.msgpack.Encoder().encode
@@ -164,9 +164,7 @@ class JobStream(Demand):
         self._context.outlet.write(_HEAD.pack(len(body) + 4, DELIVERY) + body)
 
     def _count_sent(self, taken: list[Taken]) -> None:
-        count = 0
-        for one in taken:
-            count += len(one.offsets)
+        count = credit_used(taken)
         self._sent_count += count
         self.request_id += 1
         if count:
@@ -214,10 +212,7 @@ class JobStream(Demand):
             return []
         request = replace(self.request, count_max=self.credit, id=self.request_id, wait_ms=0, prefetch=prefetch)
         taken = await self._take(request)
-        if (
-            sum([len(one.offsets) for one in taken if not one.is_prefetched]) <= self.credit
-            and context.outlet.is_open()
-        ):
+        if credit_used([one for one in taken if not one.is_prefetched]) <= self.credit and context.outlet.is_open():
             return taken
         await give_back(context.broker, self.group, returns_of(taken))  # the worker has changed its mind meanwhile
         return []

@@ -131,15 +131,16 @@ class KeptLocks:
     ) -> None:
         """Note the time limits of single jobs that start now. A renewal may have moved them to another connection."""
         now_s = asyncio.get_running_loop().time()
-        for limit in limits:
+        # A request that named one batch many times would multiply the work.
+        for limit in {(one.token, None if one.is_batch else one.offset): one for one in limits}.values():
             id = _LockId(group, limit.topic, limit.partition, limit.token)
             kept = self._locks.get(id)
             if kept is None or kept.context.session.principal != context.session.principal:
                 continue
             kept.on_lapse = on_lapse or kept.on_lapse  # the job may have waited since an earlier stream
-            if limit.offset in kept.deadlines_s:
-                kept.deadlines_s[limit.offset] = now_s + limit.keep_ms / 1000
-                self._own_limits_ms[id, limit.offset] = limit.keep_ms
+            for offset in list(kept.deadlines_s) if limit.is_batch else kept.deadlines_s.keys() & [limit.offset]:
+                kept.deadlines_s[offset] = now_s + limit.keep_ms / 1000
+                self._own_limits_ms[id, offset] = limit.keep_ms
                 if len(self._own_limits_ms) > JOB_TIME_LIMITS_KEPT_MAX:
                     self._own_limits_ms.popitem(last=False)
 

@@ -308,7 +308,7 @@ class Application:
         prefetch = "auto" if settings.auto_prefetch else settings.prefetch
         options = {**self._slot_options(party), "prefetch": prefetch, "grace_period": GRACE_S}
         if "handlers" in self._features:
-            self.orders.declare_handler(mq, lacks)
+            self.orders.declare_handler(mq, lacks, takes_lists="batches" in self._features)
             options["groups"] = [HANDLER_GROUP]
         stop = asyncio.Event()
 

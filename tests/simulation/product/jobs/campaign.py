@@ -186,7 +186,7 @@ class _Run:
                 self._background.append(asyncio.ensure_future(self._questions.wait_for(job)))
         if "events" in features:
             await self._events.send()
-        if "handlers" in features and "auto" in features:
+        if "handlers" in features and ("auto" in features or "batches" in features):
             await self._application.orders.send_burst(self._application.web.mq)
         if "handlers" in features:
             await self._application.orders.send(self._application.web.mq)

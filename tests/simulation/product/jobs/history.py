@@ -149,7 +149,10 @@ class Order:
     handlings: list[Period] = field(default_factory=list)
     has_failed: bool = False
     will_raise: bool = False
-    """Whether the next call of the handler does. That is not among the `handlings`."""
+    """Whether the handler does, until it has got this event alone. Such calls are not among the `handlings`."""
+    has_raised: bool = False
+    attempt: int = 0
+    """That of its last handling."""
 
 
 class Summary(NamedTuple):

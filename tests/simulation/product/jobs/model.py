@@ -588,7 +588,7 @@ def a_wait_ends_with_its_job(facts: Facts) -> Findings:
 @rule
 def a_worker_runs_no_more_jobs_than_it_has_slots(facts: Facts) -> Findings:
     """Tasks and handlers share them. A stuck thread does not count. (reference/workers.md, events/handlers.md)"""
-    handlings = [one for order in facts.history.orders for one in order.handlings]
+    handlings = list({id(one): one for order in facts.history.orders for one in order.handlings}.values())
     periods = [Period("run", run.worker, run.started_s, run.ended_s) for run in facts.runs] + handlings
     for new in periods:
         count = sum(one.subject == new.subject and one.began_s <= new.began_s < one.ended_s for one in periods)
@@ -790,8 +790,10 @@ def a_key_ends_in_order(facts: Facts) -> Findings:
             lines[job.call.queue, job.call.key].append(
                 (Period(str(job), run.worker, run.started_s, run.ended_s), [job])
             )
+    calls = set()
     for order in facts.history.orders:
-        if order.handlings and not order.has_failed:
+        if order.handlings and not order.has_failed and (order.key, id(order.handlings[-1])) not in calls:
+            calls.add((order.key, id(order.handlings[-1])))  # a batch counts once
             lines[order.key].append((replace(order.handlings[-1], kind=f"order {order.number}"), []))
 
     for line in lines.values():
@@ -968,8 +970,20 @@ def a_handler_gets_the_events_of_a_key_in_order(facts: Facts) -> Findings:
     """One at a time, across all workers. A key goes on without an event that has failed. (events/handlers.md)"""
     handled = [order for order in facts.history.orders if order.handlings and not order.has_failed]
     for first, second in combinations(handled, 2):
+        if any(one is second.handlings[0] for one in first.handlings):  # the handler checks the order in a batch
+            continue
         if first.key == second.key and second.handlings[0].began_s < min(one.ended_s for one in first.handlings):
             yield f"order {second.number} has overtaken order {first.number}", []
+
+
+@rule
+def a_bad_event_uses_only_its_own_attempts(facts: Facts) -> Findings:
+    """The others of its batch run again, and keep theirs. (events/handlers.md#handle-events-in-batches)"""
+    for order in facts.history.orders:
+        if order.handlings and not order.has_new_type and order.attempt != 1 + order.has_raised:
+            is_calm = facts.is_calm(order.sent_s, order.handlings[-1].began_s)
+            if is_calm:
+                yield f"order {order.number} was handled in attempt {order.attempt}", []
 
 
 # -- summaries ---------------------------------------------------------------------------------------------------------

@@ -37,23 +37,33 @@ class Orders:
             max_attempts=1000, lock_time=self._history.settings.lock_s, max_backoff=4
         )
 
-    def declare_handler(self, mq: logmq.AsyncClient, lacks: Collection[str]) -> None:
+    def declare_handler(self, mq: logmq.AsyncClient, lacks: Collection[str], *, takes_lists: bool) -> None:
         history = self._history
         topic = mq.topic(_TOPIC, Placed if "new event type" in lacks else Placed | Refunded)
         durations_s = [*10 * [0, 0.002, 0.01], 0.3] if history.settings.auto_prefetch else [0, 0.01, 0.3]
 
-        @topic.handler(
-            HANDLER_GROUP, time_limit=2 * history.settings.time_limit_s, never_skip=history.settings.never_skips
-        )
-        async def bill(event) -> None:
+        options = {"time_limit": 2 * history.settings.time_limit_s, "never_skip": history.settings.never_skips}
+        if takes_lists:
+            options |= {"batch_size": self._random.choice([3, 8, 100]), "batch_wait": self._random.choice([0, 0.2])}
+
+        @topic.handler(HANDLER_GROUP, **options)
+        async def bill(given) -> None:
+            numbers = [event.number for event in (given if takes_lists else [given])]
+            orders = [history.orders[number] for number in numbers]
+            if numbers != sorted(numbers) or len(numbers) > options.get("batch_size", 1):
+                history.errors.append(f"a handler with {options} has got the orders {numbers}")
+
             with history.occupying_slot("order", current_party().name) as handling:
-                order = history.orders[event.number]
-                if order.will_raise:
-                    order.will_raise = False
-                    history.note(f"order {event.number} raises on {handling.subject}", about="events")
+                if any(order.will_raise for order in orders):
+                    if len(orders) == 1:
+                        orders[0].will_raise = False
+                        orders[0].has_raised = True
+                    history.note(f"orders {numbers} raise on {handling.subject}", about="events")
                     raise RuntimeError("as planned")
-                order.handlings.append(handling)
-                history.note(f"order {event.number} starts on {handling.subject}", about="events")
+                for order in orders:
+                    order.handlings.append(handling)
+                    order.attempt = logmq.current_job().attempt
+                history.note(f"orders {numbers} start on {handling.subject}", about="events")
                 await asyncio.sleep(self._random.choice(durations_s))
 
     async def send(self, mq: logmq.AsyncClient) -> None:

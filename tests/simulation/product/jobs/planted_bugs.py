@@ -286,6 +286,17 @@ def a_key_goes_on_after_a_failure(patch: Patch) -> None:
     patch.setattr(Attempt, "has_succeeded", True)
 
 
+@planted("a_bad_event_uses_only_its_own_attempts", *8 * [enqueue(1, calls())], features=["handlers", "batches"])
+def a_failed_batch_is_retried_like_a_job(patch: Patch) -> None:
+    ack_for = Attempt.ack_for
+
+    def retry_all(self: Attempt, *arguments: Any) -> Ack:
+        ack = ack_for(self, *arguments)
+        return replace(ack, outcome=Outcome.RETRY) if ack.splits_batch else ack
+
+    patch.setattr(Attempt, "ack_for", retry_all)
+
+
 @planted(
     "prefetching_uses_no_attempts",
     enqueue(1, calls(20, duration_s=0.01)),

@@ -18,6 +18,8 @@ CHANGES = ("new task", "new argument", "new event type")
 GRACE_S = 1
 AUTO_SEEDS = range(100_000, 2**63)
 """Their workers have `prefetch="auto"`, and get bursts of short jobs."""
+BATCH_SEEDS = range(50_000, 2**63, 7)
+"""Their handler takes lists, and gets bursts of events."""
 
 _OPTIONS = ("delay", "priority", "key order", "expiry", "deduplication", *2 * ("parents", "unique", "exclusive"))
 _BEHAVIOURS = ("raise", "reject", "snooze", "hang")
@@ -208,6 +210,8 @@ def generate(seed: int) -> Program:
         features += ["deploy", *random.sample(CHANGES, random.choice([1, 2, 3]))]
     if "new event type" in features:
         features.append("handlers")
+    if seed in BATCH_SEEDS:
+        features += ["handlers", "batches"]
     if seed % _BOOKMARKS_EVERY == 0:
         features.append("bookmarks")
     if seed % _RESUMABLE_EVERY in {0, 3}:

@@ -12,7 +12,7 @@ import pytest
 from tests.simulation.product.jobs.campaign import Outcome, run_program, run_seed
 from tests.simulation.product.jobs.known_faults import KNOWN_FAULTS, known_fault_of
 from tests.simulation.product.jobs.model import Violation
-from tests.simulation.product.jobs.program import AUTO_SEEDS, generate
+from tests.simulation.product.jobs.program import AUTO_SEEDS, BATCH_SEEDS, generate
 from tests.simulation.seeds import at_length, fresh
 
 from logmq.api.kafka.link import release_after_fork
@@ -22,9 +22,11 @@ _COMMAND = "python -m tests.simulation.product.jobs"
 _QUICK_COUNT = 4
 _CI_COUNT = 40
 _CI_AUTO_COUNT = 10
+_CI_BATCH_COUNT = 8
 _FRESH_COUNT = 160
 _LONG_COUNT = 10_000
 _LONG_AUTO_COUNT = 2_000
+_LONG_BATCH_COUNT = 500
 
 
 def unexplained(outcome: Outcome) -> list[Violation]:
@@ -43,8 +45,10 @@ def check(seed: int) -> Outcome:
     [
         *(pytest.param(seed, marks=pytest.mark.quick) for seed in range(_QUICK_COUNT)),
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(_QUICK_COUNT, _CI_COUNT)),
+        *(pytest.param(seed, marks=pytest.mark.slow) for seed in BATCH_SEEDS[:_CI_BATCH_COUNT]),
         *fresh(_FRESH_COUNT),
         *at_length(range(_CI_COUNT, _LONG_COUNT)),
+        *at_length(BATCH_SEEDS[_CI_BATCH_COUNT:_LONG_BATCH_COUNT]),
     ],
 )
 def test_the_product_follows_the_model(seed: int) -> None:

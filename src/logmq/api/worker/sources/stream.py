@@ -29,7 +29,7 @@ from logmq.limits import JOBS_TAKEN_MAX
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import POLL_S
 from logmq.wire.job_messages import END_OF_STREAM, STREAM_JOBS, JobsRequest, JobsResponse
-from logmq.wire.jobs import Ack
+from logmq.wire.jobs import Ack, credit_used
 
 HEARTBEAT_S = POLL_S
 """How often a request is sent in any case. Either side gives the stream up if the other one falls silent."""
@@ -323,8 +323,7 @@ class JobStream:
 
     def _count_received(self, response: JobsResponse) -> None:
         self._next_id += 1
-        for taken in response.taken:
-            self._received_count += len(taken.offsets)
+        self._received_count += credit_used(response.taken)
         if response.taken and self._received_count < self._limit:
             self._owes_follow_up = True
             self._follow_up_timer = self._follow_up_timer or self._loop.call_later(_FOLLOW_UP_S, self._send_follow_up)

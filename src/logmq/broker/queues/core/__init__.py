@@ -16,6 +16,7 @@ What it keeps beside its state:
     progress.py           what running jobs have reported, in a limited amount of memory
     demand.py             the workers that wait, each with its credit
     prefetch.py           chooses the jobs that a worker may hold in advance
+    batches.py            chooses the jobs that go to a handler together
     parking.py            keeps jobs from the workers whose code cannot run them
     refusals.py           what workers have said that they cannot run
     rate.py               limits the jobs that start per second

@@ -72,6 +72,8 @@ def _apply(queue: Queue, ack: Ack, held: dict[Lock, list[int]], results: Mapping
             queue.extend(lock, offsets, ack.duration_ms or lock.duration_ms)
         else:
             _note_refusal(queue, ack)
+            if ack.splits_batch:
+                queue.batches.halve(lock.partition, offsets)
             if ack.is_snooze or ack.is_interrupted:
                 queue.runs.count_return(lock, offsets, ack)
             outcomes.give_back(lock, offsets, ack.duration_ms, ack.reason)

@@ -15,6 +15,7 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
+from logmq.broker.queues.core.batches import Batches
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.context import QueueContext
@@ -67,7 +68,7 @@ from logmq.limits import (
 from logmq.model import TopicMetadata
 from logmq.runtime.sources import RANDOM
 from logmq.storage.member_features import MemberFeature
-from logmq.wire.jobs import JobId, JobState, Taken, TakeRequest, WorkerProfile
+from logmq.wire.jobs import Batching, JobId, JobState, Taken, TakeRequest, WorkerProfile
 
 _log = logger(__name__)
 _turns = itertools.count(1)
@@ -177,6 +178,7 @@ class Queue:
         """The latest problem of each kind."""
         self.chains = Chains(state)
         self.followers = Followers(state, self.outcomes)
+        self.batches = Batches(state, self.owner, self.chains, context.clock)
         self.parking = Parking(state, self.chains, Refusals(context.clock))
         self.waiters: dict[Demand, None] = {}
         """The workers that wait and have credit, in the order in which they are served."""
@@ -205,12 +207,12 @@ class Queue:
         self._is_promoting = False
         """Whether more jobs are due than one turn of the loop has made ready."""
         self._rate: StartRate | None = None
-        self._adopt_rate()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = float("inf")
         self._resume()
 
     def _resume(self) -> None:
+        self._adopt_rate()
         self._listen()
         for lock in self.state.locks():
             if lock.is_kafka:
@@ -377,7 +379,7 @@ class Queue:
         if self._due_ms != NEVER:
             delay_s = min(delay_s, _TIMER_MAX_S, (self._due_ms - self._clock.now_ms()) / 1000)
         self._set_timer(max(_TIMER_MIN_S, delay_s))
-        if self._rate is not None:
+        if self._rate is not None or self.batches.filling_since_s:
             self.wake()
 
     def _promote(self) -> None:
@@ -440,8 +442,7 @@ class Queue:
         if lock.is_prefetched:
             spared.update(lock.attempts)
             self.records.note_lost_prefetch(lock)
-        if spared:
-            self.apply(FactsSet(self.state.number, lock.partition, {"unprefetchable": pack_run(sorted(spared), 0)}))
+        self.batches.note_lost(lock.partition, spared)
         self.followers.recall(lock.partition, list(lock.attempts))  # also those of cancelled jobs
 
         if not lock.is_prefetched:
@@ -590,12 +591,33 @@ class Queue:
         woken = []
         for demand in self.waiters:
             partitions = demand.request.topics[self.state.topic]
+            if demand.request.batching and not lacks_keys and self._awaits_fuller_batch(demand.request):
+                continue
             if partitions is None or lacks_keys or self._available(partitions):
                 woken.append(demand)
                 if (available := available - demand.credit) <= 0:
                     break
         for demand in woken:
             demand.wake()
+
+    def batching_of(self, request: TakeRequest) -> Batching | None:
+        """Which batches a worker gets, if any. An older broker that takes the queue over has to know their locks."""
+        knows_locks = MemberFeature.KNOWS_PREFETCH in self.context.logs.cluster.membership.features
+        return request.batching.get(self.state.topic) if knows_locks else None
+
+    def _awaits_fuller_batch(self, request: TakeRequest) -> bool:
+        """Whether no batch is due for a worker. The timer is then set for the first that will be."""
+        if (batching := self.batching_of(request)) is None or not batching.wait_ms:
+            return False
+        partitions = request.topics[self.state.topic]
+        waits_s = [
+            self.batches.wait_s(index, batching)
+            for index, jobs in self.state.partitions.items()
+            if jobs.ready.count and self._capacity_of(jobs) and (partitions is None or index in partitions)
+        ]
+        if wait_s := min(waits_s, default=0):
+            self._set_timer(max(_TIMER_MIN_S, wait_s))
+        return wait_s > 0
 
     def hand_over(self, arrival: Arrival) -> bool:
         """Start new messages at the worker whose turn it is. False if they cannot all start there, now and in order."""
@@ -604,11 +626,15 @@ class Queue:
         messages = arrival.messages
         count = len(messages.found)
         demand = next(iter(self.waiters), None)
-        if demand is None or count > demand.credit or count > self.eligible_count(jobs, is_shortcut=True):
+        if demand is None or count > self.eligible_count(jobs, is_shortcut=True):
+            return False
+        request = demand.request
+        batching = self.batching_of(request) if request.batching else None
+        fits = count <= demand.credit if batching is None else count <= batching.size and not batching.wait_ms
+        if not fits:
             return False
         if jobs.gaps or jobs.zones or jobs.cancelled.count or self.ready_count(None):
             return False
-        request = demand.request
         partitions = request.topics[self.state.topic]
         if messages.size > request.size_max or (partitions is not None and index not in partitions):
             return False
@@ -621,6 +647,7 @@ class Queue:
         is_anchor_kept = jobs.anchors and jobs.anchors[0].offset >= arrival.log_start_offset
         anchors = [jobs.anchors[0] if is_anchor_kept else arrival.anchor, arrival.anchor]
         lock = self._new_lock(index, demand.request, demand.request_id, demand.credit, dict.fromkeys(messages.found, 1))
+        lock.is_prefetched = batching is not None
         self.log.start_new(self.state.number, lock, arrival.next_offset, arrival.ready, anchors)
 
         self.waiters[demand] = self.waiters.pop(demand)  # it goes to the end of the line
@@ -666,6 +693,7 @@ class Queue:
             self.runs.note_handed_out(lock.partition, messages)
 
         features = self.context.logs.cluster.membership.features
+        is_batch = lock.is_prefetched and self.state.topic in request.batching
         return Taken(
             topic=self.state.topic,
             partition=lock.partition,
@@ -678,13 +706,14 @@ class Queue:
             attempts_max=JOB_ATTEMPTS_MAX if self.settings.never_skips else self.settings.attempts_max,
             payloads=payloads,
             result_size_max=self._result_size_max if MemberFeature.KEEPS_RESULTS in features else 0,
-            is_prefetched=lock.is_prefetched,
-            after=lock.after,
+            is_prefetched=lock.is_prefetched and not is_batch,
+            after={} if is_batch else lock.after,
             is_ordered=self.settings.is_ordered,
             keeps_bookmarks=MemberFeature.KEEPS_BOOKMARKS in features,
             bookmarks=self.runs.bookmarks_of(lock.partition, messages.found) if jobs.bookmarks.size else None,
             counts_progress=MemberFeature.COUNTS_PROGRESS in features,
             forgiven=jobs.forgiven_attempts(messages.found) if jobs.setbacks.count else None,
+            is_batch=is_batch,
         )
 
     def has_conditions(self, taken: list[Taken]) -> bool:
@@ -745,10 +774,26 @@ class Queue:
         self.apply(Locked(self.state.number, lock))
         return lock
 
+    def lock_batch(self, index: int, request: TakeRequest, batching: Batching) -> Lock | None:
+        """As `lock_jobs`, for one slot: a batch if one is due, or a job that cannot be in any."""
+        jobs = self.state.partitions[index]
+        if not jobs.ready.count or self.batches.wait_s(index, batching):
+            return None
+        if not (ready := dict(zip(*self.next_jobs(index, batching.size), strict=True))):
+            return None
+
+        count = min(batching.size, self.eligible_count(jobs, is_shortcut=False))
+        batch = self.batches.choose(index, ready, count)
+        if not batch.attempts:
+            return self.lock_jobs(index, replace(request, count_max=1), 1)
+        lock = self.lock_prefetched(index, request, batch.attempts, batch.after)
+        self.batches.note_locked(index, is_full=len(batch.attempts) == batching.size)
+        return lock
+
     def lock_prefetched(
         self, index: int, request: TakeRequest, attempts: dict[int, int], after: dict[int, int]
     ) -> Lock:
-        """Lock the jobs that prefetch.py has chosen."""
+        """Lock the jobs that prefetch.py or batches.py has chosen."""
         lock = self._new_lock(index, request, request.id, request.count_max, attempts)
         lock.is_prefetched = True
         lock.after = after

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.core.demand import Demand
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.wire.jobs import Taken, TakeRequest
+from logmq.wire.jobs import Taken, TakeRequest, credit_used
 
 _KEPT_S = 1.0
 """How long an empty poll waits to be repeated."""
@@ -38,7 +38,7 @@ class Poll(Demand):
         """Keep the jobs. The wait ends in the next turn, so other partitions of the same commit can add theirs."""
         self.taken.append(taken)
         self.request = replace(self.request, size_max=self.request.size_max - len(taken.data))
-        self.set_credit(self.credit - len(taken.offsets))
+        self.set_credit(self.credit - credit_used([taken]))
         self.is_over = True
         self._end_wait()
 

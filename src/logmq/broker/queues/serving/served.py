@@ -32,7 +32,7 @@ from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import encode
 from logmq.runtime.transit import Share, Transit
 from logmq.runtime.turns import in_turns
-from logmq.wire.jobs import Ack, JobId, Outcome, Prefetch, Taken, TakeRequest
+from logmq.wire.jobs import Ack, JobId, Outcome, Prefetch, Taken, TakeRequest, credit_used
 
 _LOCKS_PER_TURN = 4
 """Jobs with the same priority may be far apart, so that each lock takes many reads."""
@@ -173,6 +173,8 @@ class ServedQueue:
         topic = queue.topic()
         if not queue.context.logs.alone or len(request.topics) > 1 or request.topics[topic.name] is not None:
             return False
+        if topic.name in request.batching:
+            return False
         queue.advance()
         index = self._turn % topic.partition_count
         if not (offsets := queue.next_ordinary_jobs(index, demand.credit)):
@@ -205,6 +207,8 @@ class ServedQueue:
                 topic = queue.topic()
         self.intake.note_take()
         queue.advance()
+        if (batching := handout.request.batching.get(topic.name)) is not None:
+            await self._read_ahead(topic, handout, batching.size)
         await self._take_next(topic, partitions, handout)
 
     async def _take_next(self, topic: TopicMetadata, partitions: list[int] | None, handout: Handout) -> None:
@@ -292,9 +296,13 @@ class ServedQueue:
     async def _take_from(self, topic: TopicMetadata, index: int, handout: Handout) -> None:
         queue = self.queue
         jobs = self.queue.state.partitions[index]
+        batching = queue.batching_of(handout.request) if handout.request.batching else None
         while True:
             ready_count = jobs.ready.count
-            lock = queue.lock_jobs(index, handout.request, handout.count_left)
+            if batching is None:
+                lock = queue.lock_jobs(index, handout.request, handout.count_left)
+            else:
+                lock = queue.lock_batch(index, handout.request, batching)
             if lock is None:
                 if jobs.ready.count in {0, ready_count}:
                     return
@@ -302,7 +310,7 @@ class ServedQueue:
                 continue
             handout.locks.append((queue, lock))
             try:
-                selection = await self._read(topic, lock, handout)
+                selection = await self._read(topic, lock, handout, needs_one=not handout.taken)
             except READ_FAILURES as error:
                 queue.outcomes.give_back(lock, list(lock.attempts))
                 handout.failure = error
@@ -322,14 +330,16 @@ class ServedQueue:
             return
         taken = queue.taken(lock, selection, handout.request, is_plain=topic.format is Format.PLAIN)
         is_alone = taken.attempts[0] > 1 and queue.is_suspect(index, taken.offsets[0], taken.attempts[0] - 1)
-        if is_alone and queue.has_lost_worker(JobId(index, selection.found[0])):
+        is_suspect = is_alone and queue.has_lost_worker(JobId(index, selection.found[0]))
+        if is_suspect or (batching is not None and queue.batches.is_suspect(index, selection.found[0])):
+            is_alone = True
             taken = replace(taken, is_suspect=True)
         handout.taken.append(taken)
         handout.size_left -= handout.size_left if selection.is_full else selection.size
-        handout.count_left -= handout.count_left if is_alone else len(taken.offsets)
+        handout.count_left -= handout.count_left if is_alone else credit_used([taken])
         if (prefetch := handout.request.prefetch) is not None:
             slow = self.prefetch_rules.slow_jobs(index, selection, prefetch)
-            handout.slow_count += prefetch.slots if is_alone else len(slow)
+            handout.slow_count += prefetch.slots if is_alone else len(slow[:1] if taken.is_batch else slow)
 
     async def prefetch(self, handout: Handout, prefetch: Prefetch) -> None:
         """Add jobs that may wait at their worker. A job that needs a free slot fills the handout. Raises: as `take`."""
@@ -337,7 +347,7 @@ class ServedQueue:
         topic = queue.topic()
         self.intake.note_take()
         queue.advance()
-        if queue.capacity() <= 0:
+        if queue.capacity() <= 0 or topic.name in handout.request.batching:
             return
         await self._read_ahead(topic, handout, handout.count_left + self.prefetch_rules.idle_slot_count(prefetch))
         if self.requests_lock.locked() or not self.prefetch_rules.allow(prefetch):
@@ -404,12 +414,12 @@ class ServedQueue:
         handout.count_left -= len(selection.found)
         return bool(selection.found) and not unsuited
 
-    async def _read(self, topic: TopicMetadata, lock: Lock, handout: Handout) -> Selection:
+    async def _read(self, topic: TopicMetadata, lock: Lock, handout: Handout, *, needs_one: bool = False) -> Selection:
         """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""
         queue = self.queue
         offsets = list(lock.attempts)
         selection = await queue.context.reader.select(
-            topic, lock.partition, offsets, handout.size_left, needs_one=not (handout.taken or lock.is_prefetched)
+            topic, lock.partition, offsets, handout.size_left, needs_one=needs_one
         )
         if selection.malformed:
             self._reject_malformed(lock, selection.malformed)

@@ -89,7 +89,9 @@ class JobFacts:
     """When jobs expire, unless they have started."""
 
     unprefetchable: Annotated[JobList, Fact(Lifetime.UNTIL_BURIED)]
-    """The jobs that have lost a worker which had prefetched them. They go only to free slots."""
+    """The jobs that have lost a worker which had prefetched them, or have failed in a batch.
+
+    They go only to free slots. Each has its batch limit (core/batches.py)."""
 
     returns: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
     """The entries of `Returns`, which count the runs that used no attempt."""

@@ -7,7 +7,7 @@ Each message is a pickle, after its size in four bytes:
     READS_TUPLES  -->
     SAVES         -->
     Ready         -->           or a Failure, if the set-up has raised an exception
-                  <--           the fields of a job, or None to make the child exit
+                  <--           the fields of a job, a Batch, or None to make the child exit
     Acknowledge   -->           if the handler calls `job.done()` or the like
                   <--           the broker's refusal or None, if the handler waits for that
     Progress      -->           if the handler reports its progress
@@ -38,7 +38,7 @@ from math import inf
 from typing import Any, BinaryIO
 
 from msgspec import Struct
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.record import Record
@@ -153,6 +153,13 @@ class Ended(Struct):
     failure: Failure | None = None
 
 
+class Batch(Struct):
+    """The first job of a batch, and the fields of the other messages. An earlier release fails to read it."""
+
+    first: Any
+    others: list[tuple[Any, ...]]
+
+
 @pickled_in("logmq.api.jobs.state")
 class Hold:
     """A job as parents up to release 0.5.0 send it: its fields, with the record and the policy as objects."""
@@ -174,8 +181,12 @@ _BEFORE_POLICY = (False, None, None, False, None, None, False, "", False, 0, Fal
 _BEFORE_GROUP = (inf, False)
 
 
-def message_for(attempt: Attempt, *, as_tuple: bool, with_bookmark: bool = False) -> tuple[Any, ...] | Hold:
+def message_for(attempt: Attempt, *, as_tuple: bool, with_bookmark: bool = False) -> tuple[Any, ...] | Hold | Batch:
     """A job as it is sent to a child."""
+    if attempt.others:
+        first = message_for(replace(attempt, others=()), as_tuple=as_tuple, with_bookmark=with_bookmark)
+        return Batch(first, list(map(astuple, attempt.others)))
+
     policy = attempt.policy
     fields = (
         attempt.topic,
@@ -200,8 +211,11 @@ def message_for(attempt: Attempt, *, as_tuple: bool, with_bookmark: bool = False
     return fields if as_tuple else Hold(*fields)
 
 
-def attempt_in(message: tuple[Any, ...] | Hold, default_group: str) -> Attempt:
+def attempt_in(message: tuple[Any, ...] | Hold | Batch, default_group: str) -> Attempt:
     """The reverse of `message_for`. An earlier release may have sent fewer fields."""
+    if isinstance(message, Batch):
+        return replace(attempt_in(message.first, default_group), others=[Record(*one) for one in message.others])
+
     fields: tuple[Any, ...] = (*message.fields, *[None] * _HANDLER) if isinstance(message, Hold) else message
     topic, partition, token, lock_ms, number, attempts_max, is_plain, record, is_suspect, result_size_max = fields[:10]
     keeps_bookmarks = fields[-1] == SAVES  # some earlier releases have other fields at the end

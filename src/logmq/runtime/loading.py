@@ -28,7 +28,7 @@ def own_the_collector() -> None:
 
 @contextmanager
 def loading() -> Iterator[None]:
-    """Disable garbage collection inside this block, in all threads, if `own_the_collector` has been called."""
+    """After `own_the_collector`: disable garbage collection in this block, and freeze what it has imported."""
     if not _owns_collector:
         yield
         return
@@ -37,10 +37,8 @@ def loading() -> Iterator[None]:
     try:
         yield
     finally:
-        # Objects that the program has frozen must stay so. Counting them visits each, so it is done last.
-        if len(sys.modules) > module_count and not gc.get_freeze_count():
-            gc.freeze()
-            gc.unfreeze()  # what was loaded is among the oldest objects now, without having been looked at
+        if len(sys.modules) > module_count:
+            gc.freeze()  # or a collection of each generation would visit it all, and hold up the clients for 25 ms
         if collects:
             gc.enable()
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import sys
 from collections.abc import Iterator
 from weakref import ref
 
 import pytest
 from tests.support.moved_time import stepping
 
+from logmq.runtime import loading
 from logmq.server import process
 from logmq.server.process import collect_when_grown, shorten_pauses
 
@@ -39,6 +41,14 @@ def test_survivors_of_a_long_collection_are_kept(monkeypatch: pytest.MonkeyPatch
     freed = ref(node)
     del node
     assert freed() is None
+
+
+def test_no_collection_visits_a_protocol_that_is_loaded_late(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(loading, "_owns_collector", True)
+    with loading.loading():
+        module = Node()
+        monkeypatch.setitem(sys.modules, "late_protocol", module)
+    assert not any(each is module for each in gc.get_objects())
 
 
 @pytest.mark.slow

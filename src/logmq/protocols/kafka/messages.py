@@ -16,7 +16,7 @@ from logmq.protocols.kafka.encoding import Fields, encode
 from logmq.protocols.kafka.request_bounds import check_bounds
 from logmq.protocols.kafka.schemas import request_schema, response_schema
 
-__all__ = ["Fields", "MalformedKafkaRequest", "read_request", "write_response"]
+__all__ = ["Fields", "MalformedKafkaRequest", "load_schemas", "read_request", "write_response"]
 
 
 class MalformedKafkaRequest(LogMQError):
@@ -26,6 +26,12 @@ class MalformedKafkaRequest(LogMQError):
 @cache
 def _reader(key: int, version: int) -> Any:
     return entity_reader(request_schema(key, version))
+
+
+def load_schemas(key: int, version: int) -> None:
+    """Import now what the first request of this kind would, which takes some 10 ms."""
+    _reader(key, version)
+    response_schema(key, version)
 
 
 def read_request(key: int, version: int, data: bytes | bytearray, position: int) -> Any:

@@ -19,11 +19,12 @@ from logmq.broker.groups.consumer.member import AWAY_EPOCH, JOINING_EPOCH, Consu
 from logmq.broker.groups.settings import HEARTBEAT_INTERVAL
 from logmq.errors import LogMQError
 from logmq.limits import GROUP_NAME_SIZE_MAX
+from logmq.protocols.kafka.api import OFFSET_COMMIT
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.dispatch import finish, read
 from logmq.protocols.kafka.errors import group_code, refusal_code
 from logmq.protocols.kafka.framing import Frame
-from logmq.protocols.kafka.messages import Fields
+from logmq.protocols.kafka.messages import Fields, load_schemas
 from logmq.protocols.kafka.named_topics import look_up, topics_in
 from logmq.protocols.kafka.topic_ids import find_name, topic_id
 from logmq.runtime.sources import uuid4
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from logmq.protocols.kafka import requests
 
 _OWN_MEMBER_ID_SINCE = 1
+_USUAL_COMMIT_VERSION = 9
 
 HURRY_INTERVAL_MS = 500
 """The heartbeat interval for a member that waits for partitions, which others may give up at any moment."""
@@ -50,6 +52,8 @@ async def _heartbeat(
     problem = _validate(request, version)
     if problem is not None:
         return _failure(ErrorCode.invalid_request, problem)
+    if request.member_epoch == JOINING_EPOCH:  # by the time of its first commit, a pause would hold up its messages
+        load_schemas(OFFSET_COMMIT, _USUAL_COMMIT_VERSION)
     beat = _beat(request, client_id, context)
     try:
         context.access.require(Operation.READ, ResourceType.GROUP, request.group_id)

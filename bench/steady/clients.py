@@ -23,6 +23,7 @@ from logmq.client.address import Address
 CONCURRENCY = 50
 """The jobs that one group may run at once."""
 PREFETCH = 2 * CONCURRENCY
+BATCH_SIZE = 500
 _SENDER_COUNT = 8
 _DRAMATIQ_PREFETCH = 1000
 _DRAMATIQ_POLL_MS = 2
@@ -87,14 +88,12 @@ class PrefetchingClient(LogMQClient):
 
 
 class BatchingClient(LogMQClient):
-    """As in Redis's loop, each group handles one batch at a time."""
-
     async def jobs(self, group: str, handle: Handler) -> None:
         async def work(batch: list[logmq.Record[bytes]]) -> None:
             for message in batch:
                 handle(message.value)
 
-        await self._topic.work(work, group, batch_size=CONCURRENCY)
+        await self._topic.work(work, group, concurrency=CONCURRENCY, batch_size=BATCH_SIZE)
 
 
 class RedisClient(Client):

@@ -401,3 +401,10 @@ def test_a_last_attempt_does_not_wait_behind_a_prefetched_job():
     assert (play.deliver("b", number=3, group="h"), play.machine.credit("h")) == (["Release b"], 0)
     play.end("a")
     assert (offered_count(play), play.machine.credit("g"), play.machine.credit("h")) == (0, 0, 1)
+
+
+@pytest.mark.parametrize(("offset", "commands"), [(1, []), (2, ["Start b"])])
+def test_a_job_does_not_start_beside_a_batch_that_still_has_it(offset, commands):
+    play = Play(concurrency=2)
+    play.deliver("a", others=[Record("t", 0, offset, b"")])
+    assert play.deliver("b") == commands

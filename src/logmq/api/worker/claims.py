@@ -21,6 +21,8 @@ class Claims:
     def __init__(self) -> None:
         self._holders: dict[Hashable, list[Attempt]] = {}
         self._claims: dict[Attempt, dict[Hashable, int]] = {}
+        self._batches: set[Attempt] = set()
+        """Their jobs are compared by ranges of offsets, since a claim for each would cost more than running it."""
 
     def acquire(self, attempt: Attempt) -> bool:
         """Note that a job starts. Returns False instead if it has to wait for the end of another."""
@@ -28,7 +30,12 @@ class Claims:
         for claim in claims:
             if claim in self._holders and _is_full(self._holders[claim], claims[claim]):
                 return False
+        for running in self._claims if attempt.others else self._batches:
+            if running.ack is None and _share_a_job(attempt, running):
+                return False
 
+        if attempt.others:
+            self._batches.add(attempt)
         self._claims[attempt] = claims
         for claim in claims:
             self._holders.setdefault(claim, []).append(attempt)
@@ -36,6 +43,7 @@ class Claims:
 
     def release(self, attempt: Attempt) -> None:
         """Note that a job has left its slot."""
+        self._batches.discard(attempt)
         for claim in self._claims.pop(attempt):
             self._holders[claim].remove(attempt)
             if not self._holders[claim]:
@@ -47,16 +55,26 @@ def _is_full(holders: list[Attempt], count_max: int) -> bool:
     return len(holders) >= count_max and sum([holder.ack is None for holder in holders]) >= count_max
 
 
+def _share_a_job(one: Attempt, other: Attempt) -> bool:
+    if (one.group, one.topic, one.partition) != (other.group, other.topic, other.partition):
+        return False
+    earlier, later = (one, other) if one.record.offset < other.record.offset else (other, one)
+    if not earlier.others or earlier.others[-1].offset < later.record.offset:
+        return False
+    jobs = {(record.offset, record.timestamp_ms) for record in earlier.others}
+    return any((record.offset, record.timestamp_ms) in jobs for record in later.records)
+
+
 def _claims_of(attempt: Attempt) -> dict[Hashable, int]:
     """Each with the number of jobs that may share it."""
     record = attempt.record
     partition = (attempt.group, attempt.topic, attempt.partition)
     # After a loss of data, a new job may have the offset of one that is still running.
-    claims: dict[Hashable, int] = {}
-    for one in (record, *attempt.others):
-        claims["job", partition, one.offset, one.timestamp_ms] = 1
-        if attempt.is_ordered and one.raw_key is not None:
-            claims["message key", partition, one.raw_key] = 1
+    claims: dict[Hashable, int] = {("job", partition, record.offset, record.timestamp_ms): 1}
+    if attempt.is_ordered:
+        for one in (record, *attempt.others):
+            if one.raw_key is not None:
+                claims["message key", partition, one.raw_key] = 1
 
     if record.raw_headers and EXCLUSIVE in dict(record.raw_headers):
         with suppress(InvalidJobHeader):  # a broker that hands such a job out knows no conditions

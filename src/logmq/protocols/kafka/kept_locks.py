@@ -164,8 +164,7 @@ class KeptLocks:
         loop = asyncio.get_running_loop()
         deadline_s = inf if keep_ms is None else loop.time() + keep_ms / 1000
         self._job_count -= len(kept.deadlines_s)
-        for offset in offsets:
-            kept.deadlines_s[offset] = deadline_s
+        kept.deadlines_s |= dict.fromkeys(offsets, deadline_s)
         self._job_count += len(kept.deadlines_s)
         kept.context = context
         kept.lock_ms = lock_ms

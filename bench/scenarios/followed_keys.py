@@ -1,7 +1,8 @@
-"""What 2,000 followers of different keys cost a producer of their topic. The goal is less than a tenth of its rate.
+"""What 2,000 followers of different keys cost a producer of their topic.
 
 The producer sends one message at a time, in short turns to a topic with followers and to one without. It sends other
 keys, or gives some of its messages to the followers. They are subscriptions of one client in another process.
+The goal is less than a tenth of its rate, or a quarter if every message has a follower.
 """
 
 from __future__ import annotations
@@ -99,4 +100,4 @@ def followed_keys(run: Run) -> Rows:
                 wait_until_idle(broker)
                 yield "other keys", measure(broker, mq, others)
                 yield "1 in 100 is followed", measure(broker, mq, mixed)
-                yield "all are followed", measure(broker, mq, followed[:200])
+                yield "all are followed", measure(broker, mq, followed[: len(others)])

@@ -48,6 +48,8 @@ class NewWatch(Struct, frozen=True, array_like=True):
     key: bytes
     is_follower: bool = False
     """Whether its news need no records, and may come a little later. An older broker ignores this."""
+    wants_runs: bool = False
+    """Whether a follower takes a `KeyRun` in place of such news. A broker before 0.11 ignores this."""
 
 
 class NewJobWatch(Struct, frozen=True, array_like=True):
@@ -77,6 +79,16 @@ class KeyNews(Struct, frozen=True, array_like=True):
     record: BatchRecord | None = None
 
 
+class KeyRun(Struct, frozen=True, array_like=True):
+    """The next records of a followed key. The runs of a watch leave out nothing since its last `KeyNews`."""
+
+    id: int
+    partition: int
+    records: list[BatchRecord]
+    size: int
+    """About how much memory the records take."""
+
+
 class JobNews(Struct, frozen=True, array_like=True):
     """A watched job that is finished or dead."""
 
@@ -90,3 +102,4 @@ class WatchResponse(Struct, frozen=True, array_like=True):
     news: list[KeyNews]
     dropped: list[int]
     ended_jobs: list[JobNews] = []
+    runs: list[KeyRun] = []

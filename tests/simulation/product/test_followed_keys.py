@@ -11,10 +11,13 @@ from unittest.mock import AsyncMock
 import pytest
 from tests.simulation.product.log.connections import connected
 from tests.simulation.product.simulation import on_both_engines, on_one_broker
+from tests.simulation.product.test_boundaries import OLD_HOME, open_transaction
 
 import logmq
+from logmq.api.reading import followed_key, key_watches
 from logmq.broker.consuming import key_feeds
 from logmq.wire.http.records import KeyQuery
+from logmq.wire.key_messages import NewWatch
 from logmq.wire.partitioner import partition_of
 
 KEY = next(key for key in map(str, range(99)) if [partition_of(key.encode(), count) for count in (2, 3)] == [1, 0])
@@ -224,6 +227,119 @@ async def test_a_watch_that_has_fallen_behind_reports_a_late_write(simulation, m
         await asyncio.sleep(1)
         await topic.send(4, key=KEY, partition=1, timestamp=first.timestamp - timedelta(seconds=1))
         assert await values(subscription, 1, within_s=1) == await values(behind, 1, within_s=1) == [4]
+
+
+@pytest.fixture
+def reads(monkeypatch):
+    """Counts the pages that followers read over HTTP."""
+    monkeypatch.setattr(followed_key, "followed_page", counted := AsyncMock(wraps=followed_key.followed_page))
+    return counted
+
+
+@asynccontextmanager
+async def caught_up(topic, reads, **options):
+    """A follower of a `grown` topic whose watch has begun."""
+    async with topic.subscribe(key=KEY, **options) as subscription:
+        await take(subscription, 4)
+        await asyncio.sleep(2)
+        reads.reset_mock()
+        yield subscription
+
+
+@pytest.mark.parametrize("idle_s", [None, 20])
+@on_both_engines
+async def test_the_watch_carries_new_messages_and_a_read_continues_after_them(simulation, reads, idle_s):
+    topic = await grown(simulation)
+    async with caught_up(topic, reads, timeout=idle_s) as subscription:
+        carried = []
+        for value in (4, None, 5):
+            await topic.send_many([value, value], key=KEY, headers={"a": "b", "c": None})
+            carried += await take(subscription, 2, within_s=0.4)
+        assert reads.call_count == 0
+        assert carried == [message async for message in topic.read(key=KEY)][4:]
+
+        await simulation.hosts[0].restart(1)
+        await topic.send(6, key=KEY, if_last=carried[-1])
+        assert await values(subscription, 1) == [6]
+
+
+@on_one_broker
+async def test_a_watch_without_runs_leads_to_a_read(simulation, reads, monkeypatch):
+    """That is what clients and brokers before 0.11 do."""
+    monkeypatch.setattr(key_watches, "NewWatch", lambda *fields, **_: NewWatch(*fields, wants_runs=False))
+    topic = await grown(simulation)
+    async with caught_up(topic, reads) as subscription:
+        await topic.send(4, key=KEY)
+        assert await values(subscription, 1, within_s=0.4) == [4]
+        assert reads.call_count == 1
+
+
+@on_both_engines
+async def test_a_carried_message_does_not_overtake_a_late_write(simulation, reads, monkeypatch):
+    monkeypatch.setattr(key_feeds, "_PAUSE_S", 5)
+    topic = await grown(simulation)
+    async with caught_up(topic, reads) as subscription:
+        for value, partition in enumerate([0, 1, 0, 1], 4):
+            await topic.send(value, key=KEY, partition=partition)
+            await asyncio.sleep(0.2)
+        assert await values(subscription, 4) == [4, 5, 6, 7]
+
+
+@on_both_engines
+async def test_a_carried_message_does_not_overtake_one_behind_an_open_transaction(simulation, reads):
+    topic = await grown(simulation)
+    async with caught_up(topic, reads) as subscription:
+        abort = await open_transaction(simulation)
+        await topic.send(4, key=KEY, partition=OLD_HOME)
+        await asyncio.sleep(1)
+        await topic.send(5, key=KEY)
+        await asyncio.sleep(1)
+        await abort()
+        assert await values(subscription, 2) == [4, 5]
+
+
+@on_one_broker
+async def test_a_slow_follower_stops_watching_and_misses_nothing(simulation, reads, monkeypatch):
+    monkeypatch.setattr(key_watches, "_KEPT_SIZE_MAX", 1000)
+    topic = await grown(simulation)
+    async with caught_up(topic, reads) as subscription:
+        for value in range(4, 30):
+            await topic.send(value, key=KEY)
+            await asyncio.sleep(0.1)
+        assert not simulation.hosts[0].broker.key_feeds.by_topic
+        assert await values(subscription, 26) == list(range(4, 30))
+
+        await asyncio.sleep(1)
+        reads.reset_mock()
+        await topic.send(30, key=KEY)
+        assert (await values(subscription, 1), reads.call_count) == ([30], 0)
+
+
+@on_one_broker
+async def test_runs_draw_from_the_memory_in_transit(simulation):
+    topic = simulation.client().topic("t")
+    await topic.send(b"", key="k")
+    broker = simulation.hosts[0].broker
+    watcher = broker.new_key_watcher()
+    watcher.open(0, "t", b"k", is_follower=True, wants_runs=True)
+    await watcher.has_news.wait()
+    watcher.take(bool)
+
+    async def run_and_report_counts(others_size, may_read=bool):
+        broker.transit.count(others_size)
+        for _ in range(4):
+            await topic.send(bytes(100_000), key="k")
+            await asyncio.sleep(1)
+        broker.transit.count(-others_size)
+        assert broker.transit.size > 200_000
+        response = watcher.take(may_read)
+        assert broker.transit.size == 0
+        return len(response.runs), len(response.news)
+
+    assert await run_and_report_counts(0) == (4, 0)
+    assert await run_and_report_counts(broker.transit.size_max) == (2, 2)
+    assert await run_and_report_counts(0, may_read=lambda _: False) == (0, 0)
+    assert not broker.key_feeds.by_topic
 
 
 @on_one_broker

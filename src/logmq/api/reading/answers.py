@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from logmq.api.record import Record
+from logmq.wire.conditions import SeenOffsets
 from logmq.wire.http.records import KeyRecordsAnswer, RecordAnswer, bytes_of, seen_by, seen_suffix
 
 
@@ -17,9 +18,14 @@ def record_of(topic: str, found: RecordAnswer) -> Record[Any]:
 
 
 def history_of(topic: str, page: KeyRecordsAnswer) -> list[Record[Any]]:
-    """The records of a page of a key's history. Each remembers what the read has seen, for `if_last` and `after`."""
+    """The records of a page of a key's history."""
     records = [record_of(topic, found) for found in page.records]
-    suffix = seen_suffix(seen_by(page))
+    note_seen(records, seen_by(page))
+    return records
+
+
+def note_seen(records: list[Record[Any]], seen: SeenOffsets) -> None:
+    """Let the records of a key remember how far their reader has come in each partition, for `if_last` and `after`."""
+    suffix = seen_suffix(seen)
     for record in records:
         record._cursor_id = suffix
-    return records

@@ -1,21 +1,24 @@
 """Passes the history of one key to a reader, and then its new messages.
 
-All messages are read over HTTP, from a position that the broker returns. A watch only says when to read again, so what
-it skips or repeats does no harm. An idle follower has no connection of its own.
+The feed has one position in the key's history. It reads pages over HTTP until it is at the end, and from there the
+key's watch carries the new messages. Whenever the watch may have left one out, the feed reads from its position again.
+An older broker's watch carries nothing, so each delivery takes a read. An idle follower has no connection of its own.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable
 from contextlib import closing
 from itertools import count, groupby
-from typing import Any
+from typing import Any, TypeVar
 
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.retry import jittered
-from logmq.api.reading.answers import history_of
+from logmq.api.reading.answers import history_of, note_seen
+from logmq.api.reading.direct import record_from
 from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
-from logmq.api.reading.key_watches import KeyAlarm, KeyWatches
+from logmq.api.reading.key_watches import FollowerWatch, KeyWatches
 from logmq.api.record import Record
 from logmq.client.http_link import RequestRefused
 from logmq.client.records import followed_page
@@ -23,8 +26,11 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, UnknownTopic
 from logmq.runtime.background import Tasks
 from logmq.wire.conditions import LastIs
-from logmq.wire.http.records import KeyRecordsQuery, seen_suffix, tag_of
+from logmq.wire.http.records import KeyRecordsQuery, position_after, seen_by, seen_suffix, tag_of
 from logmq.wire.key_layouts import broken_history
+from logmq.wire.key_messages import KeyRun
+
+T = TypeVar("T")
 
 _log = logger("logmq.client")
 
@@ -32,12 +38,17 @@ _POLL_S = 0.5
 """The time between two reads while a watch cannot help: the topic is missing, or a transaction hides the key."""
 _PAUSE_S = 0.02
 """The least time between two reads at the end, so that each returns many messages of a busy key."""
+_WATCH_DELAY_MAX_S = 1.0
+"""A reader with a shorter timeout does not take the silence of the watch for idleness."""
 _CHECK_S = 300.0
-"""The longest time between two reads. A watch on an older broker of a cluster may not report a late write."""
+"""The longest silence before a read. A watch on an older broker of a cluster may not report a late write."""
 
 
 class FollowedKeyFeed(RecordFeed):
     """Reads one page ahead of its reader. It has one cursor at a time, so the key's order holds across partitions."""
+
+    _key_watch: FollowerWatch
+    """Set by `_watch`."""
 
     def __init__(
         self,
@@ -53,6 +64,8 @@ class FollowedKeyFeed(RecordFeed):
         self._key = key
         self._query = KeyRecordsQuery(position=str(plan.start), after=None if after is None else _start_tag(after))
         self._page: list[Record[Any]] = []
+        self._seen: dict[int, int] = {}
+        """By partition, the offset of the last message that the position has."""
         self._has_topic = False
         self._is_at_end = False
         """Whether the last page had all that there was."""
@@ -82,7 +95,8 @@ class FollowedKeyFeed(RecordFeed):
 
     async def _watch(self) -> None:
         retry = self._retry(f"follow a key in {self.plan.topic}")
-        with closing(KeyAlarm(self._watches, self.plan.topic, self._key)) as alarm:
+        self._key_watch = FollowerWatch(self._watches, self.plan.topic, self._key)
+        with closing(self._key_watch):
             for turn in count():
                 has_more = bool(self._page) and not self._is_at_end
                 if self.plan.idle_s is not None:  # only a new and empty page shows that the key is idle
@@ -91,8 +105,9 @@ class FollowedKeyFeed(RecordFeed):
                 if self._is_done_with_key():
                     return
                 if not has_more and retry.error is None:
-                    await self._wait_for_news(alarm)
+                    await self._follow_watch()
 
+                self._key_watch.clear()
                 try:
                     await self._read_page(retry.attempt_s)
                 except LogMQError as error:
@@ -118,6 +133,7 @@ class FollowedKeyFeed(RecordFeed):
 
         self._has_topic = True
         self._query = KeyRecordsQuery(position=page.position)
+        self._seen = dict(seen_by(page))
         self._page = history_of(topic, page)
         self._is_at_end = page.is_caught_up
 
@@ -134,15 +150,49 @@ class FollowedKeyFeed(RecordFeed):
             await self._drained.until(lambda: not self._ready)
         self._page = []
 
-    async def _wait_for_news(self, alarm: KeyAlarm) -> None:
+    async def _follow_watch(self) -> None:
+        """Pass on what the watch carries, until it is time for another read."""
+        if not self._is_at_end:
+            await self._idle(asyncio.sleep(jittered(_POLL_S)))
+            return
+
+        now_s = asyncio.get_running_loop().time
+        next_read_s = now_s() + _PAUSE_S
+        check_s = jittered(_CHECK_S, 0.5)
+        while self._make_page(await self._idle(self._key_watch.next_runs(check_s))):
+            await self._pass_on_page()
+            if self.plan.idle_s is not None and self.plan.idle_s < _WATCH_DELAY_MAX_S:
+                return
+        await asyncio.sleep(next_read_s - now_s())
+
+    async def _idle(self, wait: Awaitable[T]) -> T:
+        """Let the reader's timeout end the feed during a wait."""
         self._is_idle = True
-        self._changes.notify()
-        if self._is_at_end:
-            await asyncio.sleep(_PAUSE_S)
-            await alarm.wait(jittered(_CHECK_S, 0.5))
-        else:
-            await asyncio.sleep(jittered(_POLL_S))
+        if self.plan.idle_s is not None:
+            self._changes.notify()
+        result = await wait
         self._is_idle = False
+        return result
+
+    def _make_page(self, runs: list[KeyRun]) -> bool:
+        """Make the next page of the records that are new. False without runs, or if the key has changed partitions."""
+        partitions = {run.partition for run in runs}
+        if len(partitions) != 1 or (self._seen and partitions.isdisjoint(self._seen)):
+            return False
+
+        (partition,) = partitions
+        last_offset = self._seen.get(partition, -1)
+        topic = self.plan.topic
+        self._page = [
+            record_from(topic, partition, one) for run in runs for one in run.records if one.offset > last_offset
+        ]
+        if self._page:
+            assert self._query.position is not None
+            last = LastIs(self._key, partition, self._page[-1].offset, self._page[-1].timestamp_ms)
+            self._query = KeyRecordsQuery(position=position_after(self._query.position, last))
+            self._seen[partition] = last.offset
+            note_seen(self._page, tuple(self._seen.items()))
+        return True
 
 
 def _start_tag(last: LastIs) -> str:

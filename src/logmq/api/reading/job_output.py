@@ -12,7 +12,7 @@ from typing import NamedTuple
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.reading.feed import ReadPlan, RecordFeed
 from logmq.api.reading.followed_key import FollowedKeyFeed
-from logmq.api.reading.key_watches import KeyAlarm, KeyState, KeyWatches
+from logmq.api.reading.key_watches import KeyWatches
 from logmq.errors import Conflict, UnknownJob
 from logmq.runtime.background import Tasks
 from logmq.wire.conditions import LastIs
@@ -49,7 +49,6 @@ class JobOutputFeed(FollowedKeyFeed):
         self.job_state: TaskState | None = None
         """How the job has ended, once all its messages have been passed on."""
         self._find_job = find_job
-        self._alarm: KeyAlarm | None = None
         self._has_last_page = False
         super().__init__(cluster, plan, opening, open_feeds, watches, b"", after)
 
@@ -106,12 +105,7 @@ class JobOutputFeed(FollowedKeyFeed):
     async def _watch_job(self) -> None:
         while self._job.wait_for_next is not None:
             self._job = await self._job.wait_for_next()
-            if self._alarm is not None:  # a new one rings by itself
-                self._alarm.put(KeyState(self._key, None))
-
-    async def _wait_for_news(self, alarm: KeyAlarm) -> None:
-        self._alarm = alarm
-        await super()._wait_for_news(alarm)
+            self._key_watch.demand_read()
 
     def _has_other_key(self) -> bool:
         return self._job.uuid.encode() != self._key

@@ -27,11 +27,11 @@ from logmq.api.record import Record
 from logmq.api.waiting import Changes, abandonable
 from logmq.client.errors import ClientClosed, TimedOut
 from logmq.errors import LogMQError
-from logmq.limits import WATCH_CHANGES_MAX
+from logmq.limits import MIB, WATCH_CHANGES_MAX
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import POLL_S
-from logmq.wire.key_messages import WATCH_KEYS, NewJobWatch, NewWatch, WatchRequest, WatchResponse
+from logmq.wire.key_messages import WATCH_KEYS, KeyRun, NewJobWatch, NewWatch, WatchRequest, WatchResponse
 
 if TYPE_CHECKING:
     from logmq.wire.http.queues import JobAnswer
@@ -48,6 +48,8 @@ _IN_FLIGHT_MAX = 2
 """One request waits for news, and another ends that wait to open more watches."""
 _READS_MAX = 8
 """As many HTTP connections as a client keeps open."""
+_KEPT_SIZE_MAX = MIB
+"""The memory for the records that wait for one follower, besides the page that it is passing on."""
 
 
 class KeyState(NamedTuple):
@@ -86,7 +88,7 @@ class _Watch:
         identity = None if record is None else _Identity(record.partition, record.offset, record.timestamp_ms or 0)
         if self.tail is not None and identity and self.reported and identity.precedes(self.reported):
             return  # a tail and a lookup may overtake each other
-        if identity != self.reported or isinstance(self.wait, KeyAlarm):
+        if identity != self.reported or isinstance(self.wait, FollowerWatch):
             self.reported = identity
             self.wait.put(KeyState(self.key, record))
 
@@ -140,27 +142,58 @@ class KeyWait:
         self.close()
 
 
-class KeyAlarm(KeyWait):
-    """Tells a follower that its key may have new messages: after any report, and when the connection fails."""
+class FollowerWatch(KeyWait):
+    """Keeps the new records of a key for its follower, or notes that the follower has to read them itself.
+
+    That is so after any report without a run, when the connection fails, and when the follower is too slow.
+    """
 
     def __init__(self, watches: KeyWatches, topic: str, key: bytes) -> None:
         super().__init__(watches, topic, [key])
         self._key = key
+        self._runs: list[KeyRun] = []
+        self._size = 0
 
-    async def wait(self, timeout_s: float) -> None:
-        """Return once something has happened since the last call, or the time has run out."""
+    async def next_runs(self, timeout_s: float) -> list[KeyRun]:
+        """Wait for records, which may overlap the last read. Empty if a read is needed, or the time has run out."""
         try:
-            await self.next(timeout_s)
+            if not self._runs:
+                await self.next(timeout_s)
         except LogMQError as error:  # the follower's next read shows whether it lasts
             if not isinstance(error, ClientClosed):
                 self._error = None
                 self._unopened = [self._key]
             await asyncio.sleep(_PAUSE_MAX_S)
+            return []
+        runs = self._runs
+        self.clear()
+        return runs
+
+    def clear(self) -> None:
+        """Forget all that has been reported, as before a read up to the end."""
+        self._states = []
+        self._runs = []
+        self._size = 0
+
+    def demand_read(self) -> None:
+        """Make the follower read before it gets further runs."""
+        self.clear()
+        super().put(KeyState(self._key, None))
 
     def put(self, state: KeyState) -> None:
-        """Keep no messages, since the follower may be slow."""
-        self._states = [KeyState(state.key, None)]
-        self._news.notify()
+        """Take a report of the key's state as a sign that records were left out."""
+        self.demand_read()
+
+    def put_run(self, run: KeyRun) -> None:
+        """Keep records for the follower. If it is too far behind, stop watching until it has caught up."""
+        self._size += run.size
+        if self._size > _KEPT_SIZE_MAX:
+            self.close()
+            self._unopened = [self._key]
+            self.demand_read()
+        elif not self._states:
+            self._runs.append(run)
+            self._news.notify()
 
 
 class JobWatch:
@@ -304,7 +337,7 @@ class KeyWatches:
     def _wake_followers(self) -> None:
         """Let them notice an outage, which their readers wait for only as long as the client's timeout."""
         for watch in self._watches.values():
-            if isinstance(watch, _Watch) and isinstance(watch.wait, KeyAlarm):
+            if isinstance(watch, _Watch) and isinstance(watch.wait, FollowerWatch):
                 watch.report(None)
 
     def _give_up_jobs(self, retry: Retry) -> None:
@@ -360,7 +393,8 @@ class KeyWatches:
             if isinstance(watch, JobWatch):
                 jobs.append(NewJobWatch(id, watch.group, watch.topic, *watch.job))
             else:
-                opened.append(NewWatch(id, watch.wait.topic, watch.key, isinstance(watch.wait, KeyAlarm)))
+                is_follower = isinstance(watch.wait, FollowerWatch)
+                opened.append(NewWatch(id, watch.wait.topic, watch.key, is_follower, wants_runs=is_follower))
         closed = self._closed[-WATCH_CHANGES_MAX:]
         del self._closed[-WATCH_CHANGES_MAX:]
 
@@ -384,6 +418,9 @@ class KeyWatches:
             if isinstance(watch := self._watches.get(news.id), _Watch):
                 watch.pause_s = 0.0
                 watch.report(message_of(watch.wait.topic, news.partition, news.record))
+        for run in response.runs:
+            if isinstance(watch := self._watches.get(run.id), _Watch) and isinstance(watch.wait, FollowerWatch):
+                watch.wait.put_run(run)
         for ended in response.ended_jobs:
             if isinstance(watch := self._watches.get(ended.id), JobWatch):
                 watch.end(ended.job)

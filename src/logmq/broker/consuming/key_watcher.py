@@ -4,7 +4,9 @@ A watch first reports the newest record of its key, or that there is none, and t
 far behind gets only the newest ones. The broker drops a watch that it cannot serve, whatever the reason. The client
 then looks the key up, which reveals any lasting error, and opens the watch again.
 
-A follower reads the records itself. Its watch reports without a record: when it has begun, and after any new ones.
+A follower reads the history itself. Its watch reports without a record when it has begun, and from then on carries the
+new records in runs. Whenever it leaves any out, for want of memory or of a sure order, it reports without a record
+again, and the follower reads up to the end. A client before 0.11 gets only such reports.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 
-from logmq.broker.consuming.key_feeds import KeyFeed, KeyFeeds
+from logmq.broker.consuming.key_feeds import KeyFeed, KeyFeeds, Run
 from logmq.broker.consuming.key_index import KeyIndexes
 from logmq.broker.consuming.newest import Newest, check_keyed, find_newest, is_surely_absent
 from logmq.broker.consuming.records import size_of
@@ -25,7 +27,7 @@ from logmq.model import Format
 from logmq.runtime.background import Tasks
 from logmq.runtime.transit import Share
 from logmq.runtime.turns import Turns, in_turns
-from logmq.wire.key_messages import KeyNews, WatchResponse
+from logmq.wire.key_messages import KeyNews, KeyRun, WatchResponse
 
 _NEWS_SIZE = 200
 """The memory for one piece of news, besides its key, value and headers."""
@@ -35,26 +37,29 @@ _closing = Tasks()
 
 
 class _Watch:
-    """One key of a watcher. Its feed calls it with each new record."""
+    """One key of a watcher. Its feed calls it with the new records."""
 
-    __slots__ = ("_watcher", "feed", "id", "index", "is_current", "is_follower", "key", "place")
+    __slots__ = ("_watcher", "feed", "id", "index", "is_current", "is_follower", "key", "place", "wants_runs")
 
     feed: KeyFeed
 
-    def __init__(self, watcher: KeyWatcher, id: int, key: bytes, index: int | None, is_follower: bool) -> None:
+    def __init__(
+        self, watcher: KeyWatcher, id: int, key: bytes, index: int | None, is_follower: bool, wants_runs: bool
+    ) -> None:
         self._watcher = watcher
         self.id = id
         self.key = key
         self.index = index
         self.is_follower = is_follower
+        self.wants_runs = is_follower and wants_runs
         self.is_current = False
         """Whether it needs no lookup. Before the first, a record from the feed may be older than the watch."""
         self.place: tuple[int, int] | None = None
         """The partition and offset of the last record that it has reported."""
 
-    def __call__(self, found: Newest | None) -> None:
-        if found is None or self.index in {None, found[0].index}:
-            self._watcher._arrive(self, found)
+    def __call__(self, run: Run | None) -> None:
+        if run is None or self.index in {None, run.partition.index}:
+            self._watcher._arrive(self, run)
 
 
 class KeyWatcher:
@@ -68,7 +73,7 @@ class KeyWatcher:
         self._unread: OrderedDict[int, _Watch] = OrderedDict()
         """The watches whose keys have yet to be looked up."""
         self._lookups: asyncio.Task[None] | None = None
-        self._news: list[tuple[str, KeyNews]] = []
+        self._news: list[tuple[str, KeyNews | KeyRun]] = []
         self._news_size = 0
         self._share = Share(logs.transit.answers)
         self._is_closed = False
@@ -76,10 +81,19 @@ class KeyWatcher:
         self.has_news = asyncio.Event()
         """Set while `take` has something to return."""
 
-    def open(self, id: int, topic: str, key: bytes, index: int | None = None, *, is_follower: bool = False) -> None:
+    def open(
+        self,
+        id: int,
+        topic: str,
+        key: bytes,
+        index: int | None = None,
+        *,
+        is_follower: bool = False,
+        wants_runs: bool = False,
+    ) -> None:
         """Begin to watch a key, in the partition `index` or in all. It replaces a watch with the same id."""
         self.close(id)
-        watch = _Watch(self, id, key, index, is_follower)
+        watch = _Watch(self, id, key, index, is_follower, wants_runs)
         metadata = self._logs.topics.by_name.get(topic)
         feed = None if metadata is None else self._feeds.add(metadata, key, watch, is_follower=is_follower)
         if feed is None:
@@ -122,13 +136,15 @@ class KeyWatcher:
 
     def take(self, may_read: Callable[[str], bool]) -> WatchResponse:
         """What has happened since the last call. A watch with news of a topic that may not be read is dropped."""
-        news = []
+        response = WatchResponse([], self._dropped)
+        readable = set(filter(may_read, {topic for topic, _ in self._news}))
         for topic, one in self._news:
-            if may_read(topic):
-                news.append(one)
-            else:
+            if topic not in readable:
                 self.drop(one.id)
-        response = WatchResponse(news, self._dropped)
+            elif isinstance(one, KeyRun):
+                response.runs.append(one)
+            else:
+                response.news.append(one)
 
         self._news = []
         self._news_size = 0
@@ -157,26 +173,37 @@ class KeyWatcher:
         finally:
             self.close_all()
 
-    def _arrive(self, watch: _Watch, found: Newest | None) -> None:
-        if found is None:
+    def _arrive(self, watch: _Watch, run: Run | None) -> None:
+        if run is None:
             self.drop(watch.id)
-        elif watch.is_current and self._news_size < WATCHER_UNSENT_SIZE_MAX:
-            self._report(watch, found)
-        else:  # the client is too far behind, or a lookup that is under way may miss this record
+        elif not watch.is_current or self._news_size >= WATCHER_UNSENT_SIZE_MAX:
+            # A lookup that is under way may miss these records, or the client is too far behind.
             watch.is_current = False
             self._unread[watch.id] = watch
+        elif not watch.is_follower:
+            self._report(watch, (run.partition, run.records[-1]))
+        elif watch.wants_runs and run.records and self._has_room(run.size) and not self._share.line.is_full:
+            self._add(watch, KeyRun(watch.id, run.partition.index, run.records, run.size), run.size)
+        else:
+            self._report(watch, None)
+
+    def _has_room(self, size: int = 0) -> bool:
+        """Whether to keep what could also be read later. Half of the memory is left to what cannot."""
+        return self._news_size + size < min(WATCHER_UNSENT_SIZE_MAX / 2, self._logs.transit.answer_size_max)
 
     def _report(self, watch: _Watch, found: Newest | None) -> None:
-        news = KeyNews(watch.id)
-        if found is not None and not watch.is_follower:
-            partition, record = found
-            if watch.place is not None and watch.place[0] == partition.index and watch.place[1] >= record.offset:
-                return  # a lookup has overtaken the feed
-            watch.place = partition.index, record.offset
-            news = KeyNews(watch.id, partition.index, record)
-            self._news_size += size_of(record)
+        if found is None:
+            self._add(watch, KeyNews(watch.id), 0)
+            return
+        partition, record = found
+        if watch.place is not None and watch.place[0] == partition.index and watch.place[1] >= record.offset:
+            return  # a lookup has overtaken the feed
+        watch.place = partition.index, record.offset
+        self._add(watch, KeyNews(watch.id, partition.index, record), size_of(record))
+
+    def _add(self, watch: _Watch, news: KeyNews | KeyRun, size: int) -> None:
         self._news.append((watch.feed.name, news))
-        self._news_size += _NEWS_SIZE
+        self._news_size += _NEWS_SIZE + size
         if not self._is_closed:
             self._share.hold_for_client(self._news_size)
         self.has_news.set()
@@ -186,9 +213,8 @@ class KeyWatcher:
             self._lookups = asyncio.create_task(self._look_up_unread())
 
     async def _look_up_unread(self) -> None:
-        """Leave half of the memory to new records, which cannot wait for the client as lookups do."""
         turns = Turns()
-        while self._unread and self._news_size < min(WATCHER_UNSENT_SIZE_MAX / 2, self._logs.transit.answer_size_max):
+        while self._unread and self._has_room():
             _, watch = self._unread.popitem(last=False)
             await turns.next()
             try:

@@ -234,6 +234,13 @@ def seen_by(page: KeyRecordsAnswer) -> SeenOffsets:
     return _places_of(page.position.split(","))
 
 
+def position_after(position: str, last: LastIs) -> str:
+    """The position of a key's follower once it has got one more record."""
+    tags = {} if position == "earliest" else {int(tag.partition("-")[0]): tag for tag in position.split(",")}
+    tags[last.partition] = tag_of(last)
+    return ",".join(tags.values())
+
+
 def _places_of(tags: list[str]) -> SeenOffsets:
     return tuple([(int(index), int(offset)) for index, offset, *_ in (tag.split("-") for tag in tags)])
 

@@ -174,7 +174,7 @@ def a_history_passes_over_hidden_records(patch: Patch) -> None:
     ("append", 0, [("a", 0)]),
     ("add_partition",),
     ("append", 1, [("a", 0)]),
-    ("append", 1, [("a", 0)]),
+    ("append", 0, [("a", 0)]),
 )
 def a_follower_forgets_the_former_partition(patch: Patch) -> None:
     advance = KeyFollower.advance

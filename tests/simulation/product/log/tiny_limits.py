@@ -77,6 +77,8 @@ _CHOSEN = dict.fromkeys(_CHUNKS, CHUNK_SIZES) | {
     "broker.moved_keys.survey.MOVED_KEYS_MAX": [2, 1000],
     "broker.consuming.newest._FIRST_STEP": [1, 1000],
     "broker.moved_keys.survey._SAMPLE_COUNT": [1, 1, 100],
+    "api.reading.key_watches._KEPT_SIZE_MAX": [300, 1 << 20],
+    "broker.consuming.key_feeds._ONE_PASS_SIZE_MAX": [0, 1 << 16],
     "api.reading.key_watches._READS_MAX": [1, 8],
     "broker.consuming.key_feeds._PROMPT_MISSES_MAX": [0, 4],
     "broker.topic_logs.TRANSIT_SIZE_MAX": [2, 1 << 30],

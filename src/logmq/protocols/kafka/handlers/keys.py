@@ -92,7 +92,7 @@ async def watch_keys_frame(frame: Frame, context: KafkaContext) -> bytes:
     may_read = partial(_may_read, context)
     for watch in request.opened:  # first, so that a topic's feed goes on if one watch replaces another
         if may_read(watch.topic):
-            watcher.open(watch.id, watch.topic, watch.key, is_follower=watch.is_follower)
+            watcher.open(watch.id, watch.topic, watch.key, is_follower=watch.is_follower, wants_runs=watch.wants_runs)
         else:
             watcher.drop(watch.id)
     for new in request.opened_jobs:

@@ -18,48 +18,41 @@ If that attempt fails, is interrupted or keeps them waiting, the sender takes it
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_right
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
-from itertools import accumulate, filterfalse, groupby
 from math import inf
-from operator import attrgetter
-from typing import Any, Protocol
+from typing import Any
 
 from logmq.api.arguments.values import Outgoing
-from logmq.api.kafka.batches import ClientProducer, compress_batch, encode_batch
+from logmq.api.kafka.batches import ClientProducer, compress_batch
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, ProduceResult, produce_request, produce_results
 from logmq.api.kafka.requests import INIT_PRODUCER_ID, Code, check, refusal
 from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, full_attempt_s, is_in_doubt, is_transient
 from logmq.api.sending.calls import AwaitedSend, DirectAttempt
+from logmq.api.sending.lanes import NOBODY, OWNER, Lane, SendListener, emptied, removed, report_failed, report_stored
 from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.routing import Route
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed, ConnectionLost, OutcomeUnknown
 from logmq.errors import LogMQError, UnknownPartition
 from logmq.limits import KIB, MIB
-from logmq.records import frames
 from logmq.records.batches import Compression
-from logmq.records.records import varint_at
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import monotonic
-from logmq.runtime.liveness import PROXY_BYTES_PER_S, Wait
+from logmq.runtime.liveness import PROXY_BYTES_PER_S
 from logmq.wire.fencing import TokenRevoked
 from logmq.wire.kafka_reader import MalformedMessage
 from logmq.wire.refusal_causes import RefusalCause
 
 _BATCH_SIZE_MAX = 768 * KIB
-_BATCH_COUNT_MAX = 8_000
-"""With what the batch adds to each record, both stay below the default `max.message.bytes`."""
+"""With what the batch adds to each record, this stays below the default `max.message.bytes`."""
 _INLINE_SIZE_MAX = 64 * KIB
 """More is compressed in later turns of the event loop."""
 _REQUEST_SIZE_MAX = 8 * MIB
 _DEFAULT_REQUEST_LIMIT = 100 * MIB
-REQUEST_OVERHEAD_SIZE = 512
-"""More than a request adds to the key, value and headers of one message, with the longest name of a topic."""
 _TAKE_OVER_S = 0.25
 """How long messages wait for a direct attempt, whose thread may be stuck in a signal handler, before it is repeated."""
 _TIMER_MIN_S = 0.02
@@ -69,129 +62,10 @@ _MOVE_PAUSE_S = 0.01
 """How often messages look whether those that were placed by an earlier layout are out of their way."""
 _STALL_S = 0.1
 """A timer that is later than this shows that the event loop was blocked."""
-_OWNER = attrgetter("owner")
-_BODY = attrgetter("body")
-_TIME = attrgetter("timestamp_ms")
-_HAS_CHOSEN_TIME = attrgetter("has_chosen_time")
-_IS_FOLLOW_UP = attrgetter("is_follow_up")
 
 
 class RequestTooLarge(OutcomeUnknown):
     """The connection was lost during a request that exceeds the broker's limit, as far as the client knows it."""
-
-
-class SendListener(Protocol):
-    """The source of messages, which is told their outcome."""
-
-    waiting_since_s: float
-    """When it began to wait for them, by the event loop's clock."""
-    is_withdrawn: bool
-    """Whether those that have not been sent are no longer wanted."""
-
-    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
-        """These messages are durable. `first_offset` is that of the first; -1 if the broker does not tell it."""
-
-    def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
-        """These messages were not stored; with OutcomeUnknown they may have been."""
-
-
-class _Nobody:
-    """Owns the messages of a batch whose callers have been told that the outcome is unknown."""
-
-    waiting_since_s = 0.0
-    is_withdrawn = True
-
-    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
-        pass
-
-    def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
-        pass
-
-
-_NOBODY = _Nobody()
-
-
-class _Lane:
-    """The messages for one partition."""
-
-    def __init__(self, route: Route, partition: int) -> None:
-        self.route = route
-        self.partition = partition
-        self.queue: list[Outgoing] = []
-        self.batch: list[Outgoing] = []
-        """The messages in flight, or waiting to be sent again."""
-        self.layout_version = 0
-        """That by which the keys in the queue and the batch were placed; 0 if there are none."""
-        self.sent_s: float | None = None
-        """When the batch was sent, while it waits for the answer."""
-        self.wait: Wait | None = None
-        """The wait for that answer."""
-        self.retry: Retry | None = None
-        self.count_max = _BATCH_COUNT_MAX
-        """Halved while a batch is refused, to find the message at fault or the size that the topic accepts."""
-        self.numbering = Numbering()
-        self._encoded = b""
-        self.original_size = 0
-        """That of the batch before compression."""
-        self.is_compressed = False
-        """Whether the client's codec has been tried on the batch."""
-
-    def __str__(self) -> str:
-        return f"{self.route.topic}/{self.partition}"
-
-    @property
-    def may_lose_times(self) -> bool:
-        """Whether the batch has timestamps that the caller gave, for a topic that may be plain."""
-        return self.route.may_be_plain and any(map(_HAS_CHOSEN_TIME, self.batch))
-
-    @property
-    def holds_up_job(self) -> bool:
-        """Whether a running job's message is in the batch, or waits behind one that has failed."""
-        has_failed = self.retry is not None and self.retry.error is not None
-        return any(map(_IS_FOLLOW_UP, self.batch)) or (has_failed and any(map(_IS_FOLLOW_UP, self.queue)))
-
-    def exceeds(self, request_limit: int) -> bool:
-        """Whether the batch is a single message that may not fit in a request of this size."""
-        return len(self.batch) == 1 and len(self._encoded) + REQUEST_OVERHEAD_SIZE > request_limit
-
-    def seal(self, producer: ClientProducer, size_max: int, *, transactional: bool) -> bytes:
-        """The batch to send: the last one again, or the next from the queue."""
-        if not self.batch:
-            numbering = self.numbering
-            if numbering.producer is not None and not transactional:
-                producer = numbering.producer  # with the epoch that this partition has reached
-            elif numbering.producer != producer:
-                numbering.restart(producer)
-
-            bodies = list(map(_BODY, self.queue[: self.count_max]))
-            count = 1
-            if len(bodies) > 1:
-                total_sizes = list(accumulate(map(len, bodies)))
-                count = max(1, bisect_right(total_sizes, size_max))  # a message above the limit goes alone
-            self.batch = self.queue[:count]
-            del self.queue[:count]
-
-            # The bytes are kept, so that the broker recognises a repeated batch.
-            times = list(map(_TIME, self.batch))
-            self._encoded = encode_batch(
-                bodies[:count], times, producer, numbering.sequence, transactional=transactional
-            )
-            self.original_size = len(self._encoded)
-            self.is_compressed = False
-        return self._encoded
-
-    def set_compressed(self, original: bytes, compressed: bytes) -> None:
-        """Replace what `seal` has returned, unless that batch has been taken since."""
-        if self._encoded is original:
-            self._encoded = compressed
-            self.is_compressed = True
-
-    def take(self) -> list[Outgoing]:
-        """Remove the batch, whose outcome is known."""
-        batch = self.batch
-        self.batch = []
-        self._encoded = b""
-        return batch
 
 
 class _Request:
@@ -199,11 +73,11 @@ class _Request:
 
     __slots__ = ("_link", "_sender", "lanes", "sent")
 
-    def __init__(self, sender: Sender, link: KafkaLink, lanes: list[_Lane]) -> None:
+    def __init__(self, sender: Sender, link: KafkaLink, lanes: list[Lane]) -> None:
         self._sender = sender
         self._link = link
         self.lanes = lanes
-        self.sent: dict[tuple[str, int], _Lane] = {}
+        self.sent: dict[tuple[str, int], Lane] = {}
 
     def done(self) -> bool:
         return self._sender._is_closed
@@ -248,13 +122,13 @@ class Sender:
         self._unrouted: dict[str, list[Outgoing]] = {}
         self._routing: dict[str, Retry] = {}
         """For the topics in `_unrouted` that are being looked up."""
-        self._lanes: dict[tuple[str, int], _Lane] = {}
+        self._lanes: dict[tuple[str, int], Lane] = {}
         self._timer: asyncio.Handle | None = None
-        self._busy: set[_Lane] = set()
-        self._blocked: dict[_Lane, asyncio.Handle] = {}
+        self._busy: set[Lane] = set()
+        self._blocked: dict[Lane, asyncio.Handle] = {}
         """The busy lanes that wait for a direct attempt, each with the timer that ends the wait."""
         self._new_topics: list[str] = []
-        self._ready: list[_Lane] = []
+        self._ready: list[Lane] = []
         """The next `_flush` routes the messages of `_new_topics`, and sends the batches of these lanes."""
         self._is_flush_due = False
         self._attempt_s = full_attempt_s(cluster.timeout_s)
@@ -277,7 +151,7 @@ class Sender:
     def submit(self, topic: str, messages: list[Outgoing]) -> None:
         """Queue messages. Ordering: those of one partition are stored in the order in which they were submitted."""
         if self._is_closed:
-            _fail(messages, ClientClosed())
+            report_failed(messages, ClientClosed())
             return
         if self._timer is None:
             self._set_timer(self._cluster.timeout_s)
@@ -298,7 +172,7 @@ class Sender:
         """Remove and return an owner's messages that were never sent, of those with a number above `after`."""
         withdrawn: list[Outgoing] = []
         for queue in [*self._unrouted.values(), *[lane.queue for lane in self._lanes.values()]]:
-            withdrawn += _removed(queue, lambda one: one.owner is owner and one.number > after)
+            withdrawn += removed(queue, lambda one: one.owner is owner and one.number > after)
         return withdrawn
 
     def drop_withdrawn(self) -> None:
@@ -318,10 +192,10 @@ class Sender:
             self._timer = None
         await self._tasks.cancel()
         for lane in list(self._lanes.values()):
-            _fail(lane.take(), OutcomeUnknown("the client was closed before the broker answered"))
-            _fail(_emptied(lane.queue), ClientClosed())
+            report_failed(lane.take(), OutcomeUnknown("the client was closed before the broker answered"))
+            report_failed(emptied(lane.queue), ClientClosed())
         while self._unrouted:
-            _fail(self._unrouted.popitem()[1], ClientClosed())
+            report_failed(self._unrouted.popitem()[1], ClientClosed())
 
     def _start(self, work: Coroutine[Any, Any, None], resume: Callable[[], None]) -> None:
         """Run `work`. `asyncio.run` cancels all tasks before the client is closed; then `resume` takes over."""
@@ -411,15 +285,15 @@ class Sender:
             attempt.awaited.is_withdrawn = True
             self.drop_withdrawn()
 
-    def _lane_of(self, attempt: DirectAttempt) -> _Lane:
+    def _lane_of(self, attempt: DirectAttempt) -> Lane:
         assert attempt.partition is not None
         return self._lanes[attempt.topic, attempt.partition]
 
-    def _block(self, lane: _Lane, attempt: DirectAttempt) -> None:
+    def _block(self, lane: Lane, attempt: DirectAttempt) -> None:
         wait_s = 0 if attempt.is_suspended else min(_TAKE_OVER_S, self._cluster.timeout_s / 4)
         self._blocked[lane] = self._loop.call_later(wait_s, self.take_over, attempt)
 
-    def _unblock(self, lane: _Lane) -> None:
+    def _unblock(self, lane: Lane) -> None:
         if (timer := self._blocked.pop(lane, None)) is not None:
             timer.cancel()
             self._schedule(lane)
@@ -469,9 +343,9 @@ class Sender:
 
     def _expire_queue(self, queue: list[Outgoing], retry: Retry) -> None:
         if late := self._late_owners(queue, retry):
-            _fail(_removed(queue, lambda one: one.owner in late), retry.timed_out(in_doubt=False))
+            report_failed(removed(queue, lambda one: one.owner in late), retry.timed_out(in_doubt=False))
 
-    def _expire_batch(self, lane: _Lane, retry: Retry) -> None:
+    def _expire_batch(self, lane: Lane, retry: Retry) -> None:
         """A batch that the broker may have stored cannot change. It is repeated as long as anybody waits for it."""
         if not (late := self._late_owners(lane.batch, retry)):
             return
@@ -479,10 +353,10 @@ class Sender:
             lane.queue[:0] = lane.take()
         elif lane.sent_s is None or self._loop.time() >= lane.sent_s + ATTEMPT_MIN_S:
             overdue = [one for one in lane.batch if one.owner in late]
-            _fail(overdue, retry.timed_out(in_doubt=True))
+            report_failed(overdue, retry.timed_out(in_doubt=True))
             for one in overdue:
-                one.owner = one.heir or _NOBODY
-            if lane.sent_s is None and all(one.owner is _NOBODY for one in lane.batch):
+                one.owner = one.heir or NOBODY
+            if lane.sent_s is None and all(one.owner is NOBODY for one in lane.batch):
                 self._retire(lane)
                 lane.take()
                 retry.in_doubt = False
@@ -514,7 +388,7 @@ class Sender:
             if not route.can_place(self._unrouted[route.topic]):  # messages that came meanwhile may need more
                 await self._look_up(route)
         except Exception as error:
-            _fail(self._take_unrouted(route.topic), error)
+            report_failed(self._take_unrouted(route.topic), error)
             return
 
         # Those that are prepared go ahead, or a steady stream of new keys would hold them up for ever.
@@ -539,11 +413,11 @@ class Sender:
         current = (0, route.layout_version)
         return any(lane.route is route and lane.layout_version not in current for lane in self._busy)
 
-    def _place_again(self, lane: _Lane) -> None:
+    def _place_again(self, lane: Lane) -> None:
         """Take back all messages of a lane, none of which is stored."""
         route = lane.route
         route.note_refused(lane.layout_version)
-        messages = [one for one in lane.take() + _emptied(lane.queue) if one.owner is not _NOBODY]
+        messages = [one for one in lane.take() + emptied(lane.queue) if one.owner is not NOBODY]
         if route.topic in self._unrouted:
             self._unrouted[route.topic][:0] = messages
         else:
@@ -567,7 +441,7 @@ class Sender:
                 misplaced.append((placed, UnknownPartition(route.topic, partition, route.partition_count)))
                 continue
             key = (route.topic, partition)
-            lane = self._lanes.get(key) or self._lanes.setdefault(key, _Lane(route, partition))
+            lane = self._lanes.get(key) or self._lanes.setdefault(key, Lane(route, partition))
             lane.queue += placed
             lane.layout_version = route.layout_version
             if lane not in self._busy:
@@ -582,9 +456,9 @@ class Sender:
         else:
             self._take_unrouted(route.topic)  # only now, or another thread could find the sender idle in between
         for placed, error in misplaced:  # last, so that their owners can withdraw the others
-            _fail(placed, error)
+            report_failed(placed, error)
 
-    def _schedule(self, *lanes: _Lane) -> None:
+    def _schedule(self, *lanes: Lane) -> None:
         """Send each lane's next batch after this turn of the loop, in which more messages may arrive."""
         for lane in lanes:
             if not (lane.queue or lane.batch):
@@ -606,12 +480,12 @@ class Sender:
 
     def _flush(self) -> None:
         while self._new_topics:
-            for topic in _emptied(self._new_topics):
+            for topic in emptied(self._new_topics):
                 self._route(topic)
         self._is_flush_due = False
 
-        by_leader: dict[Address | None, list[_Lane]] = {}
-        for lane in _emptied(self._ready):
+        by_leader: dict[Address | None, list[Lane]] = {}
+        for lane in emptied(self._ready):
             if isinstance(user := lane.numbering.claim(self), DirectAttempt):
                 self._block(lane, user)
             else:
@@ -625,7 +499,7 @@ class Sender:
 
     # -- to the brokers ------------------------------------------------------------------------------------------------
 
-    async def _connect_and_post(self, lanes: list[_Lane]) -> None:
+    async def _connect_and_post(self, lanes: list[Lane]) -> None:
         route = lanes[0].route
         partition = lanes[0].partition
         try:
@@ -636,7 +510,7 @@ class Sender:
         else:
             self._post(link, producer, lanes)
 
-    def _post(self, link: KafkaLink, producer: ClientProducer, lanes: list[_Lane]) -> None:
+    def _post(self, link: KafkaLink, producer: ClientProducer, lanes: list[Lane]) -> None:
         """Begin an attempt for lanes with the same leader."""
         size_max = min(_BATCH_SIZE_MAX, _REQUEST_SIZE_MAX // len(lanes))
         transactional = bool(self._transactional_id)
@@ -680,7 +554,7 @@ class Sender:
             if lane.retry is not None and lane.retry.in_doubt:  # a proxy may have been passing the last attempt on
                 wait.timeout_s = self._attempt_s + wait.size // PROXY_BYTES_PER_S
 
-    def _compress(self, producer: ClientProducer, lanes: list[_Lane], size_max: int) -> bool:
+    def _compress(self, producer: ClientProducer, lanes: list[Lane], size_max: int) -> bool:
         """Seal and compress the lanes' batches. If that takes a while, return False, and schedule them afterwards."""
         batches = {}
         for lane in lanes:
@@ -696,7 +570,7 @@ class Sender:
             lane.set_compressed(batch, compress_batch(batch, self.codec))
         return True
 
-    async def _compress_later(self, lanes: list[_Lane], batches: dict[_Lane, bytes]) -> None:
+    async def _compress_later(self, lanes: list[Lane], batches: dict[Lane, bytes]) -> None:
         try:
             for lane, batch in batches.items():
                 # This first wakes a blocking caller, which makes its next messages while the codec releases the GIL.
@@ -707,11 +581,11 @@ class Sender:
         else:
             self._schedule(*lanes)
 
-    def _answered(self, lanes: list[_Lane], results: dict[_Lane, ProduceResult]) -> None:
+    def _answered(self, lanes: list[Lane], results: dict[Lane, ProduceResult]) -> None:
         errors = {lane: error for lane, result in results.items() if (error := self._settle(lane, result)) is not None}
         self._attempted(lanes, errors)
 
-    def _attempted(self, lanes: list[_Lane], errors: dict[_Lane, Exception]) -> None:
+    def _attempted(self, lanes: list[Lane], errors: dict[Lane, Exception]) -> None:
         """End an attempt, and schedule what is left."""
         for lane in lanes:
             lane.sent_s = lane.wait = None
@@ -734,10 +608,10 @@ class Sender:
                 self.producer = ClientProducer(answer.producer_id, answer.epoch)
             return self.producer
 
-    def _settle(self, lane: _Lane, answer: ProduceResult) -> Exception | None:
+    def _settle(self, lane: Lane, answer: ProduceResult) -> Exception | None:
         """Act on the broker's answer for a batch; returns an error that concerns the whole lane."""
         if not answer.code:
-            _report_stored(lane, answer)
+            report_stored(lane, answer)
             return None
         if answer.cause == RefusalCause.KEYS_MOVED:
             self._place_again(lane)
@@ -754,9 +628,9 @@ class Sender:
                 lane.count_max = len(batch) // 2
                 return None
             if retry.in_doubt:  # an earlier attempt may have been stored before the topic's settings changed
-                self._fail_in_doubt(lane, _emptied(batch), error)
+                self._fail_in_doubt(lane, emptied(batch), error)
             lane.retry = None
-            _fail(batch, error)
+            report_failed(batch, error)
             return None
         if answer.code == Code.OUT_OF_ORDER_SEQUENCE and not retry.in_doubt and not self._transactional_id:
             self._retire(lane)  # the broker has lost earlier batches, as after a restore from a backup
@@ -765,7 +639,7 @@ class Sender:
         retry.in_doubt |= is_in_doubt(error)
         return error
 
-    def _pause_after(self, lane: _Lane, error: Exception) -> float | None:
+    def _pause_after(self, lane: Lane, error: Exception) -> float | None:
         """How long to wait before the lane's next attempt; None if its messages have failed permanently."""
         retry = _retry_of(lane)
         if isinstance(error, ConnectionLost) and lane.exceeds(self.request_limit):
@@ -773,36 +647,36 @@ class Sender:
             lane.retry = None
             size = len(lane.batch[0].body)
             reason = f"a message of {size} bytes probably exceeds the broker's kafka_request_size_max_bytes"
-            _fail(lane.take(), RequestTooLarge(f"{error}; {reason}"))
+            report_failed(lane.take(), RequestTooLarge(f"{error}; {reason}"))
         elif isinstance(error, LogMQError) and is_transient(error):
             return retry.failed(error)
         else:
             self._give_up(lane, error)
         return None
 
-    def _give_up(self, lane: _Lane, error: Exception) -> None:
+    def _give_up(self, lane: Lane, error: Exception) -> None:
         """Fail all messages of a lane with `error`."""
         retry = _retry_of(lane)
         batch = lane.take()
-        unsent = _emptied(lane.queue)
+        unsent = emptied(lane.queue)
         lane.retry = None
         if retry.in_doubt:
-            self._fail_in_doubt(lane, _emptied(batch), error)
-        _fail(batch + unsent, error)
+            self._fail_in_doubt(lane, emptied(batch), error)
+        report_failed(batch + unsent, error)
 
-    def _fail_in_doubt(self, lane: _Lane, batch: list[Outgoing], error: Exception) -> None:
+    def _fail_in_doubt(self, lane: Lane, batch: list[Outgoing], error: Exception) -> None:
         """Fail messages that an earlier attempt may have stored."""
         self._retire(lane)
-        _fail(batch, OutcomeUnknown(f"cannot tell whether {lane} has stored the message: {error}"))
+        report_failed(batch, OutcomeUnknown(f"cannot tell whether {lane} has stored the message: {error}"))
 
-    def _retire(self, lane: _Lane) -> None:
+    def _retire(self, lane: Lane) -> None:
         """Give up the lane's sequence numbers. Once its next batch is stored, the broker refuses all earlier ones."""
         if not self._transactional_id:
             lane.numbering.bump_epoch()
             if lane.numbering.producer is None:
                 self.producer = None
 
-    async def _refresh(self, lanes: list[_Lane], pause_s: float) -> None:
+    async def _refresh(self, lanes: list[Lane], pause_s: float) -> None:
         """After a pause, look for new leaders and try again."""
         await asyncio.sleep(pause_s)
         for route in {lane.route for lane in lanes}:
@@ -823,7 +697,7 @@ def _ignore_outcome(awaited: asyncio.Future[Any]) -> None:
         awaited.exception()
 
 
-def _retry_of(lane: _Lane) -> Retry:
+def _retry_of(lane: Lane) -> Retry:
     assert lane.retry is not None
     return lane.retry
 
@@ -834,43 +708,5 @@ def _deadlines(messages: list[Outgoing], retry: Retry) -> dict[SendListener, flo
     timeout_s = retry.timeout_s
     return {
         owner: -inf if owner.is_withdrawn else max(began_s, owner.waiting_since_s) + timeout_s
-        for owner in set(map(_OWNER, messages))
+        for owner in set(map(OWNER, messages))
     }
-
-
-def _removed(queue: list[Outgoing], is_chosen: Callable[[Outgoing], bool]) -> list[Outgoing]:
-    chosen = list(filter(is_chosen, queue))
-    queue[:] = filterfalse(is_chosen, queue)
-    return chosen
-
-
-def _report_stored(lane: _Lane, answer: ProduceResult) -> None:
-    if answer.is_plain and lane.may_lose_times:
-        lane.route.warn_of_lost_times()
-    batch = lane.take()
-    lane.retry = None
-    lane.numbering.advance(len(batch))
-    lane.count_max = min(_BATCH_COUNT_MAX, lane.count_max + lane.count_max // 8 + 1)
-    if answer.first_offset >= 0:
-        lane.route.may_be_plain = answer.is_plain
-    offset = answer.first_offset
-    for owner, run in groupby(batch, _OWNER):
-        messages = list(run)
-        owner.stored(messages, lane.partition, offset if answer.first_offset >= 0 else -1)
-        offset += sum(map(_frame_size, messages)) if answer.is_plain else len(messages)
-
-
-def _frame_size(message: Outgoing) -> int:
-    """The size of a message in a plain topic. Its body has the length of a null key before that of the value."""
-    return frames.HEADER_SIZE + varint_at(message.body, 1)[0]
-
-
-def _fail(messages: list[Outgoing], error: Exception) -> None:
-    for owner, run in groupby(messages, _OWNER):
-        owner.failed(list(run), error)
-
-
-def _emptied(items: list[Any]) -> list[Any]:
-    taken = items.copy()
-    items.clear()
-    return taken

@@ -1,0 +1,184 @@
+"""The messages that wait for one partition, and the reports of their outcomes to their owners."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+from itertools import accumulate, filterfalse, groupby
+from operator import attrgetter
+from typing import Any, Protocol
+
+from logmq.api.arguments.values import Outgoing
+from logmq.api.kafka.batches import ClientProducer, encode_batch
+from logmq.api.kafka.produce import ProduceResult
+from logmq.api.kafka.retry import Retry
+from logmq.api.sending.numbering import Numbering
+from logmq.api.sending.routing import Route
+from logmq.records import frames
+from logmq.records.records import varint_at
+from logmq.runtime.liveness import Wait
+
+_BATCH_COUNT_MAX = 8_000
+REQUEST_OVERHEAD_SIZE = 512
+"""More than a request adds to the key, value and headers of one message, with the longest name of a topic."""
+OWNER = attrgetter("owner")
+_BODY = attrgetter("body")
+_TIME = attrgetter("timestamp_ms")
+_HAS_CHOSEN_TIME = attrgetter("has_chosen_time")
+_IS_FOLLOW_UP = attrgetter("is_follow_up")
+
+
+class SendListener(Protocol):
+    """The source of messages, which is told their outcome."""
+
+    waiting_since_s: float
+    """When it began to wait for them, by the event loop's clock."""
+    is_withdrawn: bool
+    """Whether those that have not been sent are no longer wanted."""
+
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+        """These messages are durable. `first_offset` is that of the first; -1 if the broker does not tell it."""
+
+    def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
+        """These messages were not stored; with OutcomeUnknown they may have been."""
+
+
+class _Nobody:
+    """Owns the messages of a batch whose callers have been told that the outcome is unknown."""
+
+    waiting_since_s = 0.0
+    is_withdrawn = True
+
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+        pass
+
+    def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
+        pass
+
+
+NOBODY = _Nobody()
+
+
+class Lane:
+    """The messages for one partition."""
+
+    def __init__(self, route: Route, partition: int) -> None:
+        self.route = route
+        self.partition = partition
+        self.queue: list[Outgoing] = []
+        self.batch: list[Outgoing] = []
+        """The messages in flight, or waiting to be sent again."""
+        self.layout_version = 0
+        """That by which the keys in the queue and the batch were placed; 0 if there are none."""
+        self.sent_s: float | None = None
+        """When the batch was sent, while it waits for the answer."""
+        self.wait: Wait | None = None
+        """The wait for that answer."""
+        self.retry: Retry | None = None
+        self.count_max = _BATCH_COUNT_MAX
+        """Halved while a batch is refused, to find the message at fault or the size that the topic accepts."""
+        self.numbering = Numbering()
+        self._encoded = b""
+        self.original_size = 0
+        """That of the batch before compression."""
+        self.is_compressed = False
+        """Whether the client's codec has been tried on the batch."""
+
+    def __str__(self) -> str:
+        return f"{self.route.topic}/{self.partition}"
+
+    @property
+    def may_lose_times(self) -> bool:
+        """Whether the batch has timestamps that the caller gave, for a topic that may be plain."""
+        return self.route.may_be_plain and any(map(_HAS_CHOSEN_TIME, self.batch))
+
+    @property
+    def holds_up_job(self) -> bool:
+        """Whether a running job's message is in the batch, or waits behind one that has failed."""
+        has_failed = self.retry is not None and self.retry.error is not None
+        return any(map(_IS_FOLLOW_UP, self.batch)) or (has_failed and any(map(_IS_FOLLOW_UP, self.queue)))
+
+    def exceeds(self, request_limit: int) -> bool:
+        """Whether the batch is a single message that may not fit in a request of this size."""
+        return len(self.batch) == 1 and len(self._encoded) + REQUEST_OVERHEAD_SIZE > request_limit
+
+    def seal(self, producer: ClientProducer, size_max: int, *, transactional: bool) -> bytes:
+        """The batch to send: the last one again, or the next from the queue."""
+        if not self.batch:
+            numbering = self.numbering
+            if numbering.producer is not None and not transactional:
+                producer = numbering.producer  # with the epoch that this partition has reached
+            elif numbering.producer != producer:
+                numbering.restart(producer)
+
+            bodies = list(map(_BODY, self.queue[: self.count_max]))
+            count = 1
+            if len(bodies) > 1:
+                total_sizes = list(accumulate(map(len, bodies)))
+                count = max(1, bisect_right(total_sizes, size_max))  # a message above the limit goes alone
+            self.batch = self.queue[:count]
+            del self.queue[:count]
+
+            # The bytes are kept, so that the broker recognises a repeated batch.
+            times = list(map(_TIME, self.batch))
+            self._encoded = encode_batch(
+                bodies[:count], times, producer, numbering.sequence, transactional=transactional
+            )
+            self.original_size = len(self._encoded)
+            self.is_compressed = False
+        return self._encoded
+
+    def set_compressed(self, original: bytes, compressed: bytes) -> None:
+        """Replace what `seal` has returned, unless that batch has been taken since."""
+        if self._encoded is original:
+            self._encoded = compressed
+            self.is_compressed = True
+
+    def take(self) -> list[Outgoing]:
+        """Remove the batch, whose outcome is known."""
+        batch = self.batch
+        self.batch = []
+        self._encoded = b""
+        return batch
+
+
+def removed(queue: list[Outgoing], is_chosen: Callable[[Outgoing], bool]) -> list[Outgoing]:
+    """Remove the chosen messages from a queue, and return them."""
+    chosen = list(filter(is_chosen, queue))
+    queue[:] = filterfalse(is_chosen, queue)
+    return chosen
+
+
+def report_stored(lane: Lane, answer: ProduceResult) -> None:
+    """Remove a lane's batch, which the broker has stored, and tell the owners their offsets."""
+    if answer.is_plain and lane.may_lose_times:
+        lane.route.warn_of_lost_times()
+    batch = lane.take()
+    lane.retry = None
+    lane.numbering.advance(len(batch))
+    lane.count_max = min(_BATCH_COUNT_MAX, lane.count_max + lane.count_max // 8 + 1)
+    if answer.first_offset >= 0:
+        lane.route.may_be_plain = answer.is_plain
+    offset = answer.first_offset
+    for owner, run in groupby(batch, OWNER):
+        messages = list(run)
+        owner.stored(messages, lane.partition, offset if answer.first_offset >= 0 else -1)
+        offset += sum(map(_frame_size, messages)) if answer.is_plain else len(messages)
+
+
+def _frame_size(message: Outgoing) -> int:
+    """The size of a message in a plain topic. Its body has the length of a null key before that of the value."""
+    return frames.HEADER_SIZE + varint_at(message.body, 1)[0]
+
+
+def report_failed(messages: list[Outgoing], error: Exception) -> None:
+    """Tell the owners of these messages that sending has failed."""
+    for owner, run in groupby(messages, OWNER):
+        owner.failed(list(run), error)
+
+
+def emptied(items: list[Any]) -> list[Any]:
+    """Empty a list in place, and return the items that it had."""
+    taken = items.copy()
+    items.clear()
+    return taken

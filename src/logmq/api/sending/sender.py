@@ -1,4 +1,4 @@
-"""Sends messages: chooses their partitions, combines them into batches, and retries without storing any twice.
+"""Sends messages: combines those of a partition into batches, and retries without storing any twice.
 
 Each partition has a queue and at most one batch in flight. What arrives meanwhile, from any thread or task, becomes the
 next batch, and the batches for one broker share a request. A batch that is sent again keeps its producer id and
@@ -7,9 +7,6 @@ sequence number, by which the broker recognises it (KIP-98).
 Calls with different deadlines share these queues. So attempts go on for as long as a queue has messages, and a timer
 removes each message when its own time is up: when the timeout has passed both since its call began and since its queue
 or the bytes ahead of it last moved. The messages of an interrupted call are removed in the same way.
-
-When a topic's keys move to other partitions, the broker refuses what was placed before. Those messages are placed
-again, ahead of later ones, which wait until no queue has such messages left.
 
 A blocking caller may send a partition's one batch in flight itself (direct.py). Other messages wait behind it as usual.
 If that attempt fails, is interrupted or keeps them waiting, the sender takes it over as if it had been its own.
@@ -34,6 +31,7 @@ from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, full_attempt_s, is_in_do
 from logmq.api.sending.calls import AwaitedSend, DirectAttempt
 from logmq.api.sending.lanes import NOBODY, OWNER, Lane, SendListener, emptied, removed, report_failed, report_stored
 from logmq.api.sending.numbering import Numbering
+from logmq.api.sending.placing import Placer
 from logmq.api.sending.routing import Route
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed, ConnectionLost, OutcomeUnknown
@@ -58,8 +56,6 @@ _TAKE_OVER_S = 0.25
 _TIMER_MIN_S = 0.02
 """Deadlines are checked no more often than this, since a check looks at every waiting message."""
 _CAUSED_BY_A_MESSAGE = frozenset({Code.MESSAGE_TOO_LARGE, Code.INVALID_RECORD, Code.INVALID_TIMESTAMP})
-_MOVE_PAUSE_S = 0.01
-"""How often messages look whether those that were placed by an earlier layout are out of their way."""
 _STALL_S = 0.1
 """A timer that is later than this shows that the event loop was blocked."""
 
@@ -115,21 +111,19 @@ class Sender:
         self._cluster = cluster
         self._routes = routes
         self._transactional_id = transactional_id
-        self._held_by = held_by
         self.codec = codec
         self._loop = asyncio.get_running_loop()
         self._tasks = Tasks()
-        self._unrouted: dict[str, list[Outgoing]] = {}
-        self._routing: dict[str, Retry] = {}
-        """For the topics in `_unrouted` that are being looked up."""
         self._lanes: dict[tuple[str, int], Lane] = {}
         self._timer: asyncio.Handle | None = None
         self._busy: set[Lane] = set()
         self._blocked: dict[Lane, asyncio.Handle] = {}
         """The busy lanes that wait for a direct attempt, each with the timer that ends the wait."""
-        self._new_topics: list[str] = []
+        self._placer = Placer(
+            cluster, routes, held_by, self._busy, self._enqueue, self._flush_soon, self._expire, self._start
+        )
         self._ready: list[Lane] = []
-        """The next `_flush` routes the messages of `_new_topics`, and sends the batches of these lanes."""
+        """The next `_flush` sends the batches of these lanes."""
         self._is_flush_due = False
         self._attempt_s = full_attempt_s(cluster.timeout_s)
         self.request_limit = _DEFAULT_REQUEST_LIMIT
@@ -146,7 +140,7 @@ class Sender:
     @property
     def is_idle(self) -> bool:
         """Whether no message waits or is under way. For any thread."""
-        return not (self._unrouted or self._busy)
+        return not (self._placer.unplaced or self._busy)
 
     def submit(self, topic: str, messages: list[Outgoing]) -> None:
         """Queue messages. Ordering: those of one partition are stored in the order in which they were submitted."""
@@ -155,12 +149,7 @@ class Sender:
             return
         if self._timer is None:
             self._set_timer(self._cluster.timeout_s)
-        if topic in self._unrouted:
-            self._unrouted[topic] += messages
-        else:
-            self._unrouted[topic] = messages
-            self._new_topics.append(topic)
-            self._flush_soon()
+        self._placer.add(topic, messages)
 
     async def warm_up(self, topic: str) -> None:
         """Ask at once for all that a topic's first message needs, without creating it. A send reports any failure."""
@@ -171,7 +160,7 @@ class Sender:
     def withdraw(self, owner: SendListener, after: int) -> list[Outgoing]:
         """Remove and return an owner's messages that were never sent, of those with a number above `after`."""
         withdrawn: list[Outgoing] = []
-        for queue in [*self._unrouted.values(), *[lane.queue for lane in self._lanes.values()]]:
+        for queue in [*self._placer.unplaced.values(), *[lane.queue for lane in self._lanes.values()]]:
             withdrawn += removed(queue, lambda one: one.owner is owner and one.number > after)
         return withdrawn
 
@@ -194,8 +183,8 @@ class Sender:
         for lane in list(self._lanes.values()):
             report_failed(lane.take(), OutcomeUnknown("the client was closed before the broker answered"))
             report_failed(emptied(lane.queue), ClientClosed())
-        while self._unrouted:
-            report_failed(self._unrouted.popitem()[1], ClientClosed())
+        while self._placer.unplaced:
+            report_failed(self._placer.unplaced.popitem()[1], ClientClosed())
 
     def _start(self, work: Coroutine[Any, Any, None], resume: Callable[[], None]) -> None:
         """Run `work`. `asyncio.run` cancels all tasks before the client is closed; then `resume` takes over."""
@@ -316,7 +305,7 @@ class Sender:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        waiting = [(self._unrouted[topic], retry) for topic, retry in self._routing.items()]
+        waiting = [(self._placer.unplaced[topic], retry) for topic, retry in self._placer.lookups.items()]
         busy = [(lane, lane.retry) for lane in self._lanes.values() if lane.retry is not None]
         if (link := self._cluster.current_link()) is not None:
             for _, retry in waiting:  # their lookups may wait behind an upload
@@ -333,7 +322,7 @@ class Sender:
 
         waiting += [(lane.batch, retry) for lane, retry in busy]
         deadlines = [one for messages, retry in waiting for one in _deadlines(messages, retry).values() if one > -inf]
-        if busy or self._unrouted:
+        if busy or self._placer.unplaced:
             left_s = min(deadlines, default=inf) - self._loop.time()
             self._set_timer(min(left_s, self._cluster.timeout_s))
 
@@ -367,96 +356,13 @@ class Sender:
 
     # -- to the partitions' queues -------------------------------------------------------------------------------------
 
-    def _route(self, topic: str) -> None:
-        """Place all messages that were submitted in the last turn of the loop."""
-        if self._is_closed:
-            return
-        route = self._routes.get(topic) or self._routes.setdefault(topic, Route(self._cluster, topic))
-        can_place = route.can_place(self._unrouted[topic]) and not self._held_by
-        if can_place and not (route.layout_version and self._has_outdated_lanes(route)):
-            self._enqueue(route)
-        else:
-            self._routing.setdefault(topic, self._cluster.retry(f"send to {topic}"))
-            self._start(self._route_later(route), partial(self._route, topic))
-
-    async def _route_later(self, route: Route) -> None:
-        try:
-            await self._held_by.wait()
-            while self._has_outdated_lanes(route):  # noqa: ASYNC110 - it is rare, and they end in many ways
-                await asyncio.sleep(_MOVE_PAUSE_S)
-            await self._look_up(route)
-            if not route.can_place(self._unrouted[route.topic]):  # messages that came meanwhile may need more
-                await self._look_up(route)
-        except Exception as error:
-            report_failed(self._take_unrouted(route.topic), error)
-            return
-
-        # Those that are prepared go ahead, or a steady stream of new keys would hold them up for ever.
-        count = 0 if self._has_outdated_lanes(route) else route.prepared_count(self._unrouted[route.topic])
-        self._enqueue(route, count)
-
-    async def _look_up(self, route: Route) -> None:
-        """Refresh a route, unless its messages expire first. Raises: errors that retrying cannot cure."""
-        retry = self._routing[route.topic]
-        while self._unrouted[route.topic]:
-            try:
-                await route.prepare(self._unrouted[route.topic], self._attempt_s)
-                return
-            except LogMQError as error:
-                if not is_transient(error):
-                    raise
-                pause_s = retry.failed(error)
-            self._expire()
-            await asyncio.sleep(pause_s if self._unrouted[route.topic] else 0)
-
-    def _has_outdated_lanes(self, route: Route) -> bool:
-        current = (0, route.layout_version)
-        return any(lane.route is route and lane.layout_version not in current for lane in self._busy)
-
-    def _place_again(self, lane: Lane) -> None:
-        """Take back all messages of a lane, none of which is stored."""
-        route = lane.route
-        route.note_refused(lane.layout_version)
-        messages = [one for one in lane.take() + emptied(lane.queue) if one.owner is not NOBODY]
-        if route.topic in self._unrouted:
-            self._unrouted[route.topic][:0] = messages
-        else:
-            self.submit(route.topic, messages)
-
-    def _take_unrouted(self, topic: str) -> list[Outgoing]:
-        self._routing.pop(topic, None)
-        return self._unrouted.pop(topic)
-
-    def _enqueue(self, route: Route, count: int | None = None) -> None:
-        """Place a topic's first `count` messages, or all. The rest is routed again."""
-        messages = self._unrouted[route.topic]
-        later: list[Outgoing] = []
-        if count is not None:
-            later = messages[count:]
-            messages = messages[:count]
-
-        misplaced = []
-        for partition, placed in route.place(messages).items() if messages else ():
-            if partition >= route.partition_count:
-                misplaced.append((placed, UnknownPartition(route.topic, partition, route.partition_count)))
-                continue
-            key = (route.topic, partition)
-            lane = self._lanes.get(key) or self._lanes.setdefault(key, Lane(route, partition))
-            lane.queue += placed
-            lane.layout_version = route.layout_version
-            if lane not in self._busy:
-                self._schedule(lane)
-
-        if later:
-            if messages:
-                self._routing.pop(route.topic, None)  # the queue has moved, so its time begins again
-            self._unrouted[route.topic] = later
-            self._new_topics.append(route.topic)
-            self._flush_soon()
-        else:
-            self._take_unrouted(route.topic)  # only now, or another thread could find the sender idle in between
-        for placed, error in misplaced:  # last, so that their owners can withdraw the others
-            report_failed(placed, error)
+    def _enqueue(self, route: Route, partition: int, messages: list[Outgoing]) -> None:
+        key = (route.topic, partition)
+        lane = self._lanes.get(key) or self._lanes.setdefault(key, Lane(route, partition))
+        lane.queue += messages
+        lane.layout_version = route.layout_version
+        if lane not in self._busy:
+            self._schedule(lane)
 
     def _schedule(self, *lanes: Lane) -> None:
         """Send each lane's next batch after this turn of the loop, in which more messages may arrive."""
@@ -479,9 +385,8 @@ class Sender:
             self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        while self._new_topics:
-            for topic in emptied(self._new_topics):
-                self._route(topic)
+        if not self._is_closed:
+            self._placer.place_new()
         self._is_flush_due = False
 
         by_leader: dict[Address | None, list[Lane]] = {}
@@ -614,7 +519,7 @@ class Sender:
             report_stored(lane, answer)
             return None
         if answer.cause == RefusalCause.KEYS_MOVED:
-            self._place_again(lane)
+            self._placer.place_again(lane)
             return None
         error = refusal(answer.code, f"partition {lane}", answer.reason, answer.cause)
         retry = _retry_of(lane)
@@ -687,7 +592,7 @@ class Sender:
             if is_gone and _retry_of(lane).in_doubt:
                 self._give_up(lane, UnknownPartition(lane.route.topic, lane.partition, lane.route.partition_count))
             elif is_gone:
-                self._place_again(lane)
+                self._placer.place_again(lane)
             self._schedule(lane)
 
 

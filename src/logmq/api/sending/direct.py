@@ -1,83 +1,104 @@
 """The first attempt at a blocking `send`, on the caller's own thread (kafka/direct_link.py).
 
-It borrows the partition's producer id and sequence number from the event loop's sender, so the broker keeps the
-messages of both in order. Unless the attempt succeeds, the sender takes it over.
+The caller borrows the partition's producer id and sequence number, and sends its one batch in flight. Other messages
+wait behind that as usual. If the attempt fails, is interrupted or keeps them waiting, the event loop takes it over.
 """
 
 from __future__ import annotations
 
+import asyncio
 import struct
 import time
+from contextlib import suppress
 from threading import get_ident
+from typing import Any
 
 from logmq.api.kafka.batches import compress_batch, encode_batch
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.direct_link import DirectLink, DirectLinks
-from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, PreparedProduce, produce_results
-from logmq.api.kafka.retry import full_attempt_s
+from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, PreparedProduce, ProduceResult, produce_results
 from logmq.api.record import Receipt
-from logmq.api.sending.calls import DirectAttempt
+from logmq.api.sending.calls import AwaitedSend, DirectAttempt
+from logmq.api.sending.lanes import Lane
 from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.routing import Route
 from logmq.api.sending.sender import Sender
 from logmq.client.errors import CannotConnect, ConnectionLost
+from logmq.records.batches import Compression
+from logmq.runtime.background import Tasks
 from logmq.runtime.clock import monotonic
 from logmq.wire.kafka_reader import MalformedMessage
 
+_TAKE_OVER_S = 0.25
+"""How long messages wait for a direct attempt, whose thread may be stuck in a signal handler, before it is repeated."""
 _POLL_S = 0.005
 _HANDOVER_MAX_S = 1.0
 
 
-class DirectSender:
-    """Sends one message at a time. Create it on the event loop; then it is thread-safe."""
+class DirectSender(Sender):
+    """A sender that lends an idle partition to a blocking caller. `send` and `wait_for_other_thread` are for those."""
 
-    def __init__(self, cluster: ClusterClient, sender: Sender) -> None:
-        self._cluster = cluster
-        self._sender = sender
-        self._timeout_s = full_attempt_s(cluster.timeout_s)
+    def __init__(self, cluster: ClusterClient, routes: dict[str, Route], held_by: Tasks, codec: Compression) -> None:
+        super().__init__(cluster, routes, held_by, codec)
+        self._held_by = held_by
+        self._blocked: dict[Lane, asyncio.Handle] = {}
+        """The busy lanes that wait for a direct attempt, each with the timer that ends the wait."""
         self._prepared: dict[tuple[str, int], PreparedProduce] = {}
         self._current: DirectAttempt | None = None
         """The attempt that is under way here, or on its way to the event loop."""
         self.links = DirectLinks(cluster.watchdog)
 
-    def send(self, route: Route, attempt: DirectAttempt) -> Receipt | None:
+    def send(self, attempt: DirectAttempt) -> Receipt | None:
         """Make the attempt, unless the message has to wait for something. If it fails, its `failure` is set."""
+        if (route := self._routes.get(attempt.topic)) is None or self._held_by:
+            return None
         attempt.thread = get_ident()
         if (current := self._current) is not None and current.thread == attempt.thread:
             current.is_suspended = True
         if attempt.message.key is not None:  # first, since a version that is too old is only refused
             attempt.layout_version = route.layout_version
-        if not self._sender.is_idle or (partition := route.partition_of(attempt.message)) is None:
+        if self._placer.unplaced or self._busy or (partition := route.partition_of(attempt.message)) is None:
             return None
         if (link := self.links.acquire(self._cluster.links.open(route.leader(partition)))) is None:
             return None
         try:
             attempt.began_s = monotonic()
-            if (numbering := self._sender.lend(attempt, partition)) is None:
+            lane = self._lanes.get((attempt.topic, partition))
+            if lane is None or lane in self._busy:
                 return None
+            numbering = lane.numbering
+            attempt.partition = partition
+            if numbering.claim(attempt) is not attempt:
+                return None
+            if numbering.producer is None:
+                self._give_back(lane, numbering)
+                return None
+
             self._current = attempt
             route.turn += 1
             if (offset := self._produce(link, attempt, partition, numbering)) is None:
                 self.links.rest()
                 return None
             numbering.advance(1)
-            self._sender.give_back(attempt, numbering)
+            self._give_back(lane, numbering)
             self._current = None
             return Receipt(partition, offset)
         finally:
             self.links.release()
 
-    def forget(self, attempt: DirectAttempt) -> None:
-        """Note that an attempt has reached the event loop."""
-        if self._current is attempt:
-            self._current = None
+    def _give_back(self, lane: Lane, numbering: Numbering) -> None:
+        """Release the numbering that an attempt has claimed, and let the messages behind it go on."""
+        numbering.release()
+        if lane in self._busy:
+            with suppress(RuntimeError):  # the client has been closed
+                self._loop.call_soon_threadsafe(self._unblock, lane)
 
     def wait_for_other_thread(self) -> None:
         """Block until another thread's send has its answer, or has reached the event loop. Call it before closing."""
         attempt = self._current
         if attempt is None or attempt.thread == get_ident():
             return
-        deadline_s = monotonic() + self._timeout_s + _HANDOVER_MAX_S
+        deadline_s = monotonic() + self._attempt_s + _HANDOVER_MAX_S
         while attempt is self._current and monotonic() < deadline_s:
             time.sleep(_POLL_S)
 
@@ -87,18 +108,18 @@ class DirectSender:
         message = attempt.message
         key = (attempt.topic, partition)
         if (prepared := self._prepared.get(key)) is None:
-            prepared = self._prepared[key] = PreparedProduce(attempt.topic, partition, self._timeout_s)
+            prepared = self._prepared[key] = PreparedProduce(attempt.topic, partition, self._attempt_s)
         sequence = numbering.sequence
         batch = encode_batch([message.body], [message.timestamp_ms], numbering.producer, sequence, transactional=False)
         original_size = len(batch)
-        if self._sender.codec:
-            batch = compress_batch(batch, self._sender.codec)
+        if self.codec:
+            batch = compress_batch(batch, self.codec)
         request = prepared.request(batch, original_size, attempt.layout_version, is_follow_up=message.is_follow_up)
 
         try:
-            link.connected(self._timeout_s)
+            link.connected(self._attempt_s)
             attempt.sequence = sequence
-            response = link.exchange(PRODUCE_KEY, PRODUCE_VERSION, request, self._timeout_s, key)
+            response = link.exchange(PRODUCE_KEY, PRODUCE_VERSION, request, self._attempt_s, key)
         except (CannotConnect, ConnectionLost) as error:
             attempt.failure = error
             return None
@@ -110,3 +131,95 @@ class DirectSender:
         except (MalformedMessage, struct.error):
             attempt.failure = link.malformed()
         return None
+
+    # -- on the event loop -----------------------------------------------------------------------------------------------
+
+    async def close(self) -> None:
+        """Fail what is still under way, including the messages that wait for a direct attempt."""
+        while self._blocked:
+            self._blocked.popitem()[1].cancel()
+        await super().close()
+
+    def forget(self, attempt: DirectAttempt) -> None:
+        """Note that an attempt has reached the event loop."""
+        if self._current is attempt:
+            self._current = None
+
+    def take_over(self, attempt: DirectAttempt) -> None:
+        """Go on with an attempt that holds its numbering, with the same sequence number and deadline.
+
+        The outcome goes to `attempt.awaited`.
+        """
+        lane = self._lane_of(attempt)
+        lent = lane.numbering
+        if lent.user is not attempt or lent.producer is None or self._is_closed:
+            self._unblock(lane)
+            return
+        if lane in self._blocked:
+            self._blocked.pop(lane).cancel()
+        elif lane in self._ready:
+            self._ready.remove(lane)
+        self._busy.add(lane)
+
+        # The attempt's thread may still be running. It sets `attempt.sequence` before it advances the numbering, so
+        # they are read in the opposite order. And it keeps the old numbering, where it can do no harm.
+        numbering = Numbering(lent.producer, lent.sequence)
+        if attempt.sequence is not None:
+            numbering.sequence = attempt.sequence
+        numbering.claim(self)
+        lane.numbering = numbering
+
+        retry = lane.retry = self._cluster.retry(f"send to {lane}")
+        retry.began_s -= monotonic() - attempt.began_s
+        retry.in_doubt = attempt.is_in_doubt
+        awaited = attempt.awaited = attempt.message.owner = AwaitedSend(loop=self._loop)
+        awaited.waiting_since_s = retry.began_s
+        awaited.add_done_callback(_ignore_outcome)  # the caller may get an answer of its own, or be gone
+        lane.layout_version = attempt.layout_version or lane.layout_version
+        lane.queue.insert(0, attempt.message)
+        lane.seal(lent.producer, size_max=0, transactional=False)  # the same batch, with just this message
+
+        if (failure := attempt.failure) is None:
+            self._schedule(lane)
+        elif isinstance(failure, ProduceResult):
+            self._answered([lane], {lane: failure})
+        else:
+            self._attempted([lane], {lane: failure})
+        self._loop.call_soon(self._expire)  # which sets the timer
+
+    def abandon(self, attempt: DirectAttempt) -> None:
+        """End an attempt whose caller was interrupted.
+
+        If it was in flight, it is repeated once on the shared connection. That puts it ahead of later transactions too,
+        which have other producer ids.
+        """
+        self.forget(attempt)
+        lane = self._lane_of(attempt)
+        if attempt.sequence is None and lane.numbering.user is attempt:  # it was never sent
+            lane.numbering.release()
+        self.take_over(attempt)
+        if attempt.awaited is not None:
+            attempt.awaited.is_withdrawn = True
+            self.drop_withdrawn()
+
+    def _lane_of(self, attempt: DirectAttempt) -> Lane:
+        assert attempt.partition is not None
+        return self._lanes[attempt.topic, attempt.partition]
+
+    def _claim(self, lane: Lane) -> bool:
+        """If a direct attempt has the lane's numbering, wait a while for it, and then take it over."""
+        if isinstance(user := lane.numbering.claim(self), DirectAttempt):
+            wait_s = 0 if user.is_suspended else min(_TAKE_OVER_S, self._cluster.timeout_s / 4)
+            self._blocked[lane] = self._loop.call_later(wait_s, self.take_over, user)
+        return user is self
+
+    def _unblock(self, lane: Lane) -> None:
+        if (timer := self._blocked.pop(lane, None)) is not None:
+            timer.cancel()
+            self._schedule(lane)
+
+
+def _ignore_outcome(awaited: asyncio.Future[Any]) -> None:
+    """Keep asyncio from logging an error that nobody has asked for."""
+    if not awaited.cancelled():
+        awaited.exception()

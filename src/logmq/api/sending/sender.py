@@ -7,9 +7,6 @@ sequence number, by which the broker recognises it (KIP-98).
 Calls with different deadlines share these queues. So attempts go on for as long as a queue has messages, and a timer
 removes each message when its own time is up: when the timeout has passed both since its call began and since its queue
 or the bytes ahead of it last moved. The messages of an interrupted call are removed in the same way.
-
-A blocking caller may send a partition's one batch in flight itself (direct.py). Other messages wait behind it as usual.
-If that attempt fails, is interrupted or keeps them waiting, the sender takes it over as if it had been its own.
 """
 
 from __future__ import annotations
@@ -28,9 +25,7 @@ from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, ProduceResult, produce_request, produce_results
 from logmq.api.kafka.requests import INIT_PRODUCER_ID, Code, check, refusal
 from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, full_attempt_s, is_in_doubt, is_transient
-from logmq.api.sending.calls import AwaitedSend, DirectAttempt
 from logmq.api.sending.lanes import NOBODY, OWNER, Lane, SendListener, emptied, removed, report_failed, report_stored
-from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.placing import Placer
 from logmq.api.sending.routing import Route
 from logmq.client.address import Address
@@ -51,8 +46,6 @@ _INLINE_SIZE_MAX = 64 * KIB
 """More is compressed in later turns of the event loop."""
 _REQUEST_SIZE_MAX = 8 * MIB
 _DEFAULT_REQUEST_LIMIT = 100 * MIB
-_TAKE_OVER_S = 0.25
-"""How long messages wait for a direct attempt, whose thread may be stuck in a signal handler, before it is repeated."""
 _TIMER_MIN_S = 0.02
 """Deadlines are checked no more often than this, since a check looks at every waiting message."""
 _CAUSED_BY_A_MESSAGE = frozenset({Code.MESSAGE_TOO_LARGE, Code.INVALID_RECORD, Code.INVALID_TIMESTAMP})
@@ -117,8 +110,6 @@ class Sender:
         self._lanes: dict[tuple[str, int], Lane] = {}
         self._timer: asyncio.Handle | None = None
         self._busy: set[Lane] = set()
-        self._blocked: dict[Lane, asyncio.Handle] = {}
-        """The busy lanes that wait for a direct attempt, each with the timer that ends the wait."""
         self._placer = Placer(
             cluster, routes, held_by, self._busy, self._enqueue, self._flush_soon, self._expire, self._start
         )
@@ -136,11 +127,6 @@ class Sender:
         """Requested when it is needed; a transaction sets its own."""
         self.fencing_tokens: dict[int, bytes] | None = None
         """By partition, if the sender is for one topic and may be fenced off (fencing.py)."""
-
-    @property
-    def is_idle(self) -> bool:
-        """Whether no message waits or is under way. For any thread."""
-        return not (self._placer.unplaced or self._busy)
 
     def submit(self, topic: str, messages: list[Outgoing]) -> None:
         """Queue messages. Ordering: those of one partition are stored in the order in which they were submitted."""
@@ -174,8 +160,6 @@ class Sender:
         """Fail what is still under way."""
         self._is_closed = True
         self._ready.clear()
-        while self._blocked:
-            self._blocked.popitem()[1].cancel()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -194,98 +178,6 @@ class Sender:
                 resume()
 
         self._tasks.start(work).add_done_callback(ended)
-
-    # -- direct attempts -----------------------------------------------------------------------------------------------
-
-    def lend(self, attempt: DirectAttempt, partition: int) -> Numbering | None:
-        """Claim a partition's numbering for an attempt; None if the sender is needed. For one thread at a time."""
-        lane = self._lanes.get((attempt.topic, partition))
-        if lane is None or lane in self._busy:
-            return None
-        numbering = lane.numbering
-        attempt.partition = partition
-        if numbering.claim(attempt) is not attempt:
-            return None
-        if numbering.producer is None:
-            self.give_back(attempt, numbering)
-            return None
-        return numbering
-
-    def give_back(self, attempt: DirectAttempt, numbering: Numbering) -> None:
-        """Release what `lend` has claimed, and let the messages behind the attempt go on. For any thread."""
-        numbering.release()
-        if self._busy and (lane := self._lane_of(attempt)) in self._busy:
-            with suppress(RuntimeError):  # the client has been closed
-                self._loop.call_soon_threadsafe(self._unblock, lane)
-
-    def take_over(self, attempt: DirectAttempt) -> None:
-        """Go on with an attempt that holds its numbering, with the same sequence number and deadline.
-
-        The outcome goes to `attempt.awaited`.
-        """
-        lane = self._lane_of(attempt)
-        lent = lane.numbering
-        if lent.user is not attempt or lent.producer is None or self._is_closed:
-            self._unblock(lane)
-            return
-        if lane in self._blocked:
-            self._blocked.pop(lane).cancel()
-        elif lane in self._ready:
-            self._ready.remove(lane)
-        self._busy.add(lane)
-
-        # The attempt's thread may still be running. It sets `attempt.sequence` before it advances the numbering, so
-        # they are read in the opposite order. And it keeps the old numbering, where it can do no harm.
-        numbering = Numbering(lent.producer, lent.sequence)
-        if attempt.sequence is not None:
-            numbering.sequence = attempt.sequence
-        numbering.claim(self)
-        lane.numbering = numbering
-
-        retry = lane.retry = self._cluster.retry(f"send to {lane}")
-        retry.began_s -= monotonic() - attempt.began_s
-        retry.in_doubt = attempt.is_in_doubt
-        awaited = attempt.awaited = attempt.message.owner = AwaitedSend(loop=self._loop)
-        awaited.waiting_since_s = retry.began_s
-        awaited.add_done_callback(_ignore_outcome)  # the caller may get an answer of its own, or be gone
-        lane.layout_version = attempt.layout_version or lane.layout_version
-        lane.queue.insert(0, attempt.message)
-        lane.seal(lent.producer, size_max=0, transactional=False)  # the same batch, with just this message
-
-        if (failure := attempt.failure) is None:
-            self._schedule(lane)
-        elif isinstance(failure, ProduceResult):
-            self._answered([lane], {lane: failure})
-        else:
-            self._attempted([lane], {lane: failure})
-        self._loop.call_soon(self._expire)  # which sets the timer
-
-    def abandon(self, attempt: DirectAttempt) -> None:
-        """End an attempt whose caller was interrupted.
-
-        If it was in flight, it is repeated once on the shared connection. That puts it ahead of later transactions too,
-        which have other producer ids.
-        """
-        lane = self._lane_of(attempt)
-        if attempt.sequence is None and lane.numbering.user is attempt:  # it was never sent
-            lane.numbering.release()
-        self.take_over(attempt)
-        if attempt.awaited is not None:
-            attempt.awaited.is_withdrawn = True
-            self.drop_withdrawn()
-
-    def _lane_of(self, attempt: DirectAttempt) -> Lane:
-        assert attempt.partition is not None
-        return self._lanes[attempt.topic, attempt.partition]
-
-    def _block(self, lane: Lane, attempt: DirectAttempt) -> None:
-        wait_s = 0 if attempt.is_suspended else min(_TAKE_OVER_S, self._cluster.timeout_s / 4)
-        self._blocked[lane] = self._loop.call_later(wait_s, self.take_over, attempt)
-
-    def _unblock(self, lane: Lane) -> None:
-        if (timer := self._blocked.pop(lane, None)) is not None:
-            timer.cancel()
-            self._schedule(lane)
 
     # -- deadlines -----------------------------------------------------------------------------------------------------
 
@@ -391,9 +283,7 @@ class Sender:
 
         by_leader: dict[Address | None, list[Lane]] = {}
         for lane in emptied(self._ready):
-            if isinstance(user := lane.numbering.claim(self), DirectAttempt):
-                self._block(lane, user)
-            else:
+            if self._claim(lane):
                 by_leader.setdefault(lane.route.leader(lane.partition), []).append(lane)
 
         for leader, lanes in by_leader.items():
@@ -401,6 +291,10 @@ class Sender:
                 self._post(link, self.producer, lanes)
             else:
                 self._start(self._connect_and_post(lanes), partial(self._schedule, *lanes))
+
+    def _claim(self, lane: Lane) -> bool:
+        """Take a lane's numbering for the next batch, and return whether that may be sent now."""
+        return lane.numbering.claim(self) is self
 
     # -- to the brokers ------------------------------------------------------------------------------------------------
 
@@ -594,12 +488,6 @@ class Sender:
             elif is_gone:
                 self._placer.place_again(lane)
             self._schedule(lane)
-
-
-def _ignore_outcome(awaited: asyncio.Future[Any]) -> None:
-    """Keep asyncio from logging an error that nobody has asked for."""
-    if not awaited.cancelled():
-        awaited.exception()
 
 
 def _retry_of(lane: Lane) -> Retry:

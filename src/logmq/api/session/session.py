@@ -77,8 +77,7 @@ class ClientSession:
         self._opening = Tasks()
         """Feeds that look up their start. Sends wait for them, so "latest" is before whatever is sent afterwards."""
         self._new_sender = partial(Sender, self._cluster, self._routes, self._opening, codec)
-        self._sender = self._new_sender()
-        self._direct = DirectSender(self._cluster, self._sender)
+        self._sender = self._direct = DirectSender(self._cluster, self._routes, self._opening, codec)
         self.direct_lookup = DirectLookup(self._cluster, self._direct.links)
         self.direct_watch = DirectWatch(self._cluster, self._direct.links)
         self.key_watches = KeyWatches(self._cluster, self._look_up)
@@ -138,33 +137,13 @@ class ClientSession:
         """Send messages that are stored together, if the condition holds; returns the place of the last one."""
         return await self.conditional_sender.send(topic, messages, condition)
 
-    def send_directly(self, attempt: DirectAttempt) -> Receipt | None:
-        """Make one attempt on the caller's thread, and block. None if it fails, or if `send` is needed instead."""
-        route = self._routes.get(attempt.topic)
-        if route is None or self._opening:
-            return None
-        return self._direct.send(route, attempt)
-
-    def pause_direct_sends(self) -> None:
-        """Keep the next sends from overtaking an interrupted call that the loop is still busy with. For any thread."""
-        self._direct.links.pause()
-
-    def wait_for_direct_send(self) -> None:
-        """Block until `close` would wait for the send that another thread is making. Not for the event loop."""
-        self._direct.wait_for_other_thread()
-
     async def resume(self, attempt: DirectAttempt) -> Receipt:
-        """Continue after `send_directly` has failed; returns the message's place once it is durable."""
+        """Continue after a direct attempt has failed; returns the message's place once it is durable."""
         self._direct.forget(attempt)
         self._sender.take_over(attempt)
         if attempt.awaited is None:
             raise ClientClosed
         return await self._outcome(attempt.awaited)
-
-    def abandon(self, attempt: DirectAttempt) -> None:
-        """Clean up after the caller of `send_directly` was interrupted."""
-        self._direct.forget(attempt)
-        self._sender.abandon(attempt)
 
     async def send(self, topic: str, message: Outgoing) -> Receipt:
         """Send one message; returns its place once it is durable."""

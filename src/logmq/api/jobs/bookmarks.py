@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.kafka.cluster import ClusterClient
+from logmq.api.kafka.direct_link import DirectLink
 from logmq.api.kafka.job_links import JobLinks
 from logmq.api.kafka.retry import Retry, is_in_doubt
 from logmq.client.errors import refusal_of
@@ -93,18 +94,16 @@ class BookmarkSender:
         self._turn = asyncio.Lock()
 
     def save_directly(self, ack: Ack, *, keeps_locks: bool) -> bool:
-        """Make one attempt on the caller's thread. False if `save` is needed. See `DirectLinks` for `keeps_locks`."""
-        links = self._links
+        """Try to save on the caller's thread; False if `save` is needed. With `keeps_locks`, idle links stay open."""
         if self._unanswered:
             return False
-        if (link := links.direct.acquire(links.reached.get(self._group), keeps_locks=keeps_locks)) is None:
-            return False
-        try:
-            with suppress(LogMQError):
-                return links.ask_directly(link, self._request_for([ack])).refusals == [None]
-            return False
-        finally:
-            links.direct.release()
+        twin = self._links.reached.get(self._group)
+        return bool(self._links.direct.attempt(twin, partial(self._save_on, ack), keeps_locks=keeps_locks))
+
+    def _save_on(self, ack: Ack, link: DirectLink) -> bool:
+        with suppress(LogMQError):
+            return self._links.ask_directly(link, self._request_for([ack])).refusals == [None]
+        return False
 
     async def save(self, ack: Ack) -> None:
         """Store a bookmark. Durability: when it returns. Raises: the broker's refusal, TimedOut."""

@@ -18,7 +18,10 @@ from logmq.api.jobs.worker import JobWorker
 from logmq.api.kafka.direct_link import DirectLink
 from logmq.client.errors import ClientClosed
 from logmq.errors import LogMQError
+from logmq.runtime.turns import run_now
 from logmq.wire.job_messages import JobsRequest, JobsResponse
+
+_Ask = Callable[[JobsRequest], Awaitable[JobsResponse]]
 
 _TAKES_AFTER_NOTHING = 16
 """Takes that go straight to the worker after one has found no job, since they will probably have to wait too."""
@@ -44,26 +47,16 @@ class DirectWorker(ABC):
             return False
         if worker.plan.prefetch:  # acknowledgements do the prefetching
             return False
-        if not (worker.may_take and self._acquire(ack_count=0)):
-            return False
-        try:
-            await self._exchange([], 1)
-        except LogMQError:
-            return False
-        finally:
-            self._release()
-        return bool(worker.state.buffer)
+        return worker.may_take and await self._attempt([], 1) and bool(worker.state.buffer)
 
     async def acknowledge(self, attempt: Attempt) -> None:
         """Send a job's outcome and note the answer, or else `submit` it. Raises: ClientClosed."""
+        prefetch = self._worker.plan.prefetch
         # Only the caller that takes jobs may prefetch here. Otherwise it could be waiting, and not notice the buffer.
-        is_possible = attempt.state < SUBMITTED and (not self._worker.plan.prefetch or self._taker == self._caller())
+        is_possible = attempt.state < SUBMITTED and (not prefetch or self._taker == self._caller())
         try:
-            if is_possible and self._acquire(ack_count=1):
-                try:
-                    await self._acknowledge(attempt)
-                finally:
-                    self._release()
+            if is_possible:
+                await self._attempt([attempt], prefetch if prefetch and self._worker.may_take else 0)
         except BaseException:  # an interruption does not change the outcome
             attempt.set_awaited(False)
             with suppress(ClientClosed):
@@ -72,23 +65,18 @@ class DirectWorker(ABC):
         if attempt.state is not CONCLUDED:
             self.submit(attempt)
 
-    async def _acknowledge(self, attempt: Attempt) -> None:
-        count = self._worker.plan.prefetch
-        if count and not self._worker.may_take:
-            count = 0
-        with suppress(LogMQError):  # the worker tries again
-            await self._exchange([attempt], count)
-
-    async def _exchange(self, outcomes: list[Attempt], count: int) -> None:
-        """Send outcomes, and take up to `count` jobs into the buffer. Raises: LogMQError."""
+    async def _exchange(self, ask: _Ask, outcomes: list[Attempt], count: int) -> bool:
+        """Send outcomes, and take up to `count` jobs into the buffer. False if the worker has to try again."""
         state = self._state
         take = state.new_take(state.plan.topics, count) if count else None
         exchange = state.begin(outcomes, take, is_direct=True)
         try:
-            attempts = state.answered(exchange, await self._ask(exchange.request))
+            attempts = state.answered(exchange, await ask(exchange.request))
         except BaseException as error:
             state.failed(exchange, error)
-            if count and not isinstance(error, LogMQError):  # an interruption, after which no other take may follow
+            if isinstance(error, LogMQError):
+                return False
+            if count:  # an interruption, after which no other take may follow
                 self._tell_worker(self._worker.return_lost_takes)
             raise
 
@@ -99,6 +87,7 @@ class DirectWorker(ABC):
             self._skipped_takes = _TAKES_AFTER_NOTHING
         if state.needs_settling:  # last, since another thread may stop the worker at any moment
             self._tell_worker(self._worker.advance)
+        return True
 
     def _tell_worker(self, work: Callable[[], object]) -> None:
         with suppress(ClientClosed):
@@ -113,24 +102,15 @@ class DirectWorker(ABC):
         """A number that identifies the current thread or task."""
 
     @abstractmethod
-    def _acquire(self, ack_count: int) -> bool:
-        """Begin a turn, in which the caller may use `_ask`; False if the worker has to make the request."""
-
-    @abstractmethod
-    def _release(self) -> None:
-        """End the turn."""
-
-    @abstractmethod
-    def _ask(self, request: JobsRequest) -> Awaitable[JobsResponse]:
-        """Make one attempt at a request. Raises: LogMQError."""
+    async def _attempt(self, outcomes: list[Attempt], count: int) -> bool:
+        """Run `_exchange` if the caller has the worker to itself. False if the worker has to make the request."""
 
 
 class DirectThreadWorker(DirectWorker):
-    """The variant for blocking callers. Its coroutines block and never suspend: use `run_now`. Thread-safe."""
+    """Takes and acknowledges for blocking callers. Its coroutines never suspend: use `run_now`. Thread-safe."""
 
-    _link: DirectLink | None = None
     _last_submitted: Attempt | None = None
-    """The worker's loop may not have heard of it yet."""
+    """The last job whose outcome was left to the worker, whose loop may not have heard of it yet."""
 
     def submit(self, attempt: Attempt) -> None:
         """Let the worker send a job's outcome in the background. Raises: ClientClosed."""
@@ -139,27 +119,23 @@ class DirectThreadWorker(DirectWorker):
 
     _caller = staticmethod(get_ident)
 
-    def _acquire(self, ack_count: int) -> bool:
+    async def _attempt(self, outcomes: list[Attempt], count: int) -> bool:
         earlier = self._last_submitted
         if not self._state.is_idle or (earlier is not None and earlier.state is not CONCLUDED):
             return False
+
+        def exchange_on(link: DirectLink) -> bool:
+            return run_now(self._exchange(partial(self._ask, link), outcomes, count))
+
         twin = self._links.reached.get(self._worker.plan.group)
-        if (link := self._links.direct.acquire(twin, keeps_locks=len(self._state.held) > ack_count)) is None:
-            return False
-        self._link = link
-        return True
+        return bool(self._links.direct.attempt(twin, exchange_on, keeps_locks=len(self._state.held) > len(outcomes)))
 
-    def _release(self) -> None:
-        self._link = None
-        self._links.direct.release()
-
-    async def _ask(self, request: JobsRequest) -> JobsResponse:
-        assert self._link is not None
-        return self._links.ask_directly(self._link, request)
+    async def _ask(self, link: DirectLink, request: JobsRequest) -> JobsResponse:
+        return self._links.ask_directly(link, request)
 
 
 class DirectTaskWorker(DirectWorker):
-    """The variant for tasks of the worker's own event loop. Not thread-safe."""
+    """Takes and acknowledges for the tasks of the worker's own event loop. Not thread-safe."""
 
     _is_busy = False
 
@@ -170,15 +146,15 @@ class DirectTaskWorker(DirectWorker):
     def _caller(self) -> int:
         return id(asyncio.current_task())
 
-    def _acquire(self, ack_count: int) -> bool:
+    async def _attempt(self, outcomes: list[Attempt], count: int) -> bool:
         link = self._links.reached.get(self._worker.plan.group)
         if self._is_busy or not self._state.is_idle or link is None or not link.is_open or link.is_stale:
             return False
         self._is_busy = True
-        return True
-
-    def _release(self) -> None:
-        self._is_busy = False
+        try:
+            return await self._exchange(self._ask, outcomes, count)
+        finally:
+            self._is_busy = False
 
     def _ask(self, request: JobsRequest) -> Awaitable[JobsResponse]:
         return self._links.ask(request, self._links.attempt_s)

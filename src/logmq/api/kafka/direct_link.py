@@ -22,7 +22,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from logmq.api.kafka.fields import response_reader
 from logmq.api.kafka.link import (
@@ -49,6 +49,8 @@ from logmq.wire.kafka_reader import MalformedMessage
 
 if TYPE_CHECKING:
     from logmq.client.tunnel import TunnelSocket
+
+T = TypeVar("T")
 
 REST_S = 5.0
 """For how long calls are left to the event loop after a failure."""
@@ -246,8 +248,6 @@ class DirectLinks:
         self._links: dict[Address, DirectLink] = {}
         self._turn = _thread.allocate_lock()
         self._resting_until_s = -inf if _may_block() else inf
-        self.release = self._turn.release
-        """End the turn that `acquire` has begun."""
         watchdog.add_sibling(self)
 
     def doubt(self) -> None:
@@ -255,22 +255,26 @@ class DirectLinks:
         for link in list(self._links.values()):
             link.used_s = -inf
 
-    def acquire(self, twin: KafkaLink | None, *, keeps_locks: bool = False) -> DirectLink | None:
-        """The link to the broker that the event loop has reached on `twin`; None if the loop has to make the call.
+    def attempt(
+        self, twin: KafkaLink | None, call: Callable[[DirectLink], T], *, keeps_locks: bool = False
+    ) -> T | None:
+        """Run `call` on this thread, with a link to the broker that the event loop has reached on `twin`.
 
+        Returns None if the loop has to make the call, because no link is free or its connection has failed.
         With `keeps_locks`, an idle link stays open, because the broker may keep the locks of jobs for it.
         """
         if twin is None or not twin.is_open or twin.is_stale or monotonic() < self._resting_until_s:
             return None
         if os.getpid() != self._process or running_loop() is self._loop or not self._turn.acquire(False):
             return None
-        link = None
         try:
             link = self._usable_link(twin, keeps_locks)
+            return None if link is None else call(link)
+        except (CannotConnect, ConnectionLost):
+            self.rest()
+            return None
         finally:
-            if link is None:  # also after an interruption
-                self.release()
-        return link
+            self._turn.release()
 
     def _usable_link(self, twin: KafkaLink, keeps_locks: bool) -> DirectLink | None:
         now_s = monotonic()

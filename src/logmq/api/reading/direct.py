@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from functools import partial
+from math import inf
+from typing import Any, TypeVar
 
 import msgspec
 
 from logmq.api.kafka.cluster import ClusterClient
-from logmq.api.kafka.direct_link import DirectLinks
+from logmq.api.kafka.direct_link import DirectLink, DirectLinks
 from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.retry import ATTEMPT_MIN_S, full_attempt_s
 from logmq.api.record import Record
-from logmq.client.errors import CannotConnect, ConnectionLost
 from logmq.errors import LogMQError
 from logmq.records.records import BatchRecord
 from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse
+
+T = TypeVar("T")
 
 _ENCODER = msgspec.msgpack.Encoder()
 _DECODER = msgspec.msgpack.Decoder(KeyResponse)
@@ -24,11 +28,11 @@ _LOOKUPS_BEFORE_CONNECTING = 8
 
 
 class NeedsHttp(Exception):
-    """The attempt was not possible, has failed, or was declined."""
+    """A lookup on the caller's thread was not possible, has failed, or was declined."""
 
 
-class DirectLookup:
-    """Looks up one key at a time, at any broker to which the client is connected. Thread-safe."""
+class DirectReader:
+    """Makes the requests of wire/key_messages.py at any broker to which the client is connected. Thread-safe."""
 
     def __init__(self, cluster: ClusterClient, links: DirectLinks) -> None:
         self._cluster = cluster
@@ -36,12 +40,32 @@ class DirectLookup:
         self._timeout_s = full_attempt_s(cluster.timeout_s)
         self._too_old: KafkaLink | None = None
         """The connection to a broker that does not know the request."""
-        self._unconnected_count = 0
-        """The lookups without a connection since this request was last answered."""
+
+    def _attempt(self, call: Callable[[DirectLink], T]) -> T | None:
+        """Run `call` on this thread. None if the event loop has to make the call, as for a broker that is too old."""
+        twin = self._cluster.links.any_open()
+        try:
+            return None if twin is self._too_old else self._links.attempt(twin, call)
+        except msgspec.DecodeError:
+            self._too_old = twin
+            return None
+
+    def _ask_for_key(self, request: KeyRequest, link: DirectLink, fall_back_after_s: float = inf) -> KeyResponse:
+        body = _ENCODER.encode(request)
+        return _DECODER.decode(
+            link.exchange(LOOK_UP_KEY, 0, body, self._timeout_s, fall_back_after_s=fall_back_after_s)
+        )
+
+
+class DirectLookup(DirectReader):
+    """Looks up one key at a time on the caller's thread. Thread-safe."""
+
+    _unconnected_count = 0
+    """The lookups without a connection since this request was last answered."""
 
     def get(self, topic: str, key: bytes) -> Record[Any] | None:
         """The newest message of a key, as `Admin.get` returns it. Raises: NeedsHttp."""
-        response = self._ask(KeyRequest(topic, key))
+        response = self._attempt(partial(self._ask_for_key, KeyRequest(topic, key)))
         if response is None or response.is_declined:
             raise NeedsHttp
         self._unconnected_count = 0
@@ -59,20 +83,6 @@ class DirectLookup:
         with suppress(LogMQError), self._cluster.any_broker() as address:
             link = await self._cluster.links.to(address, ATTEMPT_MIN_S)
             link.keep_alive(self._timeout_s)  # it is used once this is answered, which an HTTP proxy never does
-
-    def _ask(self, request: KeyRequest) -> KeyResponse | None:
-        twin = self._cluster.links.any_open()
-        if twin is self._too_old or (link := self._links.acquire(twin)) is None:
-            return None
-        try:
-            return _DECODER.decode(link.exchange(LOOK_UP_KEY, 0, _ENCODER.encode(request), self._timeout_s))
-        except (CannotConnect, ConnectionLost):
-            self._links.rest()
-        except msgspec.DecodeError:
-            self._too_old = twin
-        finally:
-            self._links.release()
-        return None
 
 
 def message_of(topic: str, partition: int, found: BatchRecord | None) -> Record[Any] | None:

@@ -42,7 +42,7 @@ class DirectAttempt(Struct, eq=False):
     partition: int | None = None
     """Set before the partition's `Numbering` is claimed."""
     layout_version: int = 0
-    """That by which its key was placed; 0 if it was not."""
+    """The version of the layout by which its key was placed; 0 if it was not."""
     sequence: int | None = None
     """Set before the message is written to the connection."""
     failure: ProduceResult | LogMQError | None = None

@@ -10,6 +10,7 @@ import asyncio
 import struct
 import time
 from contextlib import suppress
+from functools import partial
 from threading import get_ident
 from typing import Any
 
@@ -59,32 +60,31 @@ class DirectSender(Sender):
             attempt.layout_version = route.layout_version
         if self._placer.unplaced or self._busy or (partition := route.partition_of(attempt.message)) is None:
             return None
-        if (link := self.links.acquire(self._cluster.links.open(route.leader(partition)))) is None:
-            return None
-        try:
-            attempt.began_s = monotonic()
-            lane = self._lanes.get((attempt.topic, partition))
-            if lane is None or lane in self._busy:
-                return None
-            numbering = lane.numbering
-            attempt.partition = partition
-            if numbering.claim(attempt) is not attempt:
-                return None
-            if numbering.producer is None:
-                self._give_back(lane, numbering)
-                return None
+        twin = self._cluster.links.open(route.leader(partition))
+        return self.links.attempt(twin, partial(self._send_on, attempt, partition))
 
-            self._current = attempt
-            route.turn += 1
-            if (offset := self._produce(link, attempt, partition, numbering)) is None:
-                self.links.rest()
-                return None
-            numbering.advance(1)
+    def _send_on(self, attempt: DirectAttempt, partition: int, link: DirectLink) -> Receipt | None:
+        attempt.began_s = monotonic()
+        lane = self._lanes.get((attempt.topic, partition))
+        if lane is None or lane in self._busy:
+            return None
+        numbering = lane.numbering
+        attempt.partition = partition
+        if numbering.claim(attempt) is not attempt:
+            return None
+        if numbering.producer is None:
             self._give_back(lane, numbering)
-            self._current = None
-            return Receipt(partition, offset)
-        finally:
-            self.links.release()
+            return None
+
+        self._current = attempt
+        lane.route.turn += 1
+        if (offset := self._produce(link, attempt, partition, numbering)) is None:
+            self.links.rest()
+            return None
+        numbering.advance(1)
+        self._give_back(lane, numbering)
+        self._current = None
+        return Receipt(partition, offset)
 
     def _give_back(self, lane: Lane, numbering: Numbering) -> None:
         """Release the numbering that an attempt has claimed, and let the messages behind it go on."""
@@ -103,7 +103,7 @@ class DirectSender(Sender):
             time.sleep(_POLL_S)
 
     def _produce(self, link: DirectLink, attempt: DirectAttempt, partition: int, numbering: Numbering) -> int | None:
-        """The offset of the message; None after a failure."""
+        """Send the message and return its offset. After a failure, note that in the attempt and return None."""
         assert numbering.producer is not None
         message = attempt.message
         key = (attempt.topic, partition)
@@ -132,7 +132,7 @@ class DirectSender(Sender):
             attempt.failure = link.malformed()
         return None
 
-    # -- on the event loop -----------------------------------------------------------------------------------------------
+    # -- on the event loop ---------------------------------------------------------------------------------------------
 
     async def close(self) -> None:
         """Fail what is still under way, including the messages that wait for a direct attempt."""

@@ -32,9 +32,9 @@ class SendListener(Protocol):
     """The source of messages, which is told their outcome."""
 
     waiting_since_s: float
-    """When it began to wait for them, by the event loop's clock."""
+    """When it began to wait for its messages, by the event loop's clock."""
     is_withdrawn: bool
-    """Whether those that have not been sent are no longer wanted."""
+    """Whether its unsent messages are no longer wanted."""
 
     def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
         """These messages are durable. `first_offset` is that of the first; -1 if the broker does not tell it."""
@@ -69,18 +69,18 @@ class Lane:
         self.batch: list[Outgoing] = []
         """The messages in flight, or waiting to be sent again."""
         self.layout_version = 0
-        """That by which the keys in the queue and the batch were placed; 0 if there are none."""
+        """The version of the layout by which the keys in the queue and the batch were placed; 0 if there are none."""
         self.sent_s: float | None = None
         """When the batch was sent, while it waits for the answer."""
         self.wait: Wait | None = None
-        """The wait for that answer."""
+        """The wait for the answer to the batch in flight."""
         self.retry: Retry | None = None
         self.count_max = _BATCH_COUNT_MAX
         """Halved while a batch is refused, to find the message at fault or the size that the topic accepts."""
         self.numbering = Numbering()
         self._encoded = b""
         self.original_size = 0
-        """That of the batch before compression."""
+        """The size of the batch before compression."""
         self.is_compressed = False
         """Whether the client's codec has been tried on the batch."""
 

@@ -43,7 +43,7 @@ from logmq.wire.refusal_causes import RefusalCause
 _BATCH_SIZE_MAX = 768 * KIB
 """With what the batch adds to each record, this stays below the default `max.message.bytes`."""
 _INLINE_SIZE_MAX = 64 * KIB
-"""More is compressed in later turns of the event loop."""
+"""Batches with more bytes than this are compressed in later turns of the event loop."""
 _REQUEST_SIZE_MAX = 8 * MIB
 _DEFAULT_REQUEST_LIMIT = 100 * MIB
 _TIMER_MIN_S = 0.02
@@ -124,9 +124,9 @@ class Sender:
         self._is_closed = False
         self._getting_id = asyncio.Lock()
         self.producer: ClientProducer | None = None
-        """Requested when it is needed; a transaction sets its own."""
+        """The producer id, which is requested when it is needed. A transaction sets its own."""
         self.fencing_tokens: dict[int, bytes] | None = None
-        """By partition, if the sender is for one topic and may be fenced off (fencing.py)."""
+        """The token of each partition, if the sender is for one topic and may be fenced off (fencing.py)."""
 
     def submit(self, topic: str, messages: list[Outgoing]) -> None:
         """Queue messages. Ordering: those of one partition are stored in the order in which they were submitted."""

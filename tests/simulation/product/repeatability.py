@@ -16,8 +16,9 @@ from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.retry import Retry
 from logmq.api.reading import follower
 from logmq.api.reading.feed import PartitionCursor, RecordFeed
-from logmq.api.sending import buffer, lanes
+from logmq.api.sending import buffer
 from logmq.api.sending.calls import AwaitedSend
+from logmq.api.sending.partition_queue import PartitionQueue
 from logmq.api.worker.databases import libraries
 from logmq.peers import service
 from logmq.peers.routed_appends import LeaderAppends
@@ -29,7 +30,7 @@ from logmq.server.connections import Waiting, load_protocols
 from logmq.storage.local.log import PartitionLog
 
 _KEPT_IN_SETS = (
-    *(Attempt, KafkaLink, Retry, Wait, RecordFeed, AwaitedSend, buffer.SendBuffer, buffer._Flush, lanes.Lane),
+    *(Attempt, KafkaLink, Retry, Wait, RecordFeed, AwaitedSend, buffer.SendBuffer, buffer._Flush, PartitionQueue),
     *(ClientConnection, Detector, Waiting, LeaderAppends, service._Connection, PartitionLog, PartitionCursor),
 )
 """The classes whose objects the product keeps in sets, whose order would depend on their addresses."""

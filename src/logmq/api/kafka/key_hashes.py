@@ -1,8 +1,8 @@
 """The partitions of many keys at once, as wire/partitioner.py finds that of one.
 
 In Python, murmur2 of one key takes longer than all the rest of sending a message. So keys of equal length are hashed
-together: each gets a lane of 64 bits in one large integer, and every step of the hash is one operation on it. The upper
-half of a lane takes the overflow of a multiplication, and the bits that a shift brings from the next lane.
+together: each gets a field of 64 bits in one large integer, and every step of the hash is one operation on it. The
+upper half of a field takes the overflow of a multiplication, and the bits that a shift brings from the next field.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from logmq.wire.partitioner import PARTITIONERS
 
 _SEED = 0x9747B28C
 _MULTIPLIER = 0x5BD1E995
-_LANE_OF_ONE = (1).to_bytes(8, "little")
+_FIELD_OF_ONE = (1).to_bytes(8, "little")
 _TOGETHER_MIN = 6
 """Fewer keys are hashed faster one by one."""
 
@@ -43,13 +43,13 @@ def _murmur2_of_equal_size(keys: Sequence[bytes]) -> tuple[int, ...]:
     padding = bytes(-size % 4)
     word_count = (size + 3) // 4
     words = array("I", padding.join(keys) + padding)
-    lanes = array("I", bytes(8 * count))
-    ones = int.from_bytes(_LANE_OF_ONE * count, "little")
+    fields = array("I", bytes(8 * count))
+    ones = int.from_bytes(_FIELD_OF_ONE * count, "little")
     mask = ones * 0xFFFFFFFF
     mixed = ones * (_SEED ^ size)
     for index in range(word_count):
-        lanes[::2] = words[index::word_count]
-        word = int.from_bytes(lanes, "little")
+        fields[::2] = words[index::word_count]
+        word = int.from_bytes(fields, "little")
         if index < size // 4:
             word = word * _MULTIPLIER & mask
             mixed = (mixed * _MULTIPLIER ^ (word ^ word >> 24 & mask) * _MULTIPLIER) & mask

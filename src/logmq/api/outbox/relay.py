@@ -35,7 +35,7 @@ from logmq.api.outbox.messages import OUTBOX_ID, Event, Message, decode_message
 from logmq.api.outbox.reports import Reporter
 from logmq.api.outbox.table import Row, Table
 from logmq.api.record import Record
-from logmq.api.sending.lanes import REQUEST_OVERHEAD_SIZE
+from logmq.api.sending.partition_queue import REQUEST_OVERHEAD_SIZE
 from logmq.api.sending.sender import RequestTooLarge, Sender
 from logmq.api.topic import Buffer, Topic
 from logmq.client.errors import ClientClosed, SendError, ServerError

@@ -20,8 +20,8 @@ from logmq.api.kafka.direct_link import DirectLink, DirectLinks
 from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, PreparedProduce, ProduceResult, produce_results
 from logmq.api.record import Receipt
 from logmq.api.sending.calls import AwaitedSend, DirectAttempt
-from logmq.api.sending.lanes import Lane
 from logmq.api.sending.numbering import Numbering
+from logmq.api.sending.partition_queue import PartitionQueue
 from logmq.api.sending.routing import Route
 from logmq.api.sending.sender import Sender
 from logmq.client.errors import CannotConnect, ConnectionLost
@@ -42,8 +42,8 @@ class DirectSender(Sender):
     def __init__(self, cluster: ClusterClient, routes: dict[str, Route], held_by: Tasks, codec: Compression) -> None:
         super().__init__(cluster, routes, held_by, codec)
         self._held_by = held_by
-        self._blocked: dict[Lane, asyncio.Handle] = {}
-        """The busy lanes that wait for a direct attempt, each with the timer that ends the wait."""
+        self._blocked: dict[PartitionQueue, asyncio.Handle] = {}
+        """The busy queues that wait for a direct attempt, each with the timer that ends the wait."""
         self._prepared: dict[tuple[str, int], PreparedProduce] = {}
         self._current: DirectAttempt | None = None
         """The attempt that is under way here, or on its way to the event loop."""
@@ -65,33 +65,33 @@ class DirectSender(Sender):
 
     def _send_on(self, attempt: DirectAttempt, partition: int, link: DirectLink) -> Receipt | None:
         attempt.began_s = monotonic()
-        lane = self._lanes.get((attempt.topic, partition))
-        if lane is None or lane in self._busy:
+        queue = self._queues.get((attempt.topic, partition))
+        if queue is None or queue in self._busy:
             return None
-        numbering = lane.numbering
+        numbering = queue.numbering
         attempt.partition = partition
         if numbering.claim(attempt) is not attempt:
             return None
         if numbering.producer is None:
-            self._give_back(lane, numbering)
+            self._give_back(queue, numbering)
             return None
 
         self._current = attempt
-        lane.route.turn += 1
+        queue.route.turn += 1
         if (offset := self._produce(link, attempt, partition, numbering)) is None:
             self.links.rest()
             return None
         numbering.advance(1)
-        self._give_back(lane, numbering)
+        self._give_back(queue, numbering)
         self._current = None
         return Receipt(partition, offset)
 
-    def _give_back(self, lane: Lane, numbering: Numbering) -> None:
+    def _give_back(self, queue: PartitionQueue, numbering: Numbering) -> None:
         """Release the numbering that an attempt has claimed, and let the messages behind it go on."""
         numbering.release()
-        if lane in self._busy:
+        if queue in self._busy:
             with suppress(RuntimeError):  # the client has been closed
-                self._loop.call_soon_threadsafe(self._unblock, lane)
+                self._loop.call_soon_threadsafe(self._unblock, queue)
 
     def wait_for_other_thread(self) -> None:
         """Block until another thread's send has its answer, or has reached the event loop. Call it before closing."""
@@ -150,16 +150,16 @@ class DirectSender(Sender):
 
         The outcome goes to `attempt.awaited`.
         """
-        lane = self._lane_of(attempt)
-        lent = lane.numbering
+        queue = self._queue_of(attempt)
+        lent = queue.numbering
         if lent.user is not attempt or lent.producer is None or self._is_closed:
-            self._unblock(lane)
+            self._unblock(queue)
             return
-        if lane in self._blocked:
-            self._blocked.pop(lane).cancel()
-        elif lane in self._ready:
-            self._ready.remove(lane)
-        self._busy.add(lane)
+        if queue in self._blocked:
+            self._blocked.pop(queue).cancel()
+        elif queue in self._ready:
+            self._ready.remove(queue)
+        self._busy.add(queue)
 
         # The attempt's thread may still be running. It sets `attempt.sequence` before it advances the numbering, so
         # they are read in the opposite order. And it keeps the old numbering, where it can do no harm.
@@ -167,24 +167,24 @@ class DirectSender(Sender):
         if attempt.sequence is not None:
             numbering.sequence = attempt.sequence
         numbering.claim(self)
-        lane.numbering = numbering
+        queue.numbering = numbering
 
-        retry = lane.retry = self._cluster.retry(f"send to {lane}")
+        retry = queue.retry = self._cluster.retry(f"send to {queue}")
         retry.began_s -= monotonic() - attempt.began_s
         retry.in_doubt = attempt.is_in_doubt
         awaited = attempt.awaited = attempt.message.owner = AwaitedSend(loop=self._loop)
         awaited.waiting_since_s = retry.began_s
         awaited.add_done_callback(_ignore_outcome)  # the caller may get an answer of its own, or be gone
-        lane.layout_version = attempt.layout_version or lane.layout_version
-        lane.queue.insert(0, attempt.message)
-        lane.seal(lent.producer, size_max=0, transactional=False)  # the same batch, with just this message
+        queue.layout_version = attempt.layout_version or queue.layout_version
+        queue.unsent.insert(0, attempt.message)
+        queue.seal(lent.producer, size_max=0, transactional=False)  # the same batch, with just this message
 
         if (failure := attempt.failure) is None:
-            self._schedule(lane)
+            self._schedule(queue)
         elif isinstance(failure, ProduceResult):
-            self._answered([lane], {lane: failure})
+            self._answered([queue], {queue: failure})
         else:
-            self._attempted([lane], {lane: failure})
+            self._attempted([queue], {queue: failure})
         self._loop.call_soon(self._expire)  # which sets the timer
 
     def abandon(self, attempt: DirectAttempt) -> None:
@@ -194,29 +194,29 @@ class DirectSender(Sender):
         which have other producer ids.
         """
         self.forget(attempt)
-        lane = self._lane_of(attempt)
-        if attempt.sequence is None and lane.numbering.user is attempt:  # it was never sent
-            lane.numbering.release()
+        queue = self._queue_of(attempt)
+        if attempt.sequence is None and queue.numbering.user is attempt:  # it was never sent
+            queue.numbering.release()
         self.take_over(attempt)
         if attempt.awaited is not None:
             attempt.awaited.is_withdrawn = True
             self.drop_withdrawn()
 
-    def _lane_of(self, attempt: DirectAttempt) -> Lane:
+    def _queue_of(self, attempt: DirectAttempt) -> PartitionQueue:
         assert attempt.partition is not None
-        return self._lanes[attempt.topic, attempt.partition]
+        return self._queues[attempt.topic, attempt.partition]
 
-    def _claim(self, lane: Lane) -> bool:
-        """If a direct attempt has the lane's numbering, wait a while for it, and then take it over."""
-        if isinstance(user := lane.numbering.claim(self), DirectAttempt):
+    def _claim(self, queue: PartitionQueue) -> bool:
+        """If a direct attempt has the queue's numbering, wait a while for it, and then take it over."""
+        if isinstance(user := queue.numbering.claim(self), DirectAttempt):
             wait_s = 0 if user.is_suspended else min(_TAKE_OVER_S, self._cluster.timeout_s / 4)
-            self._blocked[lane] = self._loop.call_later(wait_s, self.take_over, user)
+            self._blocked[queue] = self._loop.call_later(wait_s, self.take_over, user)
         return user is self
 
-    def _unblock(self, lane: Lane) -> None:
-        if (timer := self._blocked.pop(lane, None)) is not None:
+    def _unblock(self, queue: PartitionQueue) -> None:
+        if (timer := self._blocked.pop(queue, None)) is not None:
             timer.cancel()
-            self._schedule(lane)
+            self._schedule(queue)
 
 
 def _ignore_outcome(awaited: asyncio.Future[Any]) -> None:

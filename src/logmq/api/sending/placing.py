@@ -15,7 +15,7 @@ from typing import Any
 from logmq.api.arguments.values import Outgoing
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.retry import Retry, full_attempt_s, is_transient
-from logmq.api.sending.lanes import NOBODY, Lane, emptied, report_failed
+from logmq.api.sending.partition_queue import NOBODY, PartitionQueue, emptied, report_failed
 from logmq.api.sending.routing import Route
 from logmq.errors import LogMQError, UnknownPartition
 from logmq.runtime.background import Tasks
@@ -31,7 +31,7 @@ class Placer:
     _cluster: ClusterClient
     _routes: dict[str, Route]
     _held_by: Tasks
-    _busy: set[Lane]
+    _busy: set[PartitionQueue]
     _enqueue: Callable[[Route, int, list[Outgoing]], None]
     _flush_soon: Callable[[], None]
     _expire: Callable[[], None]
@@ -54,11 +54,11 @@ class Placer:
             for topic in emptied(self._new_topics):
                 self._route(topic)
 
-    def place_again(self, lane: Lane) -> None:
-        """Take back all messages of a lane, none of which is stored."""
-        route = lane.route
-        route.note_refused(lane.layout_version)
-        messages = [one for one in lane.take() + emptied(lane.queue) if one.owner is not NOBODY]
+    def place_again(self, queue: PartitionQueue) -> None:
+        """Take back all messages of a queue, none of which is stored."""
+        route = queue.route
+        route.note_refused(queue.layout_version)
+        messages = [one for one in queue.take() + emptied(queue.unsent) if one.owner is not NOBODY]
         if route.topic in self.unplaced:
             self.unplaced[route.topic][:0] = messages
         else:
@@ -72,7 +72,7 @@ class Placer:
     def _route(self, topic: str) -> None:
         route = self._routes.get(topic) or self._routes.setdefault(topic, Route(self._cluster, topic))
         can_place = route.can_place(self.unplaced[topic]) and not self._held_by
-        if can_place and not (route.layout_version and self._has_outdated_lanes(route)):
+        if can_place and not (route.layout_version and self._has_outdated_queues(route)):
             self._place(route)
         else:
             self.lookups.setdefault(topic, self._cluster.retry(f"send to {topic}"))
@@ -81,7 +81,7 @@ class Placer:
     async def _route_later(self, route: Route) -> None:
         try:
             await self._held_by.wait()
-            while self._has_outdated_lanes(route):  # noqa: ASYNC110 - it is rare, and they end in many ways
+            while self._has_outdated_queues(route):  # noqa: ASYNC110 - it is rare, and they end in many ways
                 await asyncio.sleep(_MOVE_PAUSE_S)
             await self._look_up(route)
             if not route.can_place(self.unplaced[route.topic]):  # messages that came meanwhile may need more
@@ -91,7 +91,7 @@ class Placer:
             return
 
         # Those that are prepared go ahead, or a steady stream of new keys would hold them up for ever.
-        count = 0 if self._has_outdated_lanes(route) else route.prepared_count(self.unplaced[route.topic])
+        count = 0 if self._has_outdated_queues(route) else route.prepared_count(self.unplaced[route.topic])
         self._place(route, count)
 
     async def _look_up(self, route: Route) -> None:
@@ -108,9 +108,9 @@ class Placer:
             self._expire()
             await asyncio.sleep(pause_s if self.unplaced[route.topic] else 0)
 
-    def _has_outdated_lanes(self, route: Route) -> bool:
+    def _has_outdated_queues(self, route: Route) -> bool:
         current = (0, route.layout_version)
-        return any(lane.route is route and lane.layout_version not in current for lane in self._busy)
+        return any(queue.route is route and queue.layout_version not in current for queue in self._busy)
 
     def _take_unplaced(self, topic: str) -> list[Outgoing]:
         self.lookups.pop(topic, None)

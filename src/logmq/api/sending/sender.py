@@ -25,7 +25,16 @@ from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, ProduceResult, produce_request, produce_results
 from logmq.api.kafka.requests import INIT_PRODUCER_ID, Code, check, refusal
 from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, full_attempt_s, is_in_doubt, is_transient
-from logmq.api.sending.lanes import NOBODY, OWNER, Lane, SendListener, emptied, removed, report_failed, report_stored
+from logmq.api.sending.partition_queue import (
+    NOBODY,
+    OWNER,
+    PartitionQueue,
+    SendListener,
+    emptied,
+    removed,
+    report_failed,
+    report_stored,
+)
 from logmq.api.sending.placing import Placer
 from logmq.api.sending.routing import Route
 from logmq.client.address import Address
@@ -60,13 +69,13 @@ class RequestTooLarge(OutcomeUnknown):
 class _Request:
     """A Produce request that is under way, and the `Receiver` of its response."""
 
-    __slots__ = ("_link", "_sender", "lanes", "sent")
+    __slots__ = ("_link", "_sender", "queues", "sent")
 
-    def __init__(self, sender: Sender, link: KafkaLink, lanes: list[Lane]) -> None:
+    def __init__(self, sender: Sender, link: KafkaLink, queues: list[PartitionQueue]) -> None:
         self._sender = sender
         self._link = link
-        self.lanes = lanes
-        self.sent: dict[tuple[str, int], Lane] = {}
+        self.queues = queues
+        self.sent: dict[tuple[str, int], PartitionQueue] = {}
 
     def done(self) -> bool:
         return self._sender._is_closed
@@ -77,14 +86,14 @@ class _Request:
         except (KeyError, MalformedMessage):
             self.set_exception(self._link.wrong_protocol())
         else:
-            self._sender._answered(self.lanes, results)
+            self._sender._answered(self.queues, results)
 
     def set_exception(self, error: Exception) -> None:
-        for lane in self.sent.values():
-            _retry_of(lane).in_doubt = True
-            if lane.wait is not None:
-                self._sender._note_progress(_retry_of(lane), lane.wait.moved_s)
-        self._sender._attempted(self.lanes, dict.fromkeys(self.lanes, error))
+        for queue in self.sent.values():
+            _retry_of(queue).in_doubt = True
+            if queue.wait is not None:
+                self._sender._note_progress(_retry_of(queue), queue.wait.moved_s)
+        self._sender._attempted(self.queues, dict.fromkeys(self.queues, error))
 
 
 class Sender:
@@ -107,14 +116,14 @@ class Sender:
         self.codec = codec
         self._loop = asyncio.get_running_loop()
         self._tasks = Tasks()
-        self._lanes: dict[tuple[str, int], Lane] = {}
+        self._queues: dict[tuple[str, int], PartitionQueue] = {}
         self._timer: asyncio.Handle | None = None
-        self._busy: set[Lane] = set()
+        self._busy: set[PartitionQueue] = set()
         self._placer = Placer(
             cluster, routes, held_by, self._busy, self._enqueue, self._flush_soon, self._expire, self._start
         )
-        self._ready: list[Lane] = []
-        """The next `_flush` sends the batches of these lanes."""
+        self._ready: list[PartitionQueue] = []
+        """The next `_flush` sends the batches of these queues."""
         self._is_flush_due = False
         self._attempt_s = full_attempt_s(cluster.timeout_s)
         self.request_limit = _DEFAULT_REQUEST_LIMIT
@@ -146,8 +155,8 @@ class Sender:
     def withdraw(self, owner: SendListener, after: int) -> list[Outgoing]:
         """Remove and return an owner's messages that were never sent, of those with a number above `after`."""
         withdrawn: list[Outgoing] = []
-        for queue in [*self._placer.unplaced.values(), *[lane.queue for lane in self._lanes.values()]]:
-            withdrawn += removed(queue, lambda one: one.owner is owner and one.number > after)
+        for unsent in [*self._placer.unplaced.values(), *[queue.unsent for queue in self._queues.values()]]:
+            withdrawn += removed(unsent, lambda one: one.owner is owner and one.number > after)
         return withdrawn
 
     def drop_withdrawn(self) -> None:
@@ -164,9 +173,9 @@ class Sender:
             self._timer.cancel()
             self._timer = None
         await self._tasks.cancel()
-        for lane in list(self._lanes.values()):
-            report_failed(lane.take(), OutcomeUnknown("the client was closed before the broker answered"))
-            report_failed(emptied(lane.queue), ClientClosed())
+        for queue in list(self._queues.values()):
+            report_failed(queue.take(), OutcomeUnknown("the client was closed before the broker answered"))
+            report_failed(emptied(queue.unsent), ClientClosed())
         while self._placer.unplaced:
             report_failed(self._placer.unplaced.popitem()[1], ClientClosed())
 
@@ -198,21 +207,21 @@ class Sender:
             self._timer.cancel()
             self._timer = None
         waiting = [(self._placer.unplaced[topic], retry) for topic, retry in self._placer.lookups.items()]
-        busy = [(lane, lane.retry) for lane in self._lanes.values() if lane.retry is not None]
+        busy = [(queue, queue.retry) for queue in self._queues.values() if queue.retry is not None]
         if (link := self._cluster.current_link()) is not None:
             for _, retry in waiting:  # their lookups may wait behind an upload
                 self._note_progress(retry, link.moved_s)
-        for lane, retry in busy:
-            if lane.wait is not None:
-                self._note_progress(retry, lane.wait.moved_s)
-            self._expire_batch(lane, retry)
+        for queue, retry in busy:
+            if queue.wait is not None:
+                self._note_progress(retry, queue.wait.moved_s)
+            self._expire_batch(queue, retry)
 
-        # Queues come second, since the messages of an expired batch may have gone back to them.
-        waiting += [(lane.queue, retry) for lane, retry in busy]
-        for queue, retry in waiting:
-            self._expire_queue(queue, retry)
+        # Unsent messages come second, since those of an expired batch may have joined them.
+        waiting += [(queue.unsent, retry) for queue, retry in busy]
+        for unsent, retry in waiting:
+            self._expire_unsent(unsent, retry)
 
-        waiting += [(lane.batch, retry) for lane, retry in busy]
+        waiting += [(queue.batch, retry) for queue, retry in busy]
         deadlines = [one for messages, retry in waiting for one in _deadlines(messages, retry).values() if one > -inf]
         if busy or self._placer.unplaced:
             left_s = min(deadlines, default=inf) - self._loop.time()
@@ -222,24 +231,24 @@ class Sender:
         age_s = monotonic() - moved_s  # the loop may have another clock
         retry.moved_s = max(retry.moved_s, self._loop.time() - age_s)
 
-    def _expire_queue(self, queue: list[Outgoing], retry: Retry) -> None:
-        if late := self._late_owners(queue, retry):
-            report_failed(removed(queue, lambda one: one.owner in late), retry.timed_out(in_doubt=False))
+    def _expire_unsent(self, unsent: list[Outgoing], retry: Retry) -> None:
+        if late := self._late_owners(unsent, retry):
+            report_failed(removed(unsent, lambda one: one.owner in late), retry.timed_out(in_doubt=False))
 
-    def _expire_batch(self, lane: Lane, retry: Retry) -> None:
+    def _expire_batch(self, queue: PartitionQueue, retry: Retry) -> None:
         """A batch that the broker may have stored cannot change. It is repeated as long as anybody waits for it."""
-        if not (late := self._late_owners(lane.batch, retry)):
+        if not (late := self._late_owners(queue.batch, retry)):
             return
-        if lane.sent_s is None and not retry.in_doubt:
-            lane.queue[:0] = lane.take()
-        elif lane.sent_s is None or self._loop.time() >= lane.sent_s + ATTEMPT_MIN_S:
-            overdue = [one for one in lane.batch if one.owner in late]
+        if queue.sent_s is None and not retry.in_doubt:
+            queue.unsent[:0] = queue.take()
+        elif queue.sent_s is None or self._loop.time() >= queue.sent_s + ATTEMPT_MIN_S:
+            overdue = [one for one in queue.batch if one.owner in late]
             report_failed(overdue, retry.timed_out(in_doubt=True))
             for one in overdue:
                 one.owner = one.heir or NOBODY
-            if lane.sent_s is None and all(one.owner is NOBODY for one in lane.batch):
-                self._retire(lane)
-                lane.take()
+            if queue.sent_s is None and all(one.owner is NOBODY for one in queue.batch):
+                self._retire(queue)
+                queue.take()
                 retry.in_doubt = False
 
     def _late_owners(self, messages: list[Outgoing], retry: Retry) -> set[SendListener]:
@@ -250,25 +259,25 @@ class Sender:
 
     def _enqueue(self, route: Route, partition: int, messages: list[Outgoing]) -> None:
         key = (route.topic, partition)
-        lane = self._lanes.get(key) or self._lanes.setdefault(key, Lane(route, partition))
-        lane.queue += messages
-        lane.layout_version = route.layout_version
-        if lane not in self._busy:
-            self._schedule(lane)
+        queue = self._queues.get(key) or self._queues.setdefault(key, PartitionQueue(route, partition))
+        queue.unsent += messages
+        queue.layout_version = route.layout_version
+        if queue not in self._busy:
+            self._schedule(queue)
 
-    def _schedule(self, *lanes: Lane) -> None:
-        """Send each lane's next batch after this turn of the loop, in which more messages may arrive."""
-        for lane in lanes:
-            if not (lane.queue or lane.batch):
-                lane.retry = None
-                lane.layout_version = 0
-                if lane.numbering.user is self:
-                    lane.numbering.release()
-                self._busy.discard(lane)
+    def _schedule(self, *queues: PartitionQueue) -> None:
+        """Send each queue's next batch after this turn of the loop, in which more messages may arrive."""
+        for queue in queues:
+            if not (queue.unsent or queue.batch):
+                queue.retry = None
+                queue.layout_version = 0
+                if queue.numbering.user is self:
+                    queue.numbering.release()
+                self._busy.discard(queue)
                 continue
-            lane.retry = lane.retry or self._cluster.retry(f"send to {lane}")
-            self._busy.add(lane)
-            self._ready.append(lane)
+            queue.retry = queue.retry or self._cluster.retry(f"send to {queue}")
+            self._busy.add(queue)
+            self._ready.append(queue)
             self._flush_soon()
 
     def _flush_soon(self) -> None:
@@ -281,58 +290,58 @@ class Sender:
             self._placer.place_new()
         self._is_flush_due = False
 
-        by_leader: dict[Address | None, list[Lane]] = {}
-        for lane in emptied(self._ready):
-            if self._claim(lane):
-                by_leader.setdefault(lane.route.leader(lane.partition), []).append(lane)
+        by_leader: dict[Address | None, list[PartitionQueue]] = {}
+        for queue in emptied(self._ready):
+            if self._claim(queue):
+                by_leader.setdefault(queue.route.leader(queue.partition), []).append(queue)
 
-        for leader, lanes in by_leader.items():
+        for leader, queues in by_leader.items():
             if self.producer is not None and (link := self._cluster.links.open(leader)) is not None:
-                self._post(link, self.producer, lanes)
+                self._post(link, self.producer, queues)
             else:
-                self._start(self._connect_and_post(lanes), partial(self._schedule, *lanes))
+                self._start(self._connect_and_post(queues), partial(self._schedule, *queues))
 
-    def _claim(self, lane: Lane) -> bool:
-        """Take a lane's numbering for the next batch, and return whether that may be sent now."""
-        return lane.numbering.claim(self) is self
+    def _claim(self, queue: PartitionQueue) -> bool:
+        """Take a queue's numbering for the next batch, and return whether that may be sent now."""
+        return queue.numbering.claim(self) is self
 
     # -- to the brokers ------------------------------------------------------------------------------------------------
 
-    async def _connect_and_post(self, lanes: list[Lane]) -> None:
-        route = lanes[0].route
-        partition = lanes[0].partition
+    async def _connect_and_post(self, queues: list[PartitionQueue]) -> None:
+        route = queues[0].route
+        partition = queues[0].partition
         try:
             link = await self._cluster.links.to(route.layout.leader(route.topic, partition), self._attempt_s)
             producer = self.producer or await self._new_producer(self._attempt_s)
         except Exception as error:
-            self._attempted(lanes, dict.fromkeys(lanes, error))
+            self._attempted(queues, dict.fromkeys(queues, error))
         else:
-            self._post(link, producer, lanes)
+            self._post(link, producer, queues)
 
-    def _post(self, link: KafkaLink, producer: ClientProducer, lanes: list[Lane]) -> None:
-        """Begin an attempt for lanes with the same leader."""
-        size_max = min(_BATCH_SIZE_MAX, _REQUEST_SIZE_MAX // len(lanes))
+    def _post(self, link: KafkaLink, producer: ClientProducer, queues: list[PartitionQueue]) -> None:
+        """Begin an attempt for queues with the same leader."""
+        size_max = min(_BATCH_SIZE_MAX, _REQUEST_SIZE_MAX // len(queues))
         transactional = bool(self._transactional_id)
-        request = _Request(self, link, lanes)
+        request = _Request(self, link, queues)
         now_s = self._loop.time()
         batches: dict[str, list[tuple[int, bytes, int]]] = {}
         with_chosen_times: set[str] = set()
         versions: dict[tuple[str, int], int] = {}
         is_follow_up = False
         try:
-            if self.codec and not self._compress(producer, lanes, size_max):
+            if self.codec and not self._compress(producer, queues, size_max):
                 return
-            for lane in lanes:
-                if lane.queue or lane.batch:
-                    batch = lane.seal(producer, size_max, transactional=transactional)
-                    lane.sent_s = now_s
-                    batches.setdefault(lane.route.topic, []).append((lane.partition, batch, lane.original_size))
-                    request.sent[lane.route.topic, lane.partition] = lane
-                    is_follow_up |= lane.holds_up_job
-                    if lane.layout_version:
-                        versions[lane.route.topic, lane.partition] = lane.layout_version
-                    if lane.may_lose_times:
-                        with_chosen_times.add(lane.route.topic)
+            for queue in queues:
+                if queue.unsent or queue.batch:
+                    batch = queue.seal(producer, size_max, transactional=transactional)
+                    queue.sent_s = now_s
+                    batches.setdefault(queue.route.topic, []).append((queue.partition, batch, queue.original_size))
+                    request.sent[queue.route.topic, queue.partition] = queue
+                    is_follow_up |= queue.holds_up_job
+                    if queue.layout_version:
+                        versions[queue.route.topic, queue.partition] = queue.layout_version
+                    if queue.may_lose_times:
+                        with_chosen_times.add(queue.route.topic)
             body = produce_request(
                 batches,
                 self._attempt_s,
@@ -345,57 +354,59 @@ class Sender:
             partition = next(iter(request.sent), None)
             wait = link.post(PRODUCE_KEY, PRODUCE_VERSION, body, self._attempt_s, partition, request)
         except Exception as error:
-            self._attempted(lanes, dict.fromkeys(lanes, error))
+            self._attempted(queues, dict.fromkeys(queues, error))
             return
 
-        for lane in lanes:
-            lane.wait = wait
-            if lane.retry is not None and lane.retry.in_doubt:  # a proxy may have been passing the last attempt on
+        for queue in queues:
+            queue.wait = wait
+            if queue.retry is not None and queue.retry.in_doubt:  # a proxy may have been passing the last attempt on
                 wait.timeout_s = self._attempt_s + wait.size // PROXY_BYTES_PER_S
 
-    def _compress(self, producer: ClientProducer, lanes: list[Lane], size_max: int) -> bool:
-        """Seal and compress the lanes' batches. If that takes a while, return False, and schedule them afterwards."""
+    def _compress(self, producer: ClientProducer, queues: list[PartitionQueue], size_max: int) -> bool:
+        """Seal and compress the queues' batches. If that takes a while, return False, and schedule them afterwards."""
         batches = {}
-        for lane in lanes:
-            if lane.queue or lane.batch:
-                batch = lane.seal(producer, size_max, transactional=bool(self._transactional_id))
-                if not lane.is_compressed:
-                    batches[lane] = batch
+        for queue in queues:
+            if queue.unsent or queue.batch:
+                batch = queue.seal(producer, size_max, transactional=bool(self._transactional_id))
+                if not queue.is_compressed:
+                    batches[queue] = batch
 
         if sum(map(len, batches.values())) > _INLINE_SIZE_MAX:
-            self._start(self._compress_later(lanes, batches), partial(self._schedule, *lanes))
+            self._start(self._compress_later(queues, batches), partial(self._schedule, *queues))
             return False
-        for lane, batch in batches.items():
-            lane.set_compressed(batch, compress_batch(batch, self.codec))
+        for queue, batch in batches.items():
+            queue.set_compressed(batch, compress_batch(batch, self.codec))
         return True
 
-    async def _compress_later(self, lanes: list[Lane], batches: dict[Lane, bytes]) -> None:
+    async def _compress_later(self, queues: list[PartitionQueue], batches: dict[PartitionQueue, bytes]) -> None:
         try:
-            for lane, batch in batches.items():
+            for queue, batch in batches.items():
                 # This first wakes a blocking caller, which makes its next messages while the codec releases the GIL.
                 await asyncio.sleep(0)
-                lane.set_compressed(batch, compress_batch(batch, self.codec))
+                queue.set_compressed(batch, compress_batch(batch, self.codec))
         except Exception as error:
-            self._attempted(lanes, dict.fromkeys(lanes, error))
+            self._attempted(queues, dict.fromkeys(queues, error))
         else:
-            self._schedule(*lanes)
+            self._schedule(*queues)
 
-    def _answered(self, lanes: list[Lane], results: dict[Lane, ProduceResult]) -> None:
-        errors = {lane: error for lane, result in results.items() if (error := self._settle(lane, result)) is not None}
-        self._attempted(lanes, errors)
+    def _answered(self, queues: list[PartitionQueue], results: dict[PartitionQueue, ProduceResult]) -> None:
+        errors = {
+            queue: error for queue, result in results.items() if (error := self._settle(queue, result)) is not None
+        }
+        self._attempted(queues, errors)
 
-    def _attempted(self, lanes: list[Lane], errors: dict[Lane, Exception]) -> None:
+    def _attempted(self, queues: list[PartitionQueue], errors: dict[PartitionQueue, Exception]) -> None:
         """End an attempt, and schedule what is left."""
-        for lane in lanes:
-            lane.sent_s = lane.wait = None
+        for queue in queues:
+            queue.sent_s = queue.wait = None
         if not errors:
-            self._schedule(*lanes)
+            self._schedule(*queues)
             return
-        pauses = {lane: self._pause_after(lane, error) for lane, error in errors.items()}
-        retrying = [lane for lane, pause_s in pauses.items() if pause_s is not None]
-        self._schedule(*[lane for lane in lanes if pauses.get(lane) is None])
+        pauses = {queue: self._pause_after(queue, error) for queue, error in errors.items()}
+        retrying = [queue for queue, pause_s in pauses.items() if pause_s is not None]
+        self._schedule(*[queue for queue in queues if pauses.get(queue) is None])
         if retrying:
-            pause_s = min([pauses[lane] or 0 for lane in retrying])
+            pause_s = min([pauses[queue] or 0 for queue in retrying])
             self._start(self._refresh(retrying, pause_s), partial(self._schedule, *retrying))
             self._expire()
 
@@ -407,92 +418,92 @@ class Sender:
                 self.producer = ClientProducer(answer.producer_id, answer.epoch)
             return self.producer
 
-    def _settle(self, lane: Lane, answer: ProduceResult) -> Exception | None:
-        """Act on the broker's answer for a batch; returns an error that concerns the whole lane."""
+    def _settle(self, queue: PartitionQueue, answer: ProduceResult) -> Exception | None:
+        """Act on the broker's answer for a batch; returns an error that concerns the whole queue."""
         if not answer.code:
-            report_stored(lane, answer)
+            report_stored(queue, answer)
             return None
         if answer.cause == RefusalCause.KEYS_MOVED:
-            self._placer.place_again(lane)
+            self._placer.place_again(queue)
             return None
-        error = refusal(answer.code, f"partition {lane}", answer.reason, answer.cause)
-        retry = _retry_of(lane)
+        error = refusal(answer.code, f"partition {queue}", answer.reason, answer.cause)
+        retry = _retry_of(queue)
         if answer.code == Code.FENCED_INSTANCE_ID:
             retry.in_doubt = False  # the broker would have recognised the batch, had an earlier attempt been stored
-            return TokenRevoked(str(lane))
+            return TokenRevoked(str(queue))
         if answer.code in _CAUSED_BY_A_MESSAGE:
-            batch = lane.take()
+            batch = queue.take()
             if len(batch) > 1:
-                lane.queue[:0] = batch
-                lane.count_max = len(batch) // 2
+                queue.unsent[:0] = batch
+                queue.count_max = len(batch) // 2
                 return None
             if retry.in_doubt:  # an earlier attempt may have been stored before the topic's settings changed
-                self._fail_in_doubt(lane, emptied(batch), error)
-            lane.retry = None
+                self._fail_in_doubt(queue, emptied(batch), error)
+            queue.retry = None
             report_failed(batch, error)
             return None
         if answer.code == Code.OUT_OF_ORDER_SEQUENCE and not retry.in_doubt and not self._transactional_id:
-            self._retire(lane)  # the broker has lost earlier batches, as after a restore from a backup
-            lane.queue[:0] = lane.take()
+            self._retire(queue)  # the broker has lost earlier batches, as after a restore from a backup
+            queue.unsent[:0] = queue.take()
             return None
         retry.in_doubt |= is_in_doubt(error)
         return error
 
-    def _pause_after(self, lane: Lane, error: Exception) -> float | None:
-        """How long to wait before the lane's next attempt; None if its messages have failed permanently."""
-        retry = _retry_of(lane)
-        if isinstance(error, ConnectionLost) and lane.exceeds(self.request_limit):
-            self._retire(lane)
-            lane.retry = None
-            size = len(lane.batch[0].body)
+    def _pause_after(self, queue: PartitionQueue, error: Exception) -> float | None:
+        """How long to wait before the queue's next attempt; None if its messages have failed permanently."""
+        retry = _retry_of(queue)
+        if isinstance(error, ConnectionLost) and queue.exceeds(self.request_limit):
+            self._retire(queue)
+            queue.retry = None
+            size = len(queue.batch[0].body)
             reason = f"a message of {size} bytes probably exceeds the broker's kafka_request_size_max_bytes"
-            report_failed(lane.take(), RequestTooLarge(f"{error}; {reason}"))
+            report_failed(queue.take(), RequestTooLarge(f"{error}; {reason}"))
         elif isinstance(error, LogMQError) and is_transient(error):
             return retry.failed(error)
         else:
-            self._give_up(lane, error)
+            self._give_up(queue, error)
         return None
 
-    def _give_up(self, lane: Lane, error: Exception) -> None:
-        """Fail all messages of a lane with `error`."""
-        retry = _retry_of(lane)
-        batch = lane.take()
-        unsent = emptied(lane.queue)
-        lane.retry = None
+    def _give_up(self, queue: PartitionQueue, error: Exception) -> None:
+        """Fail all messages of a queue with `error`."""
+        retry = _retry_of(queue)
+        batch = queue.take()
+        unsent = emptied(queue.unsent)
+        queue.retry = None
         if retry.in_doubt:
-            self._fail_in_doubt(lane, emptied(batch), error)
+            self._fail_in_doubt(queue, emptied(batch), error)
         report_failed(batch + unsent, error)
 
-    def _fail_in_doubt(self, lane: Lane, batch: list[Outgoing], error: Exception) -> None:
+    def _fail_in_doubt(self, queue: PartitionQueue, batch: list[Outgoing], error: Exception) -> None:
         """Fail messages that an earlier attempt may have stored."""
-        self._retire(lane)
-        report_failed(batch, OutcomeUnknown(f"cannot tell whether {lane} has stored the message: {error}"))
+        self._retire(queue)
+        report_failed(batch, OutcomeUnknown(f"cannot tell whether {queue} has stored the message: {error}"))
 
-    def _retire(self, lane: Lane) -> None:
-        """Give up the lane's sequence numbers. Once its next batch is stored, the broker refuses all earlier ones."""
+    def _retire(self, queue: PartitionQueue) -> None:
+        """Give up the queue's sequence numbers. Once its next batch is stored, the broker refuses all earlier ones."""
         if not self._transactional_id:
-            lane.numbering.bump_epoch()
-            if lane.numbering.producer is None:
+            queue.numbering.bump_epoch()
+            if queue.numbering.producer is None:
                 self.producer = None
 
-    async def _refresh(self, lanes: list[Lane], pause_s: float) -> None:
+    async def _refresh(self, queues: list[PartitionQueue], pause_s: float) -> None:
         """After a pause, look for new leaders and try again."""
         await asyncio.sleep(pause_s)
-        for route in {lane.route for lane in lanes}:
+        for route in {queue.route for queue in queues}:
             with suppress(LogMQError):  # the attempt fails in the same way
                 await route.refresh_leaders(self._attempt_s)
-        for lane in lanes:
-            is_gone = lane.partition >= lane.route.partition_count  # the topic was restored, or created again
-            if is_gone and _retry_of(lane).in_doubt:
-                self._give_up(lane, UnknownPartition(lane.route.topic, lane.partition, lane.route.partition_count))
+        for queue in queues:
+            is_gone = queue.partition >= queue.route.partition_count  # the topic was restored, or created again
+            if is_gone and _retry_of(queue).in_doubt:
+                self._give_up(queue, UnknownPartition(queue.route.topic, queue.partition, queue.route.partition_count))
             elif is_gone:
-                self._placer.place_again(lane)
-            self._schedule(lane)
+                self._placer.place_again(queue)
+            self._schedule(queue)
 
 
-def _retry_of(lane: Lane) -> Retry:
-    assert lane.retry is not None
-    return lane.retry
+def _retry_of(queue: PartitionQueue) -> Retry:
+    assert queue.retry is not None
+    return queue.retry
 
 
 def _deadlines(messages: list[Outgoing], retry: Retry) -> dict[SendListener, float]:

@@ -59,17 +59,17 @@ class _Nobody:
 NOBODY = _Nobody()
 
 
-class Lane:
-    """The messages for one partition."""
+class PartitionQueue:
+    """The unsent messages for one partition, and its one batch in flight."""
 
     def __init__(self, route: Route, partition: int) -> None:
         self.route = route
         self.partition = partition
-        self.queue: list[Outgoing] = []
+        self.unsent: list[Outgoing] = []
         self.batch: list[Outgoing] = []
         """The messages in flight, or waiting to be sent again."""
         self.layout_version = 0
-        """The version of the layout by which the keys in the queue and the batch were placed; 0 if there are none."""
+        """The version of the layout by which the keys of these messages were placed; 0 if there are none."""
         self.sent_s: float | None = None
         """When the batch was sent, while it waits for the answer."""
         self.wait: Wait | None = None
@@ -96,7 +96,7 @@ class Lane:
     def holds_up_job(self) -> bool:
         """Whether a running job's message is in the batch, or waits behind one that has failed."""
         has_failed = self.retry is not None and self.retry.error is not None
-        return any(map(_IS_FOLLOW_UP, self.batch)) or (has_failed and any(map(_IS_FOLLOW_UP, self.queue)))
+        return any(map(_IS_FOLLOW_UP, self.batch)) or (has_failed and any(map(_IS_FOLLOW_UP, self.unsent)))
 
     def exceeds(self, request_limit: int) -> bool:
         """Whether the batch is a single message that may not fit in a request of this size."""
@@ -111,13 +111,13 @@ class Lane:
             elif numbering.producer != producer:
                 numbering.restart(producer)
 
-            bodies = list(map(_BODY, self.queue[: self.count_max]))
+            bodies = list(map(_BODY, self.unsent[: self.count_max]))
             count = 1
             if len(bodies) > 1:
                 total_sizes = list(accumulate(map(len, bodies)))
                 count = max(1, bisect_right(total_sizes, size_max))  # a message above the limit goes alone
-            self.batch = self.queue[:count]
-            del self.queue[:count]
+            self.batch = self.unsent[:count]
+            del self.unsent[:count]
 
             # The bytes are kept, so that the broker recognises a repeated batch.
             times = list(map(_TIME, self.batch))
@@ -142,27 +142,27 @@ class Lane:
         return batch
 
 
-def removed(queue: list[Outgoing], is_chosen: Callable[[Outgoing], bool]) -> list[Outgoing]:
-    """Remove the chosen messages from a queue, and return them."""
-    chosen = list(filter(is_chosen, queue))
-    queue[:] = filterfalse(is_chosen, queue)
+def removed(unsent: list[Outgoing], is_chosen: Callable[[Outgoing], bool]) -> list[Outgoing]:
+    """Remove the chosen messages from a list, and return them."""
+    chosen = list(filter(is_chosen, unsent))
+    unsent[:] = filterfalse(is_chosen, unsent)
     return chosen
 
 
-def report_stored(lane: Lane, answer: ProduceResult) -> None:
-    """Remove a lane's batch, which the broker has stored, and tell the owners their offsets."""
-    if answer.is_plain and lane.may_lose_times:
-        lane.route.warn_of_lost_times()
-    batch = lane.take()
-    lane.retry = None
-    lane.numbering.advance(len(batch))
-    lane.count_max = min(_BATCH_COUNT_MAX, lane.count_max + lane.count_max // 8 + 1)
+def report_stored(queue: PartitionQueue, answer: ProduceResult) -> None:
+    """Remove a queue's batch, which the broker has stored, and tell the owners their offsets."""
+    if answer.is_plain and queue.may_lose_times:
+        queue.route.warn_of_lost_times()
+    batch = queue.take()
+    queue.retry = None
+    queue.numbering.advance(len(batch))
+    queue.count_max = min(_BATCH_COUNT_MAX, queue.count_max + queue.count_max // 8 + 1)
     if answer.first_offset >= 0:
-        lane.route.may_be_plain = answer.is_plain
+        queue.route.may_be_plain = answer.is_plain
     offset = answer.first_offset
     for owner, run in groupby(batch, OWNER):
         messages = list(run)
-        owner.stored(messages, lane.partition, offset if answer.first_offset >= 0 else -1)
+        owner.stored(messages, queue.partition, offset if answer.first_offset >= 0 else -1)
         offset += sum(map(_frame_size, messages)) if answer.is_plain else len(messages)
 
 

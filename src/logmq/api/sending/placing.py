@@ -7,6 +7,7 @@ again, ahead of later ones, which wait until no queue has such messages left.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from functools import partial
@@ -36,7 +37,7 @@ class Placer:
     _flush_soon: Callable[[], None]
     _expire: Callable[[], None]
     _start: Callable[[Coroutine[Any, Any, None], Callable[[], None]], None]
-    _new_topics: list[str] = field(default_factory=list)
+    _new_topics: deque[str] = field(default_factory=deque)
     unplaced: dict[str, list[Outgoing]] = field(default_factory=dict)
     lookups: dict[str, Retry] = field(default_factory=dict)
     """The attempts to look up the topics that have unplaced messages."""
@@ -46,13 +47,14 @@ class Placer:
         if topic in self.unplaced:
             self.unplaced[topic] += messages
         else:
-            self._place_soon(topic, messages)
+            self.unplaced[topic] = messages
+            self._new_topics.append(topic)
+            self._flush_soon()
 
     def place_new(self) -> None:
         """Place the messages that were added in the last turn of the loop, or begin to look up their topics."""
         while self._new_topics:
-            for topic in emptied(self._new_topics):
-                self._route(topic)
+            self._route(self._new_topics.popleft())
 
     def place_again(self, queue: PartitionQueue) -> None:
         """Take back all messages of a queue, none of which is stored."""
@@ -62,12 +64,7 @@ class Placer:
         if route.topic in self.unplaced:
             self.unplaced[route.topic][:0] = messages
         else:
-            self._place_soon(route.topic, messages)
-
-    def _place_soon(self, topic: str, messages: list[Outgoing]) -> None:
-        self.unplaced[topic] = messages
-        self._new_topics.append(topic)
-        self._flush_soon()
+            self.add(route.topic, messages)
 
     def _route(self, topic: str) -> None:
         route = self._routes.get(topic) or self._routes.setdefault(topic, Route(self._cluster, topic))
@@ -134,7 +131,9 @@ class Placer:
         if later:
             if messages:
                 self.lookups.pop(route.topic, None)  # the queue has moved, so its time begins again
-            self._place_soon(route.topic, later)
+            self.unplaced[route.topic] = later
+            self._new_topics.append(route.topic)
+            self._flush_soon()
         else:
             self._take_unplaced(route.topic)  # only now, or another thread could find the sender idle in between
         for placed, error in misplaced:  # last, so that their owners can withdraw the others

@@ -291,9 +291,10 @@ class Sender:
         self._is_flush_due = False
 
         by_leader: dict[Address | None, list[PartitionQueue]] = {}
-        for queue in emptied(self._ready):
+        for queue in self._ready:
             if self._claim(queue):
                 by_leader.setdefault(queue.route.leader(queue.partition), []).append(queue)
+        self._ready.clear()
 
         for leader, queues in by_leader.items():
             if self.producer is not None and (link := self._cluster.links.open(leader)) is not None:
@@ -390,9 +391,7 @@ class Sender:
             self._schedule(*queues)
 
     def _answered(self, queues: list[PartitionQueue], results: dict[PartitionQueue, ProduceResult]) -> None:
-        errors = {
-            queue: error for queue, result in results.items() if (error := self._settle(queue, result)) is not None
-        }
+        errors = {one: error for one, result in results.items() if (error := self._settle(one, result)) is not None}
         self._attempted(queues, errors)
 
     def _attempted(self, queues: list[PartitionQueue], errors: dict[PartitionQueue, Exception]) -> None:

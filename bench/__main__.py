@@ -37,6 +37,7 @@ SCENARIOS = {
     "access": Scenario("access", 7, "logins and access rules"),
     "one-call": Scenario("one_call", 5, "callers that wait for each answer, against Redis"),
     "python-api": Scenario("python_api", 3, "the Python API, against other Python clients"),
+    "json-events": Scenario("python_api", 3, "a million keyed JSON events, against confluent-kafka"),
     "embedded": Scenario("embedded", 7, "a broker inside a program, against sqlite3"),
     "compression": Scenario("compression", 1, "stored size and send rate with zstd"),
     "followed-keys": Scenario("followed_keys", 1, "a producer beside 2,000 followers of keys"),

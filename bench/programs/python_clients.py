@@ -245,10 +245,10 @@ CLIENTS = {
 """For each measure, the clients with the number of messages that takes each a second or two."""
 
 
-def measure_here(name: str, address: str, topic: str, count: int) -> None:
+def measure_here(load: Callable, address: str, topic: str, count: int) -> None:
     """The work of a child process, which prints its figures."""
     timer = Timer()
-    if (work := globals()[name](address, topic, count, timer)) is not None:
+    if (work := load(address, topic, count, timer)) is not None:
         asyncio.run(work)
     status = Path("/proc/self/status").read_text().splitlines()
     peak_mb = int(next(line for line in status if "VmHWM" in line).split()[1]) / 1024
@@ -256,4 +256,4 @@ def measure_here(name: str, address: str, topic: str, count: int) -> None:
 
 
 if __name__ == "__main__":
-    measure_here(*sys.argv[1:4], int(sys.argv[4]))
+    measure_here(globals()[sys.argv[1]], *sys.argv[2:4], int(sys.argv[4]))

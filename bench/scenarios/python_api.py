@@ -11,6 +11,7 @@ import logmq
 from bench.peers.logmq import LogMQServer
 from bench.peers.process import ServerProcess
 from bench.peers.redis import RedisServer
+from bench.programs.json_events import CLIENTS as JSON_CLIENTS
 from bench.programs.python_clients import CLIENTS, send_and_read, send_logmq
 from bench.rounds import Rows, Run
 
@@ -50,14 +51,22 @@ def python_api(run: Run) -> Rows:
             yield f"memory for {count:,} messages, MB", {"logmq.Client": figures["peak_mb"]}
 
 
+def json_events(run: Run) -> Rows:
+    count = run.count(1_000_000, 100)
+    with run.temporary() as directory, LogMQServer(directory) as broker, logmq.Client(broker.address) as log:
+        for name in run.in_turns(list(JSON_CLIENTS)):
+            log.create_topic(TOPIC, PARTITION_COUNT)
+            for action in ("send", "read"):
+                figures = run_program(["bench.programs.json_events", name, action], broker, count)
+                yield f"{action}, events per second", {name: figures["rate"]}
+                yield f"{action}: the client's CPU, µs", {name: figures["cpu_us"]}
+            log.delete_topic(TOPIC)
+
+
 def measure(load: Callable, server: ServerProcess, count: int) -> dict[str, float]:
-    command = [
-        sys.executable,
-        "-m",
-        "bench.programs.python_clients",
-        load.__name__,
-        str(server.address),
-        TOPIC,
-        str(count),
-    ]
+    return run_program(["bench.programs.python_clients", load.__name__], server, count)
+
+
+def run_program(program: list[str], server: ServerProcess, count: int) -> dict[str, float]:
+    command = [sys.executable, "-m", *program, str(server.address), TOPIC, str(count)]
     return json.loads(subprocess.check_output(command, timeout=1200))

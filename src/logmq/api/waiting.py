@@ -49,6 +49,12 @@ def resolve(future: asyncio.Future[None]) -> None:
         future.set_result(None)
 
 
+def ignore_outcome(future: asyncio.Future[T]) -> None:
+    """Keep asyncio from logging an error that nobody has asked for."""
+    if not future.cancelled():
+        future.exception()
+
+
 def abandonable(task: asyncio.Task[T]) -> asyncio.Task[T]:
     """Mark a task that may still be pending after a bare `loop.close()`, which asyncio would otherwise log."""
     with suppress(AttributeError):

@@ -25,6 +25,7 @@ from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.direct_link import DirectLink, DirectLinks
 from logmq.api.kafka.link import CLIENT_ID, KafkaLink, open_link
 from logmq.api.kafka.retry import full_attempt_s, is_transient
+from logmq.api.waiting import ignore_outcome
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError, refusal_of
 from logmq.client.probe import connection_lost
@@ -108,7 +109,7 @@ class JobLinks:
         attempts = []
         while True:
             attempt = self._hedged.start(self._use_link(request.group, timeout_s, exchange))
-            attempt.add_done_callback(_mark_error_as_retrieved)
+            attempt.add_done_callback(ignore_outcome)
             attempts.append(attempt)
 
             ended, _ = await asyncio.wait(attempts, timeout=hedge_s, return_when=asyncio.FIRST_COMPLETED)
@@ -278,11 +279,6 @@ async def _ended_by(
         return await answer
     finally:
         stop.remove_done_callback(end_wait)
-
-
-def _mark_error_as_retrieved(attempt: asyncio.Task[JobsResponse]) -> None:
-    if not attempt.cancelled():
-        attempt.exception()
 
 
 def _key_of(request: JobsRequest) -> int:

@@ -12,7 +12,6 @@ import time
 from contextlib import suppress
 from functools import partial
 from threading import get_ident
-from typing import Any
 
 from logmq.api.kafka.batches import compress_batch, encode_batch
 from logmq.api.kafka.cluster import ClusterClient
@@ -24,6 +23,7 @@ from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.partition_queue import PartitionQueue
 from logmq.api.sending.routing import Route
 from logmq.api.sending.sender import Sender
+from logmq.api.waiting import ignore_outcome
 from logmq.client.errors import CannotConnect, ConnectionLost
 from logmq.records.batches import Compression
 from logmq.runtime.background import Tasks
@@ -37,7 +37,7 @@ _HANDOVER_MAX_S = 1.0
 
 
 class DirectSender(Sender):
-    """A sender that lends an idle partition to a blocking caller. `send` and `wait_for_other_thread` are for those."""
+    """A sender that lends idle partitions to blocking callers. `send` and `wait_for_other_thread` are thread-safe."""
 
     def __init__(self, cluster: ClusterClient, routes: dict[str, Route], held_by: Tasks, codec: Compression) -> None:
         super().__init__(cluster, routes, held_by, codec)
@@ -120,14 +120,11 @@ class DirectSender(Sender):
             link.connected(self._attempt_s)
             attempt.sequence = sequence
             response = link.exchange(PRODUCE_KEY, PRODUCE_VERSION, request, self._attempt_s, key)
-        except (CannotConnect, ConnectionLost) as error:
-            attempt.failure = error
-            return None
-
-        try:
             if (offset := prepared.stored_offset(response)) is not None:
                 return offset
             attempt.failure = produce_results(response)[0]
+        except (CannotConnect, ConnectionLost) as error:
+            attempt.failure = error
         except (MalformedMessage, struct.error):
             attempt.failure = link.malformed()
         return None
@@ -174,7 +171,7 @@ class DirectSender(Sender):
         retry.in_doubt = attempt.is_in_doubt
         awaited = attempt.awaited = attempt.message.owner = AwaitedSend(loop=self._loop)
         awaited.waiting_since_s = retry.began_s
-        awaited.add_done_callback(_ignore_outcome)  # the caller may get an answer of its own, or be gone
+        awaited.add_done_callback(ignore_outcome)  # the caller may get an answer of its own, or be gone
         queue.layout_version = attempt.layout_version or queue.layout_version
         queue.unsent.insert(0, attempt.message)
         queue.seal(lent.producer, size_max=0, transactional=False)  # the same batch, with just this message
@@ -217,9 +214,3 @@ class DirectSender(Sender):
         if (timer := self._blocked.pop(queue, None)) is not None:
             timer.cancel()
             self._schedule(queue)
-
-
-def _ignore_outcome(awaited: asyncio.Future[Any]) -> None:
-    """Keep asyncio from logging an error that nobody has asked for."""
-    if not awaited.cancelled():
-        awaited.exception()

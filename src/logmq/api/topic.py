@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, suppress
 from datetime import datetime, tzinfo
 from functools import partial
+from itertools import chain, repeat, starmap
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, overload
 
 from logmq.api import hooks
@@ -601,7 +602,8 @@ class Subscription(FeedReader[T]):
         return self._looping(self)
 
     def _looping(self, items: Iterator[R]) -> Iterator[R]:
-        return iter(self._for_loop(partial(next, items)), None)
+        # `iter` with a sentinel would call `Record.__eq__` for each message. `chain` lets go of the loop at its end.
+        return chain(starmap(self._for_loop(partial(items.__next__)), repeat(())))
 
     def __next__(self) -> Record[T]:
         while (record := self._next_nowait()) is None:

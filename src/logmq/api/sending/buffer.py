@@ -14,7 +14,7 @@ from logmq.api.sending.sender import Sender
 from logmq.api.waiting import Changes
 from logmq.client.errors import OutcomeUnknown, SendError
 from logmq.limits import KIB, MIB
-from logmq.runtime.clock import monotonic
+from logmq.runtime.clock import SYSTEM_CLOCK
 
 _CHUNK_SIZE = 256 * KIB
 """The caller hands its messages to the sender when they have this size, or after `_LINGER_S`."""
@@ -76,7 +76,7 @@ class SendBuffer:
         """Take a message; returns whether the caller must now wait for `drain`. Raises: TypeError, SendError."""
         if self.error is not None:
             raise self.error
-        if (now_s := monotonic()) >= self._next_tick_s:
+        if (now_s := SYSTEM_CLOCK.monotonic()) >= self._next_tick_s:
             self._time_ms = self._now_ms()
             self._next_tick_s = now_s + _TICK_S
         message = self._outgoing(self, self._time_ms, value, key, headers, timestamp, partition)

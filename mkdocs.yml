@@ -1,6 +1,6 @@
 # The documentation as a site: `make docs`. Paths are relative to the repository; see docs/mkdocs_hooks.py.
 site_name: LogMQ
-site_description: A durable message log for Python, Kafka and HTTP clients
+site_description: "A message broker for Python: background jobs and a durable event log in one small process"
 hooks: [docs/mkdocs_hooks.py]
 use_directory_urls: false  # so that the pages also open without a web server
 watch: [README.md, ARCHITECTURE.md, CHANGELOG.md, CONTRIBUTING.md, deploy/README.md]  # and docs/

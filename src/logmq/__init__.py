@@ -1,4 +1,4 @@
-"""LogMQ: a durable, disk-backed message log with one port, one process and plain files.
+"""LogMQ is a message broker for Python: background jobs and a durable event log in one small process.
 
     with logmq.Client("127.0.0.1:8080") as mq:       # or logmq.Broker("data"), a broker inside your program
         orders = mq.topic("orders", type=dict)
@@ -6,7 +6,8 @@
         for message in orders.subscribe(group="billing"):
             print(message.key, message.value)
 
-`logmq.AsyncClient` has the same calls for asyncio. README.md leads to the manual.
+`@mq.task` lets workers run a function as a job. `logmq.AsyncClient` has the same calls for asyncio.
+README.md leads to the manual.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from logmq.api.record import GroupInfo, GroupPartitionInfo, PartitionInfo, Receipt, Record, TopicInfo
     from logmq.api.tables.asynchronous import AsyncTable
     from logmq.api.tables.blocking import Table
-    from logmq.api.task_queue.current import current_job
+    from logmq.api.task_queue.current import CurrentJob, current_job
     from logmq.api.task_queue.enqueueing import BoundTask
     from logmq.api.task_queue.jobs import AsyncTaskJob, TaskFailed, TaskJob, TaskStatus
     from logmq.api.task_queue.middleware import Middleware, TaskCall
@@ -93,20 +94,21 @@ if TYPE_CHECKING:
         UnreadableBatch,
         WrongJobState,
     )
+    from logmq.wire.job_state import TaskState
 
 __all__ = [
     "PROVIDED", "AsyncBuffer", "AsyncClient", "AsyncJob", "AsyncJobs", "AsyncLog", "AsyncQueue", "AsyncSubscription",
     "AsyncTable", "AsyncTask", "AsyncTaskJob", "AsyncTopic", "AsyncTransaction", "AsyncWorker", "AuthenticationFailed",
     "BoundTask", "Broker", "BrokerClosed", "Buffer", "CannotConnect", "Client", "ClientClosed", "ClientError",
-    "Conflict", "ConnectionLost", "Damaged", "DecodeError", "DirectoryInUse", "FailureGroup", "FoundJob",
+    "Conflict", "ConnectionLost", "CurrentJob", "Damaged", "DecodeError", "DirectoryInUse", "FailureGroup", "FoundJob",
     "GroupHasMembers", "GroupInUse", "GroupInfo", "GroupPartitionInfo", "InvalidConfig", "InvalidGroupName",
     "InvalidSchedule", "InvalidSetting", "InvalidTopicName", "Job", "JobFinished", "JobInfo", "JobRecord", "Jobs",
     "LockLost", "Log", "LogMQError", "Message", "MessageTooLarge", "Middleware", "NotAuthenticated", "NotAuthorized",
     "OffsetOutOfRange", "OutboxInfo", "OutcomeUnknown", "PartitionInfo", "PartitionLost", "ProduceError",
     "ProtocolViolation", "Queue", "QueueInfo", "QueueSettings", "Receipt", "Record", "RefusedRow", "RequestError",
     "ScheduleInfo", "SendError", "ServerError", "Snooze", "StartupError", "Subscription", "Table", "Task", "TaskCall",
-    "TaskFailed", "TaskInfo", "TaskJob", "TaskStatus", "TimedOut", "Topic", "TopicExists", "TopicInfo", "Transaction",
-    "UnknownGroup", "UnknownJob", "UnknownPartition", "UnknownQueue", "UnknownSchedule", "UnknownTopic",
+    "TaskFailed", "TaskInfo", "TaskJob", "TaskState", "TaskStatus", "TimedOut", "Topic", "TopicExists", "TopicInfo",
+    "Transaction", "UnknownGroup", "UnknownJob", "UnknownPartition", "UnknownQueue", "UnknownSchedule", "UnknownTopic",
     "UnreadableBatch", "Worker", "WorkerInfo", "WrongJobState", "__version__", "current_job",
 ]  # fmt: skip
 
@@ -125,7 +127,7 @@ _MODULES = {
     "logmq.api.tables.asynchronous": "AsyncTable",
     "logmq.api.tables.blocking": "Table",
     "logmq.api.task_queue.jobs": "AsyncTaskJob TaskFailed TaskJob TaskStatus",
-    "logmq.api.task_queue.current": "current_job",
+    "logmq.api.task_queue.current": "CurrentJob current_job",
     "logmq.api.task_queue.enqueueing": "BoundTask",
     "logmq.api.task_queue.middleware": "Middleware TaskCall",
     "logmq.api.task_queue.options": "PROVIDED",
@@ -145,6 +147,7 @@ _MODULES = {
         " UnreadableBatch GroupInUse JobFinished LockLost UnknownJob UnknownQueue WrongJobState"
         " InvalidSchedule UnknownSchedule"
     ),
+    "logmq.wire.job_state": "TaskState",
 }
 _PLACES = {name: module for module, names in _MODULES.items() for name in names.split()}
 

@@ -92,7 +92,7 @@ def test_the_readmes_first_screen() -> None:
     assert README.startswith("# LogMQ\n\nLogMQ is ")
     assert "pip install .\n" in install
     assert [typed(line) for line in in_a_checkout.splitlines()] == ["make serve", "make test"]
-    assert README.index("```python") < README.index("make test")
+    assert README.index("```python") < README.index(in_a_checkout)
     assert README[: README.index("make test")].count("\n") < 40
 
 

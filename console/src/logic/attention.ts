@@ -63,10 +63,10 @@ function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
   if (queue.put_off > 0) add("put-off", `${plural(queue.put_off, "job")} parked`, "waiting for a worker with other code", queue.put_off, putOffTab);
 
   const wait_ms = now_ms - (queue.oldest_ready_ms ?? now_ms);
-  const waiting = `${plural(queue.ready, "job")} waiting${wait_ms > 0 ? ` for up to ${duration(wait_ms)}` : ""}`;
-  if (queue.paused) add("paused", "Paused", waiting, queue.ready);
-  else if (isUnattended(queue, now_ms)) add("unattended", "No worker", waiting, queue.ready);
-  else if (wait_ms >= LONG_WAIT_MS) add("backlog", "Backlog", waiting, queue.ready);
+  const ready = `${plural(queue.ready, "job")} ready${wait_ms > 0 ? ` for up to ${duration(wait_ms)}` : ""}`;
+  if (queue.paused) add("paused", "Paused", ready, queue.ready);
+  else if (isUnattended(queue, now_ms)) add("unattended", "No worker", ready, queue.ready);
+  else if (wait_ms >= LONG_WAIT_MS) add("backlog", "Backlog", ready, queue.ready);
   return concerns;
 }
 

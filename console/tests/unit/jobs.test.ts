@@ -30,9 +30,9 @@ test("what needs attention is listed with the most urgent first", () => {
     "75 failed jobs | failing for g | they do not run again until you retry them",
     "1 failed job | alone for g | it does not run again until you retry it",
     "2 jobs parked | outdated for g | waiting for a worker with other code",
-    "No worker | alone for g | 3 jobs waiting for up to 6 s",
-    "Paused | stopped for g | 3 jobs waiting for up to 1 min 30 s",
-    "Backlog | slow for g | 3 jobs waiting for up to 1 min 30 s",
+    "No worker | alone for g | 3 jobs ready for up to 6 s",
+    "Paused | stopped for g | 3 jobs ready for up to 1 min 30 s",
+    "Backlog | slow for g | 3 jobs ready for up to 1 min 30 s",
     "Consumer lag | billing | 15k messages behind, with no members",
     "Consumer lag | logs | 2 MiB behind, with 1 member",
   ]);

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { StreamRecord } from "../../src/api/types";
-import { mergedRecords, type Lane } from "../../src/logic/merge";
+import { mergedRecords, type Reader } from "../../src/logic/merge";
 import { sorted } from "../../src/logic/sorting";
 import { prepended, TAIL_LENGTH, TailRates } from "../../src/logic/tail";
 import { movedRow, visibleRows } from "../../src/logic/window";
@@ -11,8 +11,8 @@ const record = (partition: number, offset: number, timestamp_ms: number | null):
 const never = new AbortController().signal;
 
 /** A partition whose records come a page at a time. */
-function lane(...pages: StreamRecord[][]): Lane {
-  const it: Lane = {
+function reader(...pages: StreamRecord[][]): Reader {
+  const it: Reader = {
     waiting: [],
     done: pages.length === 0,
     fill: async () => {
@@ -46,25 +46,25 @@ test("sorting keeps the order of equal rows and leaves the list as it was", () =
 });
 
 test("partitions are read in the order of time, across the ends of pages", async () => {
-  const lanes = [
-    lane([record(0, 0, 10), record(0, 1, 40)], [record(0, 2, 50)]),
-    lane([record(1, 0, 20)], [], [record(1, 1, 30), record(1, 2, 60)]),
-    lane(),
+  const readers = [
+    reader([record(0, 0, 10), record(0, 1, 40)], [record(0, 2, 50)]),
+    reader([record(1, 0, 20)], [], [record(1, 1, 30), record(1, 2, 60)]),
+    reader(),
   ];
-  const first = await mergedRecords(lanes, "forward", 4, never);
-  const rest = await mergedRecords(lanes, "forward", 100, never);
+  const first = await mergedRecords(readers, "forward", 4, never);
+  const rest = await mergedRecords(readers, "forward", 100, never);
   expect([...first, ...rest].map((each) => each.timestamp_ms)).toEqual([10, 20, 30, 40, 50, 60]);
 });
 
 test("backward the newest comes first", async () => {
-  const lanes = [lane([record(0, 1, 40), record(0, 0, 10)]), lane([record(1, 0, 20)])];
-  const merged = await mergedRecords(lanes, "backward", 100, never);
+  const readers = [reader([record(0, 1, 40), record(0, 0, 10)]), reader([record(1, 0, 20)])];
+  const merged = await mergedRecords(readers, "backward", 100, never);
   expect(merged.map((each) => each.timestamp_ms)).toEqual([40, 20, 10]);
 });
 
 test.each(["forward", "backward"] as const)("partitions without times take turns, %s", async (direction) => {
-  const lanes = [lane([0, 1, 2].map((at) => record(0, at, null))), lane([0, 1, 2].map((at) => record(1, at, null)))];
-  const merged = await mergedRecords(lanes, direction, 4, never);
+  const readers = [reader([0, 1, 2].map((at) => record(0, at, null))), reader([0, 1, 2].map((at) => record(1, at, null)))];
+  const merged = await mergedRecords(readers, direction, 4, never);
   expect(merged.map((each) => each.partition).sort()).toEqual([0, 0, 1, 1]);
 });
 

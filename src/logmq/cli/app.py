@@ -108,7 +108,7 @@ def load_command(name: str) -> click.Command:
     help="Print the completion script for the current shell.",
 )
 def logmq() -> None:
-    """LogMQ is a durable message broker that speaks Kafka, HTTP and a text protocol on one port.
+    """LogMQ is a message broker for Python: background jobs and a durable event log in one small process.
 
     Start one with `logmq serve`, then try `logmq produce greetings hello` and `logmq consume greetings`.
     """

@@ -90,7 +90,7 @@ class FakeJob:
         fields += (attempt, _Handle(self))
         job = _Job(*fields)
         self._context = TaskContext(job)
-        self._context.visible_job = _CurrentJob.of(job)
+        self._context.visible_job = _CurrentJob._of(job)
         self._context.parents = self._parents
         self._token = task_context.set(self._context)
         return self

@@ -25,7 +25,7 @@ ENDED_STATES = frozenset({None, JobState.DEAD})
 TaskState: TypeAlias = Literal[
     "ready", "delayed", "waiting", "running", "done", "failed", "cancelled", "expired", "finished"
 ]
-"""The states of a task's job, as docs/jobs/results.md defines them."""
+"""The states of a task's job, as in `job.status().state`."""
 
 QUEUE_STATES = {
     "ready": JobState.READY,

@@ -84,7 +84,7 @@ function NoWorker({ queue }: { queue: Queue }) {
   return (
     <Notice tone="warn">
       <p>
-        Jobs are waiting, but no worker serves this queue.{" "}
+        Jobs are ready, but no worker serves this queue.{" "}
         {isForTasks && (
           <>
             If its tasks have moved to another queue, start a worker with <code>--queue {queueName(queue)}</code> to run them.

@@ -1,4 +1,4 @@
-/** The jobs of each application, with which the overview opens: finished, failing, waiting, and for how long. */
+/** The jobs of each application, with which the overview opens: finished, failing, ready, and for how long. */
 
 import { getTaskHistory } from "../../api/application";
 import { query, words } from "../../api/client";
@@ -50,7 +50,7 @@ function Summary({ group, queues, withChart }: { group: string; queues: QueueRow
           <b>{hour ? count(total(hour.failed)) : "–"}</b> failed{hour && `, ${count(total(hour.retried))} retried`}
         </p>
         <p class="figure">
-          <b>{sum("ready")}</b> waiting, {sum("running")} running, {sum("delayed")} delayed
+          <b>{sum("ready")}</b> ready, {sum("running")} running, {sum("delayed")} delayed
         </p>
         <p class="figure">
           <b>{wait_ms > 0 ? duration(wait_ms) : "–"}</b> longest wait

@@ -8,7 +8,7 @@ import { parseCondition } from "../../logic/condition";
 import { payloadPreview } from "../../logic/payload";
 import { parseTime, startOf } from "../../logic/time";
 import { Button, SearchBox, Segmented, Select } from "../../ui/controls";
-import { LANES_MAX, PARTS, type View } from "./view";
+import { READERS_MAX, PARTS, type View } from "./view";
 
 const DAY_MS = 86_400_000;
 const KEY_LENGTH = 40;
@@ -185,7 +185,7 @@ function Parts({ view, onView, plain }: PartProps & { plain: boolean }) {
 
 function partitionOptions(topic: Topic): [string, string][] {
   const each = topic.partitions.map(({ partition }): [string, string] => [String(partition), `Partition ${partition}`]);
-  return topic.partitions.length > LANES_MAX ? each : [["", "All partitions"], ...each];
+  return topic.partitions.length > READERS_MAX ? each : [["", "All partitions"], ...each];
 }
 
 function isSearch(view: View): boolean {

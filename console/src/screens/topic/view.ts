@@ -19,10 +19,10 @@ export interface View {
 export const PARTS = ["key", "value", "headers"] as const;
 
 /** More partitions than this are not read side by side. */
-export const LANES_MAX = 64;
+export const READERS_MAX = 64;
 
 export function viewOf(query: URLSearchParams, topic: Topic): View {
-  const many = topic.partitions.length > LANES_MAX;
+  const many = topic.partitions.length > READERS_MAX;
   const parts = (query.get("in") ?? PARTS.join(",")).split(",").filter((part) => (PARTS as readonly string[]).includes(part));
   return {
     from: query.get("from") ?? "latest",

@@ -49,7 +49,7 @@ class TaskContext:
     @cached_property
     def visible_job(self) -> AnyJob:
         """What `current_job` returns."""
-        return CurrentJob.of(self.job) if isinstance(self.job, AsyncJob) else self.job
+        return CurrentJob._of(self.job) if isinstance(self.job, AsyncJob) else self.job
 
 
 task_context: ContextVar[TaskContext] = ContextVar("logmq.current_job")
@@ -81,12 +81,12 @@ def current_context() -> TaskContext:
 
 
 class CurrentJob(AsyncJob[bytes], eq=False):
-    """The job of an async task. Its outcome is decided by the call, so a missing `await` cannot lose it."""
+    """The job that `current_job()` returns. A call decides its outcome, so a missing `await` cannot lose that."""
 
     _original: Any = None
 
     @classmethod
-    def of(cls, job: AnyJob) -> CurrentJob:
+    def _of(cls, job: AnyJob) -> CurrentJob:
         """Another view of the same attempt."""
         return cls(*astuple(job), _original=job)  # type: ignore[misc]
 

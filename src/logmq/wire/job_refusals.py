@@ -26,7 +26,7 @@ class Refusal(Struct, frozen=True):
     """Says that a worker's code cannot run a job."""
 
     instance: Annotated[int, Meta(ge=1, le=1 << 62)]
-    """That of the worker's profile."""
+    """The `instance` of the worker's profile."""
     shape: Annotated[str, Meta(min_length=1, max_length=_SHAPE_LENGTH)]
     """See `shape_of`."""
     covers_shape: bool

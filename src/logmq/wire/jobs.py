@@ -118,7 +118,7 @@ class Prefetch(Struct, frozen=True, array_like=True):
 
     count: _Count
     kinds: Annotated[frozenset[str], Meta(max_length=QUICK_KINDS_MAX)]
-    """Those that it has found to be quick. See `job_kind`."""
+    """The kinds of job that the worker has found to be quick. See `job_kind`."""
     slots: _Count
     """How many of its slots will run them."""
     depth: _Count
@@ -126,7 +126,7 @@ class Prefetch(Struct, frozen=True, array_like=True):
     wait_ms: Annotated[int, Meta(ge=0, le=JOB_PREFETCHED_WAIT_MAX_MS)]
     """After how long it gives back a job that has not started."""
     size_max: int = JOBS_TAKEN_SIZE
-    """Of all their messages. A larger job waits for a free slot."""
+    """The limit for the messages of all prefetched jobs. A larger job waits for a free slot."""
     first_id: int = 0
     last_id: int = 0
     """The broker sets these two, to the ids of the stream's first delivery and of this one."""
@@ -349,7 +349,7 @@ class Ack(Struct, frozen=True, array_like=True):
     offsets: list[int]
     outcome: Outcome
     token: int = 0
-    """That of their lock. With 0, the jobs must be held by the worker that sends the acknowledgement."""
+    """The token of the jobs' lock. With 0, they must be held by the worker that sends the acknowledgement."""
     duration_ms: int | None = None
     """For RETRY and RETURN the delay, for EXTEND the new lock time. None for the back-off, or the last lock time."""
     reason: str = ""

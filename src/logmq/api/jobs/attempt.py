@@ -70,14 +70,14 @@ class Attempt(Struct, eq=False):
     # The run.
     state: State = RUNNING
     policy: RetryPolicy | None = None
-    """That of the job's task. Without one, a failure is left to the broker, which knows only the group's."""
+    """The retry policy of the job's task. Without one, the broker applies the group's."""
     handler: str = ""
     """The name of the declared handler that runs it, if it is an event."""
     waited_until_s: float | None = None
     """When it got a slot, if it had to wait. The broker cannot know that, so its outcome says how long it has run."""
     result: bytes | None = None
     progress: bytes | None = None
-    """These two are JSON that the program has set."""
+    """The progress that the program has set, as JSON."""
     is_cancelled: bool = False
 
     others: Sequence[Record[Any]] = ()
@@ -93,7 +93,7 @@ class Attempt(Struct, eq=False):
     keeps_bookmarks: bool = False
     counts_progress: bool = False
     forgiven: int = 0
-    """These four are as in `Taken`. The forgiven attempts come on top of `attempts_max`."""
+    """How many attempts come on top of `attempts_max`, because the job has advanced since."""
     is_resumable: bool = False
     """Whether its task or handler has that option."""
     is_hopeless: bool = False
@@ -105,7 +105,7 @@ class Attempt(Struct, eq=False):
     saving_tasks: set[asyncio.Task[Any]] | None = None
     """The tasks that are in a save, or that one has stopped."""
     warnings: tuple[str, ...] = ()
-    """Those that were logged about its saves."""
+    """The warnings that were logged about this run's bookmarks."""
     bookmark: bytes | None = None
     """The JSON that this run or an earlier one has saved last."""
     is_interrupted: bool = False
@@ -161,7 +161,7 @@ class Attempt(Struct, eq=False):
 
     @property
     def offsets(self) -> list[int]:
-        """Those of its `records`."""
+        """The offsets of the attempt's records."""
         return [record.offset for record in self.records]
 
     @property

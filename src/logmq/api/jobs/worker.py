@@ -146,7 +146,7 @@ class JobWorker:
         return await self._still_locked(attempts, stop)
 
     async def _still_locked(self, attempts: list[Attempt], stop: asyncio.Future[None]) -> list[Attempt]:
-        """Those of these jobs whose locks hold, if need be after their next renewal. The others are given back."""
+        """The jobs whose locks hold, if need be after their next renewal. The others are given back."""
         began_s = now_s = monotonic()
         for attempt in attempts:
             while attempt.awaits_renewal(now_s) and now_s < began_s + attempt.lock_ms / 1000 and not stop.done():

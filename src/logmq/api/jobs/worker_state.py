@@ -57,7 +57,7 @@ class WorkPlan(NamedTuple):
     topics: Sequence[str] = ()
     """The topics from which `buffer` is filled."""
     time_limit_s: float = inf
-    """That of each job. Locks are not renewed beyond it."""
+    """The time limit of each job. Locks are not renewed beyond it."""
     own_time_limit_s: Callable[[Attempt], float | None] | None = None
     """Set if some jobs have a shorter limit. It returns that of a job, or None for `time_limit_s`. For any thread."""
     lets_jobs_wait: bool = False

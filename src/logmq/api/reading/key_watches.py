@@ -80,7 +80,7 @@ class _Watch:
     pause_s: float = 0.0
     """How long to wait with the lookup if the broker drops it."""
     reported: _Identity | None = _NOTHING_YET
-    """That of the last state that was reported, since a watch that is opened again repeats it."""
+    """Identifies the last state that was reported, since a watch that is opened again repeats it."""
     tail: KeyTail | None = None
     """What reports its records in place of an older broker."""
 
@@ -230,9 +230,9 @@ class KeyWatches:
         self._unsent: OrderedDict[int, None] = OrderedDict()
         """The watches that the broker has yet to open."""
         self._closed: list[int] = []
-        """Those that it has yet to close. That can wait for the next request."""
+        """The watches that the broker has yet to close. That can wait for the next request."""
         self._dropped: dict[int, float] = {}
-        """Those whose keys or jobs are looked up instead, and when."""
+        """The watches whose keys or jobs are looked up instead, and when."""
         self._needed_s = 0.0
         """When the last watch was closed."""
         self._too_old: KafkaLink | None = None

@@ -33,7 +33,7 @@ _REMEDIES = {
 
 
 class Parameters(Protocol):
-    """Those of a task or a handler."""
+    """The parameters of a task or a handler."""
 
     provided: frozenset[str]
     """The names of those whose default is `PROVIDED`."""
@@ -51,7 +51,7 @@ class CalledTask(Protocol):
 
     @property
     def _signature(self) -> Parameters:
-        """Its parameters."""
+        """The parameters of the function that is called."""
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         """Call the function here and now."""

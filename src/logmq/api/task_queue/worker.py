@@ -189,7 +189,7 @@ def _chosen_handlers(handlers: list[EventHandler], groups: Iterable[str]) -> lis
 
 
 def _chosen_queues(queues: Iterable[str], group: str) -> dict[str, str]:
-    """Their names by topic."""
+    """The names of these queues, by topic."""
     check_several(queues, "queues")
     chosen = {queue_topic(queue, group): queue for queue in queues}
     if not chosen:

@@ -16,7 +16,7 @@ from logmq.wire.job_records import identity_in
 
 
 class Claims:
-    """Those of the jobs that have a slot. Not thread-safe."""
+    """The ids and keys of the jobs that have a slot, which no other run may share. Not thread-safe."""
 
     def __init__(self) -> None:
         self._holders: dict[Hashable, list[Attempt]] = {}

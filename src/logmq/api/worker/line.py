@@ -29,7 +29,7 @@ class Section:
         self.size = 0
         self.counts = Counter[str]()
         self.startable_counts = Counter[str]()
-        """These two are by group."""
+        """How many of the jobs may start, by group."""
 
 
 class _Place(Struct, gc=False):

@@ -18,7 +18,7 @@ _WINDOW_MAX_S = JOB_PREFETCHED_WAIT_MAX_MS / 2000
 _SAMPLE_COUNT = 5
 """The shortest of so many round trips counts, so that a stall makes no job look quick."""
 _WEIGHT = 1 / 8
-"""That of a new duration in an average."""
+"""The weight of a new duration in an average."""
 _DURATION_MIN_S = 1e-6
 _GROWTH = 4
 """Slots may share a processor, so durations alone promise too much. The pace is trusted to rise only by this factor."""
@@ -41,7 +41,7 @@ class Pace:
         self._counted_s = -inf
         self._recent_size = 0.0
         self._sized_s = -inf
-        """The same for the bytes that have arrived."""
+        """When the count of recently received bytes was last updated."""
 
     @property
     def wait_max_s(self) -> float:
@@ -81,7 +81,7 @@ class Pace:
         return self._durations_s.get((group, kind), inf) <= self.window_s
 
     def quick_kinds(self, group: str) -> frozenset[str]:
-        """Those of one group."""
+        """The kinds of job in a group whose recent runs were quick."""
         return frozenset([kind for own, kind in self._durations_s if own == group and self.is_quick(group, kind)])
 
     @property

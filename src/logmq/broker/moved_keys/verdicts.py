@@ -41,7 +41,7 @@ class Verdicts:
         self._growths = generations.growths
         self._counts = [*[one.count_before for one in self._growths], self._partition_count]
         self._hashes: list[KeyHash] = list(PARTITIONERS) if self._growths else []
-        """Those that explain the partition of every key so far."""
+        """The hashes that explain the partition of every key so far."""
         self._evidence: set[bytes] = set()
         self._superseded = [array("q") for _ in ends]
         self._kept = [array("q") for _ in ends]

@@ -55,7 +55,7 @@ def name_others(server: Address, group: str) -> None:
 
 
 def name_others_with_workers(server: Address, group: str) -> None:
-    """The same, but only those with workers if there are any."""
+    """Name the other applications that have workers, or all others if none has."""
     if names := _others(group, [one.group for one in _task_queues(server) if one.worker_count]):
         click.echo(f"another application has workers; {_ADVICE}: {visible_line(', '.join(names))}", err=True)
     else:

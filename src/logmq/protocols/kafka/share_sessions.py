@@ -43,7 +43,7 @@ class ShareSession:
         self.context = context
         """The connection that opened it."""
         self.epoch = OPENING_EPOCH
-        """That of the next request."""
+        """The epoch that the next request must have."""
         self.partitions: dict[bytes, list[int]] = {}
         """By topic id."""
         self.plain_offsets: dict[TopicPartition, dict[int, int]] = {}

@@ -168,7 +168,7 @@ class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
     object: str
     object_size: int
     crc: int
-    """Of the whole object."""
+    """The checksum of the whole object."""
     level: int
     """0 if the object lists extents; otherwise it lists pages of the level below."""
     earliest_ms: int
@@ -201,7 +201,7 @@ class PagedIndex(msgspec.Struct, frozen=True, array_like=True):
 
     root: Page
     totals: Totals
-    """Those of the root without what was trimmed; they may be too high while `first` is None."""
+    """The root's totals without what was trimmed; they may be too high while `first` is None."""
     first: Extent | None
     """The extent in which the log starts; None from a trim until it has been looked up."""
     unerased: list[Extent]

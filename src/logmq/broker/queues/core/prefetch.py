@@ -86,7 +86,7 @@ class PrefetchRules:
         return sum([demand.credit for demand in asking if demand.request_id not in prefetch.stream_ids])
 
     def slow_jobs(self, index: int, messages: Selection, prefetch: Prefetch) -> list[int]:
-        """Those of these jobs that their worker does not know to be quick."""
+        """The offsets of the jobs that their worker does not know to be quick."""
         topic = self._queue.state.topic
         if not self._has_tasks:
             return [] if topic in prefetch.kinds else messages.found

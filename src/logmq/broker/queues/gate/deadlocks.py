@@ -31,7 +31,7 @@ _PAUSE_FACTOR = 50
 
 
 class Deadlocks:
-    """Those of one group. Not thread-safe."""
+    """Finds and breaks the deadlocks among the jobs of one group. Not thread-safe."""
 
     def __init__(self, dependencies: Dependencies, clock: Clock) -> None:
         self._children = dependencies.children

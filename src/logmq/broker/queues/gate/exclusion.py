@@ -41,7 +41,7 @@ class Exclusion:
         self._lines = KeyLines(_ROW_WIDTH)
         """A key, a place, a turn, the number of a source, and an offset. The turn orders jobs of one millisecond."""
         self._turns = defaultdict[Source, JobList](JobList)
-        """Those of the jobs that wait in a line."""
+        """The turns of the jobs that wait in a line."""
         self._next_turns = count(1)
         self._contended: dict[int, None] = {}
         """The keys that have more than holders in their lines."""

@@ -35,7 +35,7 @@ class Backlog:
         """Returns the partition with an index. Each job needs it several times."""
 
     def bounds(self, index: int) -> Bounds | None:
-        """Those of a partition; None if another broker leads it and has not been asked yet."""
+        """The bounds of a partition; None if another broker leads it and has not been asked yet."""
         try:
             return self._logs.records.bounds(self.partition(index))
         except NotLeader:

@@ -96,7 +96,7 @@ class Intake:
         return self.backlog.end_of(self.backlog.bounds(index) or Bounds(0, 0, 0, 0))
 
     def _behind(self, indexes: Collection[int]) -> list[int]:
-        """Those of these partitions that may have unread messages."""
+        """The partitions among `indexes` that may have unread messages."""
         behind = []
         for index in indexes:
             bounds = self.backlog.bounds(index)

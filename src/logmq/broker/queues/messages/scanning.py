@@ -65,7 +65,7 @@ class Run(NamedTuple):
 
     @property
     def first_offset(self) -> int:
-        """That of the first message."""
+        """The offset of the first message."""
         return self.offsets[0]
 
     @property
@@ -83,7 +83,7 @@ class RankedRun(NamedTuple):
 
     @property
     def first_offset(self) -> int:
-        """That of the first message."""
+        """The offset of the first message."""
         return self.offsets.start
 
     @property
@@ -164,7 +164,7 @@ async def zones_of(window: Window, start: int) -> list[Zone]:
 
 
 async def header_names_in(window: Window, names: Sequence[str]) -> set[str]:
-    """Those of these headers that the messages of a chunk may have. No record is decoded."""
+    """The headers among `names` that the messages of a chunk may have. No record is decoded."""
 
     def search() -> set[str]:
         bodies = (_searchable_body(window, position, header) for position, header in window.headers)

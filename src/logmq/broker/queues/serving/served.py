@@ -381,7 +381,7 @@ class ServedQueue:
                 await self.intake.find_priorities(topic, None, count)
 
     def _partitions_to_prefetch(self, topic: TopicMetadata) -> list[int]:
-        """Those with the most urgent jobs, in the order of their turns."""
+        """The partitions with the most urgent jobs, in the order of their turns."""
         state = self.queue.state
         indexes = [number % topic.partition_count for number in range(self._turn, self._turn + topic.partition_count)]
         in_turn = {index: state.partitions[index] for index in indexes}

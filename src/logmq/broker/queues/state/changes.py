@@ -169,7 +169,7 @@ class MessagesRead(Untagged, frozen=True):
     delayed: bytes = b""
     failed: dict[int, Failure] = {}
     gated: list[int] = []
-    """Those of `delayed` that wait at the gate."""
+    """The delayed jobs that wait at the gate."""
     priorities: bytes = b""
     """They come before or with the jobs that they belong to."""
     conditional: bytes = b""
@@ -243,7 +243,7 @@ class ErrorsKept(QueueNote, frozen=True):
 
     errors: list[tuple[JobId, str]]
     crashes: list[JobId]
-    """Those of the jobs whose locks expired."""
+    """The jobs whose locks expired."""
 
 
 class SnoozesKept(QueueNote, frozen=True):

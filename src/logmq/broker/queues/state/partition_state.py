@@ -294,7 +294,7 @@ class PartitionState(JobFacts):
         self.ready.add(self.blocked.pop(offsets))
 
     def unblock_one(self, offset: int) -> None:
-        """The same for a single job, in less time."""
+        """Make one job ready if it is blocked. This is quicker than `unblock`."""
         if (entry := self.blocked.pop_one(offset)) is not None:
             self.ready.put(*entry)
 

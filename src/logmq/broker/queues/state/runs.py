@@ -55,13 +55,13 @@ class Setbacks(NamedTuple):
     """
 
     crashes: int = 0
-    """Those whose locks expired."""
+    """The failed attempts whose locks expired."""
     overcome: int = 0
-    """Those from before its last progress."""
+    """The failed attempts from before the job's last progress."""
     harmless: int = 0
-    """Those of `overcome` that were no crashes. They do not make it a suspect."""
+    """The overcome attempts that were no crashes. They do not make the job a suspect."""
     forgiven: int = 0
-    """Those of `overcome` that count towards neither its limit nor its back-off, because it is resumable."""
+    """The overcome attempts that count towards neither the limit nor the back-off, because the job is resumable."""
 
     @classmethod
     def of(cls, entry: Entry | None) -> Setbacks:

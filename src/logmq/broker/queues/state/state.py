@@ -78,7 +78,7 @@ class QueueState:
         self.errors: dict[JobId, str] = {}
         """Why the last attempt failed, for the jobs that failed most recently."""
         self.crashes: set[JobId] = set()
-        """Those of them whose locks expired."""
+        """The jobs whose last attempt failed because its lock expired."""
         self.snooze_reasons: OrderedDict[JobId, str] = OrderedDict()
         """Why they were put off, for the jobs that were snoozed most recently and have not started since."""
         self.unmoved_results: dict[bytes, JobResult] = {}
@@ -95,7 +95,7 @@ class QueueState:
         return self.result_keys(id.partition, [id.offset])[0]
 
     def result_keys(self, index: int, offsets: Iterable[int]) -> list[bytes]:
-        """The same for several jobs of a partition."""
+        """The `result_key` of each of these jobs of a partition."""
         template = b"%d-%%d@%d" % (index, self.version)
         return [template % offset for offset in offsets]
 

@@ -19,7 +19,7 @@ class Zone(NamedTuple):
     end: int
     lowest: int = 0
     highest: int = 0
-    """These two are bounds on their priorities."""
+    """The priorities of the zone's messages are from `lowest` to `highest`."""
     has_ids: bool = True
     has_delays: bool = True
     """Whether any may have a deduplication id or an exclusive key, and whether any may have a due time."""

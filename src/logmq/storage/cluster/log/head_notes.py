@@ -171,7 +171,7 @@ class Notes:
         self._seen = Note()
         self._written = Note()
         self._names: list[str] = []
-        """Those that may exist."""
+        """The names of this broker's notes that may exist."""
         self._due_s = clock.monotonic()
         self._writing: asyncio.Task[None] | None = None
 

@@ -41,7 +41,7 @@ class Applicants:
         return self.turn.value.decode()
 
     def verdict(self, name: str, incarnation: str) -> str | None:
-        """That of a member on an applicant; None if it has given none."""
+        """A member's verdict on an applicant; None if it has given none."""
         return self.verdicts.get(verdict_key(name, incarnation))
 
     def outdated_verdicts(self) -> list[str]:

@@ -157,7 +157,7 @@ def decode_latest(stored: StoredValue | None) -> Latest | None:
 
 
 def metadata_in(stored: Mapping[str, StoredValue]) -> dict[str, str]:
-    """Those of a cluster's keys that belong in a catalog."""
+    """The entries of the KV store that belong in a catalog."""
     return {key: one.value.decode() for key, one in stored.items() if key.startswith((TOPICS, ENTRIES, COUNTERS))}
 
 

@@ -77,7 +77,7 @@ class ClusterView:
 
     @property
     def features(self) -> frozenset[MemberFeature]:
-        """Those that all living brokers have."""
+        """The features that all living brokers have."""
         return ALL_FEATURES.intersection(*[one.features for one in self.brokers.values()])
 
     @property

@@ -64,7 +64,7 @@ class Record(msgspec.Struct, frozen=True):
     """See `KVStore.identity`. Only the operator's recovery changes it, so it survives a failover."""
     run: str
     timeline: str
-    """That of the last run which brokers were allowed to join."""
+    """The timeline of the last run which brokers were allowed to join."""
     ends: dict[str, int] = {}
     """The last revision that is left of each earlier run."""
     awaited: list[str] | None = None

@@ -63,7 +63,7 @@ class KVStore(Protocol):
     """The key-value store for a cluster's metadata, with revisions and transactions: etcd or PostgreSQL."""
 
     name: str
-    """Of the service, for messages."""
+    """What messages call the service."""
     identity: str
     """16 hexadecimal digits that tell this store from a copy in another etcd cluster, or under another name."""
     can_hold_objects: bool
@@ -129,7 +129,7 @@ class Run(NamedTuple):
     """Stays the same across a restart, but not across a failover or a restore that the server knows of."""
     revision: int
     addresses: tuple[str, ...]
-    """Those that the process was given for the database, without secrets."""
+    """The addresses that the process was given for the database, without secrets."""
     user: str = ""
     project: str = ""
     """The end of the user's name, if a pooler has removed that to choose the server, as in `postgres.project`."""

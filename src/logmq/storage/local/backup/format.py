@@ -252,7 +252,7 @@ class Piece(Struct, frozen=True, array_like=True, gc=False):
     size: int
     crc: int
     offset: int
-    """That of the record at `position`; -1 if none is known to begin there."""
+    """The offset of the record at `position`; -1 if none is known to begin there."""
     is_index: bool = False
 
     def matches(self, data: Octets) -> bool:
@@ -269,7 +269,7 @@ class PackSummary(Struct, frozen=True, array_like=True):
     """The streams in some packs. Packs never change, so it is valid for as long as the same ones exist."""
 
     digest: bytes
-    """Of the names of the packs."""
+    """A hash of the names of the packs."""
     streams: list[int]
 
 

@@ -54,16 +54,16 @@ class PostgresKV:
         self.database = database
         self.problems = Problems()
         self._refused_keys: set[str] = set()
-        """Those of the last commit that found no space, until one is written. Others may fit into a full database."""
+        """The keys of the last commit that found no space, until one is written. Others may still fit."""
         self._watches = Watches(self._read)
         self._listings = Gathering(self._under_each)
         self._is_in_doubt = False
         """Whether a commit has ever gone unanswered. It may arrive at any later time."""
         self._durable_revision = 0
-        """That of the last commit that was answered. All earlier ones are durable too."""
+        """The revision of the last commit that was answered. All earlier ones are durable too."""
         self._read_revision: int | None = None
         self._quiet_revision: int | None = None
-        """One that two reads in a row have found, and that is therefore likely to last."""
+        """A revision that two reads in a row have found, and that is therefore likely to last."""
 
     @classmethod
     async def connect(

@@ -24,7 +24,7 @@ class Snapshot(NamedTuple):
     keys: dict[str, StoredValue]
 
     def under(self, prefix: str) -> dict[str, StoredValue]:
-        """Those of the keys that begin with `prefix`."""
+        """The entries whose keys begin with `prefix`."""
         return {key: stored for key, stored in self.keys.items() if key.startswith(prefix)}
 
 

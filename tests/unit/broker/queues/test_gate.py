@@ -12,7 +12,8 @@ import pytest
 from tests.unit.broker.queues.held_moves import lock_of_moves
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, SingleRig, on_one_broker
 
-from logmq.broker.producing.contents import Content
+from logmq.broker.producing.contents import Content, append_of
+from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.gate import dependencies, parent_watch
 from logmq.broker.queues.lookup import by_id
 from logmq.broker.queues.records import results
@@ -354,3 +355,25 @@ async def test_a_finished_job_is_found_while_retention_deletes_its_message(
     job = await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 0))
     assert rig.broker.records.bounds(TopicPartition(TOPIC, 0)).log_start_offset == 1
     assert (job.state, job.ended.outcome) == (None, "done")
+
+
+@on_one_broker
+async def test_a_job_that_is_read_during_a_start_does_not_get_a_held_key(rig, monkeypatch):
+    await prepare(rig)
+    await rig.send(call(1), exclusive="x")
+    running = await rig.take(wait_ms=1000)
+
+    topic = await rig.broker.topics.find(TOPIC)
+    second = Content(call(2), None, (("logmq-job-exclusive", b"x"),))
+
+    async def read_a_job_meanwhile(_coordinator, served):
+        monkeypatch.undo()
+        await rig.store.append([append_of(topic, TopicPartition(TOPIC, 0), [second], rig.clock.now_ms())])
+        await served.intake.read_latest()
+        await asyncio.sleep(5)
+
+    monkeypatch.setattr(QueueCoordinator, "_update_entry", read_a_job_meanwhile)
+    await rig.restart()
+    assert await rig.take(wait_ms=10_000) == []
+    await rig.ack(*running)
+    assert await run_all(rig) == [[2]]

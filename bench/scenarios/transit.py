@@ -109,7 +109,7 @@ def large_jobs(run: Run, broker: LogMQServer, client_count: int) -> None:
             task = mq.task(name="echo")(echo)
             await task.aenqueue("")
             await connected.wait()
-            for _ in range(run.count(160 // client_count)):
+            for _ in range(run.count(48 // client_count)):
                 for job in [await task.aenqueue(text) for _ in range(4)]:
                     assert await job.result(timeout=300) == text
 

@@ -225,7 +225,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._finish(error)
             return
         if whole:
-            if self._reservation.size and whole[0].key in _WITH_RESULTS:
+            if whole[0].key in _WITH_RESULTS and len(whole[0].data) == self._reservation.size:
                 self._reservation.leave()  # or other outcomes would wait until this one is stored
             elif self._reservation.size:
                 self._reservation.arrived()

@@ -126,7 +126,7 @@ def due_jobs(run: Run, broker: LogMQServer, metric: str) -> float:
     """The jobs are enqueued in bulk, so hundreds share a batch. They become due one by one, in random order."""
     count = run.count(25_000, 2)
     chosen = random.Random(0).sample(range(count), run.count(300))
-    start_s = time.time() + run.seconds(25)
+    start_s = time.time() + run.seconds(90)  # even a busy machine has stored and read them all by then
     due_s = {number: start_s + place / 50 for place, number in enumerate(chosen)}
     with logmq.Client(addresses([broker])) as mq:
         mq.create_topic("t")

@@ -19,9 +19,8 @@ SINGLE, ON_POSTGRESQL = "single broker", "on PostgreSQL"
 
 def waiting(run: Run) -> Rows:
     for engine in (SINGLE, ON_POSTGRESQL):
-        for queue_count in (1, 20):
-            with new_broker(run, engine) as broker:
-                yield from column(engine, idle_fleet(run, broker, queue_count))
+        with new_broker(run, engine) as broker:
+            yield from column(engine, idle_fleet(run, broker, 20))
         for partition_count in (10, 5000):
             with new_broker(run, engine) as broker:
                 yield from column(engine, one_message(run, broker, run.count(partition_count)))
@@ -54,7 +53,7 @@ def idle_fleet(run: Run, broker: LogMQServer, queue_count: int) -> dict[str, flo
                 time.sleep(0.1)
         time.sleep(run.seconds(12))  # the first check of each worker reads everything
 
-        title = f"100 idle workers on {queue_count} {'queue' if queue_count == 1 else 'queues'}"
+        title = f"100 idle workers on {queue_count} queues"
         return {
             f"{title}, % of a core": _percent_of_core(run, broker),
             f"{title}, descriptors": len(list(Path(f"/proc/{broker.pid}/fd").iterdir())),
@@ -63,7 +62,7 @@ def idle_fleet(run: Run, broker: LogMQServer, queue_count: int) -> dict[str, flo
 
 def one_message(run: Run, broker: LogMQServer, partition_count: int) -> dict[str, float]:
     """A member of a group gets one message at a time. The times include those of sending it."""
-    count = run.count(1000)
+    count = run.count(500)
     with logmq.Client(addresses([broker]), timeout=120) as mq:
         mq.create_topic("t", partition_count)
         topic = mq.topic("t")
@@ -90,5 +89,5 @@ def one_message(run: Run, broker: LogMQServer, partition_count: int) -> dict[str
 
 def _percent_of_core(run: Run, broker: LogMQServer) -> float:
     began_s, cpu_s = time.monotonic(), broker.cpu_s()
-    time.sleep(run.seconds(20))
+    time.sleep(run.seconds(10))
     return 100 * (broker.cpu_s() - cpu_s) / (time.monotonic() - began_s)

@@ -15,7 +15,7 @@ from tests.simulation.product.test_boundaries import OLD_HOME, open_transaction
 
 import logmq
 from logmq.api.reading import followed_key, key_watches
-from logmq.broker.consuming import key_feeds
+from logmq.broker.consuming import chunks, key_feeds
 from logmq.wire.http.records import KeyQuery
 from logmq.wire.key_messages import NewWatch
 from logmq.wire.partitioner import partition_of
@@ -276,7 +276,13 @@ async def test_a_watch_without_runs_leads_to_a_read(simulation, reads, monkeypat
 
 @on_both_engines
 async def test_a_carried_message_does_not_overtake_a_late_write(simulation, reads, monkeypatch):
-    monkeypatch.setattr(key_feeds, "_PAUSE_S", 5)
+    """The last three messages arrive while the feed reads the first."""
+
+    async def read_slowly(*arguments):
+        await asyncio.sleep(3)
+        return await chunks.read(*arguments)
+
+    monkeypatch.setattr(key_feeds, "read", read_slowly)
     topic = await grown(simulation)
     async with caught_up(topic, reads) as subscription:
         for value, partition in enumerate([0, 1, 0, 1], 4):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cache
 from typing import NamedTuple
 
 from logmq.limits import JOB_ATTEMPTS_MAX
@@ -26,4 +27,9 @@ class JobRules(NamedTuple):
     @property
     def retry_policy(self) -> RetryPolicy:
         """The back-off doubles up to an hour. One that is longer from the start stays as it is."""
-        return RetryPolicy(self.attempts_max, self.backoff_ms, max(self.backoff_ms or 0, _BACKOFF_MAX_MS))
+        return _policy(self.attempts_max, self.backoff_ms)
+
+
+@cache
+def _policy(attempts_max: int, backoff_ms: int | None) -> RetryPolicy:
+    return RetryPolicy(attempts_max, backoff_ms, max(backoff_ms or 0, _BACKOFF_MAX_MS))

@@ -38,7 +38,7 @@ class CoroutineSlots(Slots):
         self.context = copy_context()
         """Each job gets a copy."""
         self.handles = owner.handles
-        self.on_ended: Callable[[Attempt], None] = owner.on_ended
+        self.on_ended: Callable[..., None] = owner.on_ended
         """These two are replaced if the driver is on another event loop."""
         self._handler = handler
         self._options = options
@@ -47,6 +47,8 @@ class CoroutineSlots(Slots):
         self._loop = asyncio.get_running_loop()
         self._caller = asyncio.current_task()
         self._tasks: dict[Attempt, asyncio.Task[None]] = {}
+        self._ended: list[Attempt] = []
+        """The jobs whose handlers have ended, until the first of their tasks reports them all."""
         self._has_abandoned = False
 
     def start(self, attempt: Attempt, rules: JobRules) -> None:
@@ -96,11 +98,18 @@ class CoroutineSlots(Slots):
         except asyncio.CancelledError:
             attempt.interrupted().decide(Outcome.RETURN)
             self.abandon_calls(attempt)
+        self._ended.append(attempt)
 
     def _is_worker_cancelled(self) -> bool:
         return self._caller is not None and self._caller.cancelling() > 0
 
     def _on_done(self, attempt: Attempt, _: object) -> None:
         """A job that is still undecided was cancelled before it started."""
-        del self._tasks[attempt]
-        self.on_ended(attempt.decide(Outcome.RETURN))
+        if attempt not in self._tasks:
+            return
+        ended, self._ended = self._ended, []
+        if attempt not in ended:
+            ended.append(attempt.decide(Outcome.RETURN))
+        for one in ended:
+            del self._tasks[one]
+        self.on_ended(*ended)

@@ -173,8 +173,8 @@ class MixedSlots(ThreadSlots):
             self._due_cancellations.remove(attempt)
             self.coroutines.abandon(attempt)
 
-    def _on_task_ended(self, attempt: Attempt) -> None:
-        self._ended.append(attempt)
+    def _on_task_ended(self, *attempts: Attempt) -> None:
+        self._ended.extend(attempts)
         if not self._is_finish_due:
             self._is_finish_due = True
             with suppress(ClientClosed):

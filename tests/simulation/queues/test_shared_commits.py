@@ -6,6 +6,7 @@ import asyncio
 from collections import Counter
 from itertools import count, pairwise
 from random import Random
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -25,6 +26,7 @@ from tests.unit.broker.queues.rig import (
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.producing.contents import Content, append_of
+from logmq.broker.queues.messages.reading import JobReader
 from logmq.model import TopicPartition
 from logmq.wire.jobs import Ack, JobId, Outcome
 
@@ -101,6 +103,25 @@ async def test_no_job_starts_before_the_outcome_that_made_room_for_it_is_durable
 
 
 @on_a_cluster
+async def test_a_take_does_not_wait_for_an_outcome_that_arrives_while_it_reads(rig: ClusterRig) -> None:
+    await rig.create()
+    await rig.send(b"first", b"second")
+    (first,) = await rig.take(1)
+    broker = AtCoordinator(rig).broker
+    stored = []
+
+    async def select(*arguments, original=JobReader.select, **options):
+        await asyncio.sleep(1.5 * LINGER_S)
+        ack = Ack(TOPIC, 0, [first.id.offset], Outcome.DONE, first.token)
+        broker.queues.workers.acknowledge_here(GROUP, [ack], [TOPIC], stored.append, is_urgent=False)
+        return await original(*arguments, **options)
+
+    with patch.object(JobReader, "select", select):
+        assert len(await rig.take(1)) == 1
+    assert not stored
+
+
+@on_a_cluster
 async def test_an_old_result_does_not_wait_for_the_commit_of_a_new_one(rig: ClusterRig) -> None:
     await rig.create()
     await rig.send(b"old", b"new")
@@ -138,7 +159,7 @@ async def test_a_job_is_reported_as_ended_only_when_that_is_stored(rig: Rig, end
         await asyncio.sleep(lookup_s)
     assert (await broker.queues.job(GROUP, TOPIC, id)).state in {None, "dead"}
 
-    loaded = type(coordinator.log)(broker.led, coordinator.log._partition)
+    loaded = type(coordinator.log)(broker.led, coordinator.log._partition, coordinator.log._write_size_max)
     await loaded.load()
     (state,) = loaded.queues.values()
     assert state.partitions[0].has_read(id.offset)

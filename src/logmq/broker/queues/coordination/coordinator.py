@@ -712,7 +712,10 @@ class QueueCoordinator:
             # A worker names its unanswered takes only until it gets a response, so a crash must not undo their return.
             if (handout.taken and needs_commit) or request.names_unanswered:
                 handout.note_size()
-                await self.log.flush()
+                if handout.commit is None:
+                    await self.log.flush()
+                elif (failure := await handout.commit) is not None:
+                    raise failure
         except BaseException as error:
             handout.give_back()
             if handout.locks and isinstance(error, NotCoordinator):  # the next coordinator may load these locks

@@ -32,6 +32,7 @@ from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import encode
 from logmq.runtime.transit import Share, Transit
 from logmq.runtime.turns import in_turns
+from logmq.storage.waiters import set_outcome
 from logmq.wire.jobs import Ack, JobId, Outcome, Prefetch, Taken, TakeRequest, credit_used
 
 _LOCKS_PER_TURN = 4
@@ -42,6 +43,7 @@ class Handout:
     """The jobs that one request has collected so far, from any number of queues."""
 
     __slots__ = (
+        "commit",
         "count_left",
         "failure",
         "has_parked",
@@ -61,6 +63,8 @@ class Handout:
         self.size_left = min(request.size_max, transit.answer_size_max)
         self.taken: list[Taken] = []
         self.locks: list[tuple[Queue, Lock]] = []
+        self.commit: asyncio.Future[LogMQError | None] | None = None
+        """The outcome of a commit that has all its locks as they are, if one was requested before the last read."""
         self.failure: LogMQError | None = None
         """Why a partition could not be read. The worker gets this error only if there is no job for it elsewhere."""
         self.refreshed: Collection[ServedQueue] = ()
@@ -309,6 +313,7 @@ class ServedQueue:
                 await asyncio.sleep(0)  # it has blocked jobs that wait for their keys, and there may be more
                 continue
             handout.locks.append((queue, lock))
+            commit = None if queue.context.logs.alone else self._commit_if_last(lock, handout)
             try:
                 selection = await self._read(topic, lock, handout, needs_one=not handout.taken)
             except READ_FAILURES as error:
@@ -335,11 +340,21 @@ class ServedQueue:
             is_alone = True
             taken = replace(taken, is_suspect=True)
         handout.taken.append(taken)
+        if len(taken.offsets) == handout.count_left:  # none has gone back since it was locked
+            handout.commit = commit
         handout.size_left -= handout.size_left if selection.is_full else selection.size
         handout.count_left -= handout.count_left if is_alone else credit_used([taken])
         if (prefetch := handout.request.prefetch) is not None:
             slow = self.prefetch_rules.slow_jobs(index, selection, prefetch)
             handout.slow_count += prefetch.slots if is_alone else len(slow[:1] if taken.is_batch else slow)
+
+    def _commit_if_last(self, lock: Lock, handout: Handout) -> asyncio.Future[LogMQError | None] | None:
+        """Store a lock that fills its handout while its messages are read. In a cluster, each takes a round trip."""
+        if len(lock.attempts) != handout.count_left or lock.is_prefetched or handout.request.prefetch is not None:
+            return None
+        commit = asyncio.get_running_loop().create_future()
+        self.queue.log.when_stored(lambda error: set_outcome(commit, error, None))
+        return commit
 
     async def prefetch(self, handout: Handout, prefetch: Prefetch) -> None:
         """Add jobs that may wait at their worker. A job that needs a free slot fills the handout. Raises: as `take`."""

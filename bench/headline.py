@@ -17,6 +17,7 @@ _PLACE = re.compile(r"(?<=<!-- headline -->\n\n).*?(?=<!-- end of the headline -
 _COLUMNS = (
     "LogMQ",
     "with `prefetch`",
+    "with batches",
     "`auto`",
     "LogMQ, slow disk",
     "`auto`, slow disk",

@@ -112,7 +112,7 @@ JOBS_TAKEN_SIZE = 8 * MIB
 """Jobs, and bytes of their messages, in the response to one request. A single larger message is returned alone."""
 
 JOBS_BATCHED_MAX = 1_000
-"""Jobs in one call of a handler. The broker locks and finishes them in one step, which takes some 10 ms."""
+"""Jobs in one call of a handler. The broker locks and finishes them in one step, which holds its event loop."""
 JOB_BATCH_WAIT_MAX_MS = 60_000
 """How long they may wait for a fuller batch. Much longer, and their queue would look stuck."""
 JOBS_PREFETCHED_MAX = 1_000

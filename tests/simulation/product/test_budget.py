@@ -44,12 +44,12 @@ BACKLOG_BUDGETS = {
         "worker: writes": 0.17,
         "worker: callbacks": 2.6,
         "worker: encodings": 3.5,
-        "worker: calls": 110,
+        "worker: calls": 104,
     },
 }
 """By the worker's concurrency."""
 
-CLUSTER_BUDGET = {"brokers: calls": 49, "worker: encodings": 3.1, "worker: calls": 114}
+CLUSTER_BUDGET = {"brokers: calls": 49, "worker: encodings": 3.1, "worker: calls": 104}
 """With 50 slots, for a task that returns None."""
 
 ROUND_TRIP_BUDGET = {

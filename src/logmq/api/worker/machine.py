@@ -339,7 +339,7 @@ class Machine:
         elif attempt.is_prefetched:
             if not self.prefetch.add(attempt, now_s):
                 self._release(attempt)
-        elif attempt.is_last and self._would_wait_for_other_group():
+        elif self._prefetches and attempt.is_last and self._would_wait_for_other_group():
             self._pass_over(attempt)  # it would fail if the worker died meanwhile
         elif attempt.is_suspect:
             self._isolate(attempt, now_s)

@@ -201,7 +201,7 @@ def test_the_first_job_of_a_key_is_its_oldest_unless_a_later_one_was_running(see
         if offset in keys:
             key = keys.pop(offset)
             leading.discard(offset)
-            assert order.finish(offset) == first(key)
+            assert order.finish([offset]) == ([] if first(key) is None else [first(key)])
         else:
             running = {one for one in [first(key)] if one is not None and random.random() < 0.3}
             others = set(random.choices(range(offset, 80), k=random.choice([0, 0, 0, 3, 15]))) - keys.keys()

@@ -133,16 +133,16 @@ class Chains:
         partitions = self._state.partitions
         return all(index in partitions and partitions[index].cursor >= end for index, end in enumerate(ends) if end)
 
-    def leave(self, index: int, finished: Iterable[int]) -> None:
+    def leave(self, index: int, finished: Sequence[int]) -> None:
         """Take jobs out of their chains, and make the next job of each key ready."""
         if self.orders is None or (order := self.orders.get(index)) is None:
             return
         jobs = self._state.partitions[index]
         moved_end = _end_in(self._boundaries[-1], index) if self._boundaries else 0
-        for offset in finished:
-            hashed = order.hash_of(offset) if offset < moved_end else None
-            if (first := order.finish(offset)) is not None:
-                jobs.unblock_one(first)
+        moved = [order.hash_of(offset) for offset in finished if offset < moved_end]
+        for first in order.finish(finished):
+            jobs.unblock_one(first)
+        for hashed in moved:
             if hashed is not None:
                 self._release_everywhere(hashed)
 

@@ -10,7 +10,7 @@ joined, such as a dead job that is sent back.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Set
+from collections.abc import Iterable, Iterator, Set
 from itertools import filterfalse, takewhile
 from typing import TypeAlias
 
@@ -123,10 +123,10 @@ class KeyOrder:
         """Whether any chain has a job with a lower offset."""
         return self._hashes.first_offset() < end
 
-    def finish(self, offset: int) -> int | None:
-        """Take a job out of its chain. Returns the offset of the job that is the first now, if any."""
-        hashed = self._remove(offset)
-        return None if hashed is None else self.first_of(hashed)
+    def finish(self, offsets: Iterable[int]) -> list[int]:
+        """Take jobs out of their chains. Returns the jobs that are the first of those chains now."""
+        hashes = [hashed for hashed in dict.fromkeys(map(self._remove, offsets)) if hashed is not None]
+        return [first for first in map(self.first_of, hashes) if first is not None]
 
     def first_of(self, hashed: int) -> int | None:
         """The first job in the chain of a key, if there is any."""

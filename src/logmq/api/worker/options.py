@@ -6,6 +6,7 @@ import inspect
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Any, Literal, NamedTuple, TypedDict
@@ -289,7 +290,8 @@ def check_handler(handler: Callable[..., object], *, is_async_wanted: bool) -> N
         raise wrong_handler(handler, is_async_wanted=is_async_wanted)
 
 
-class _ListHandler(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class _ListHandler:
     """Calls a function with the messages of a batch. It can be passed to a child process."""
 
     function: Callable[[Any], object]

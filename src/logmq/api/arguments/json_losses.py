@@ -5,7 +5,6 @@ A change of form is no loss: a `datetime` may come back as text, a tuple as a li
 
 from __future__ import annotations
 
-import dataclasses
 import reprlib
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Set
@@ -16,6 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from logmq.api.arguments.plans import SCALARS, plan_of
 from logmq.values.arguments import native
 
 _UNSEEN = object()
@@ -82,17 +82,9 @@ def is_secret(value: object) -> bool:
 
 def fields_of(value: Any) -> dict[str, object] | None:
     """The fields of an object by name; None if it is not of a kind that has fields."""
-    kind = type(value)
-    if hasattr(kind, "model_validate_json"):
-        return {name: getattr(value, name, None) for name in [*kind.model_fields, *(value.model_extra or ())]}
-    if dataclasses.is_dataclass(kind):
-        names = [field.name for field in dataclasses.fields(kind)]
-    elif isinstance(value, msgspec.Struct):
-        names = list(value.__struct_fields__)
-    elif hasattr(kind, "__attrs_attrs__"):
-        names = [field.name for field in kind.__attrs_attrs__]
-    else:
+    if (plan := plan_of(type(value))) is None:
         return None
+    names = (*plan.names, *value.model_extra) if plan.is_model and value.model_extra else plan.names
     return {name: getattr(value, name, None) for name in names}
 
 
@@ -102,7 +94,7 @@ def values_in(value: object) -> Iterator[object]:
     seen: set[int] = set()  # the value may contain itself
     while pending:
         yield (value := pending.pop())
-        if id(value) not in seen:
+        if type(value) not in SCALARS and id(value) not in seen:
             seen.add(id(value))
             parts = value if isinstance(value, Mapping) else fields_of(value) or {}
             pending += value if isinstance(value, list | tuple | deque | Set) else parts.values()

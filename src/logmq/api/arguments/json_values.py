@@ -30,30 +30,42 @@ class Conversions(NamedTuple):
 
 def json_conversions(kind: Any, name: str) -> Conversions:
     """The conversions for a type, of which `encode` refuses what would lose information. Raises: TypeError."""
-    return refusing_losses(kind, name, Conversions(_encode, json_decoder(kind, name)))
+    decode = json_decoder(kind, name)
+    checks = ValueChecks(kind, name)
+
+    def encode(value: object) -> bytes:
+        encoded = _encode(checks.accepted(value))
+        checks.refuse_loss(value, encoded, decode)
+        return encoded
+
+    return Conversions(encode, decode)
 
 
-def refusing_losses(kind: Any, name: str, unchecked: Conversions) -> Conversions:
-    """The same conversions, except that `encode` raises `TypeError` for a value that `decode` would not give back."""
-    encode, decode = unchecked
-    is_class = isinstance(kind, type) and get_origin(kind) is None and not _is_typed_dict(kind)
-    required = kind if is_class and kind not in (Any, float) else object
-    members = get_args(kind) if get_origin(kind) in (Union, UnionType) else ()
+class ValueChecks:
+    """The checks before and after a value of one type is encoded."""
 
-    def encode_checked(value: object) -> bytes:
-        encoded = encode(value if type(value) is required else checked(value, required, "the value"))
+    def __init__(self, kind: Any, name: str) -> None:
+        is_class = isinstance(kind, type) and get_origin(kind) is None and not _is_typed_dict(kind)
+        self._name = name
+        self._required = kind if is_class and kind not in (Any, float) else object
+        self._members = get_args(kind) if get_origin(kind) in (Union, UnionType) else ()
+
+    def accepted(self, value: object) -> object:
+        """What to encode for a value. Raises: TypeError: it has another class."""
+        return value if type(value) is self._required else checked(value, self._required, "the value")
+
+    def refuse_loss(self, value: object, encoded: bytes, decode: Callable[[bytes], Any]) -> None:
+        """Raise `TypeError` unless decoding gives all of a value's information back."""
         try:
             decoded = decode(encoded)
         except (ValueError, msgspec.DecodeError) as error:  # pydantic raises a kind of ValueError
-            raise TypeError(f"the value is not a valid {name}: {error}") from None
+            raise TypeError(f"the value is not a valid {self._name}: {error}") from None
+
         loss = find_loss(value, decoded, _as_json)
-        if type(value) in members and type(value) is not type(decoded) and fields_of(value) is not None:
+        if type(value) in self._members and type(value) is not type(decoded) and fields_of(value) is not None:
             loss = Loss("", value, decoded)  # in a union, the class is information too
         if loss is not None:
             raise TypeError(f"{loss}; convert it yourself, or declare a type that can hold it")
-        return encoded
-
-    return Conversions(encode_checked, decode)
 
 
 # -- encoding and decoding ---------------------------------------------------------------------------------------------
@@ -61,14 +73,14 @@ def refusing_losses(kind: Any, name: str, unchecked: Conversions) -> Conversions
 
 def json_decoder(kind: Any, name: str, **validation: Any) -> Callable[[bytes], Any]:
     """A function that decodes the JSON of a type. `validation` are options for pydantic. Raises: TypeError."""
-    if _is_pydantic(kind):
+    if is_model(kind):
         return _model_decoder(kind, validation)
     new_decoder = partial(msgspec.json.Decoder, dec_hook=partial(_decode_nested, validation))
     try:
         info = inspect.type_info(kind)
         decoder = new_decoder(kind)
     except TypeError:  # msgspec allows only one type of object in a union, unless they are tagged structs
-        if contains(kind, _is_pydantic):
+        if contains(kind, is_model):
             from pydantic import TypeAdapter  # noqa: PLC0415 - the program has imported it already
 
             return partial(TypeAdapter(kind).validate_json, **validation)
@@ -127,7 +139,8 @@ def _union(decoders: list[msgspec.json.Decoder[Any]]) -> Callable[[bytes], Any]:
     return decode
 
 
-def _is_pydantic(kind: object) -> bool:
+def is_model(kind: object) -> bool:
+    """Whether an annotation is the class of a pydantic model."""
     return isinstance(kind, type) and hasattr(kind, "model_validate_json")
 
 
@@ -142,7 +155,7 @@ def _is_path(kind: object) -> bool:
 
 def _is_known(kind: object) -> bool:
     """Whether `_decode_nested` handles a class that msgspec does not."""
-    return _is_pydantic(kind) or _is_path(kind) or isinstance(kind, EnumChoice)
+    return is_model(kind) or _is_path(kind) or isinstance(kind, EnumChoice)
 
 
 def contains(kind: object, is_wanted: Callable[[Any], bool]) -> bool:
@@ -175,7 +188,7 @@ def _dump(model: Any, dumping: dict[str, Any]) -> bytes:
 
 def _encode_nested(dumping: dict[str, Any], value: Any) -> object:
     """What to encode instead of a value that msgspec does not know."""
-    if _is_pydantic(type(value)):
+    if is_model(type(value)):
         return msgspec.Raw(_dump(value, dumping))
     if isinstance(value, PurePath) or is_secret(value):  # a secret is masked, as within a model
         return str(value)
@@ -191,7 +204,7 @@ def _encode_nested(dumping: dict[str, Any], value: Any) -> object:
 
 def _decode_nested(validation: dict[str, Any], kind: Any, value: object) -> object:
     """The value of a type that msgspec does not know, from its plain JSON."""
-    if _is_pydantic(kind):
+    if is_model(kind):
         return _model_decoder(kind, validation)(msgspec.json.encode(value))
     if _is_path(kind):
         return kind(checked(value, str, "a path"))

@@ -2,7 +2,9 @@
 
 values.py          the values of one annotation
 unset_fields.py    keeps which fields of pydantic's models were set
-marked_json.py     the JSON that says so
+passive_models.py  decides for which models that needs no trials
+passive_plans.py   does it for those, in one pass
+marked_json.py     the JSON that says which were set
 outdated_nones.py  gives a field its new default if its unset `None` no longer fits
 secrets.py         stores the secrets among the arguments, and finds their places
 fields.py          matches JSON with the fields of a value or a type

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from functools import lru_cache
 from types import SimpleNamespace, UnionType
 from typing import Annotated, Any, ForwardRef, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
-from logmq.api.arguments.json_values import EnumChoice, contains
+from logmq.api.arguments.json_values import EnumChoice, contains, is_model
 from logmq.api.arguments.unions import field_types
 
 _PYDANTIC_PACKAGES = ("pydantic", "pydantic_core")
@@ -60,6 +60,23 @@ def _is_from_pydantic(kind: object) -> bool:
 def is_declared_in_full(kind: object) -> bool:
     """Whether an annotation leaves no part of its values open, as `Any` and a bare `dict` do."""
     return not contains(kind, _is_open)
+
+
+def annotations_in(kind: object) -> Iterator[object]:
+    """An annotation, with its arguments and the annotations of its fields, at any depth."""
+    pending = [kind]
+    seen: set[type] = set()
+    while pending:
+        yield (kind := pending.pop())
+        pending += get_args(kind)
+        if isinstance(kind, type) and kind not in seen:
+            seen.add(kind)
+            pending += field_types(kind).values()
+
+
+def declares_models(kind: object) -> bool:
+    """Whether an annotation has a pydantic model, also in a field."""
+    return any(map(is_model, annotations_in(kind)))
 
 
 @lru_cache(maxsize=1024)

@@ -9,9 +9,11 @@ import marshal
 from collections import deque
 from collections.abc import Iterable, Mapping, Set
 from datetime import datetime
+from enum import Enum
 from typing import Any, NamedTuple
 
 from logmq.api.arguments.json_losses import fields_of, is_equal
+from logmq.api.arguments.plans import SCALARS, plan_of
 from logmq.api.task_queue.conversion.annotations import open_fields
 from logmq.values.arguments import native
 
@@ -34,13 +36,13 @@ def find_change(sent: Any, arrived: Any, *, is_declared: bool) -> Change | None:
     If the type `is_declared` in full, the task has asked for that form, so a subclass of `str` may become a `str`, and
     a tuple a list.
     """
-    if is_builtin(sent) and is_equal(sent, arrived):
+    if (is_builtin(sent) and is_equal(sent, arrived)) or is_intact(sent, arrived):
         return None
 
     sent = native(sent)
     if type(sent) is not type(arrived) and not _is_harmless(sent, arrived, is_declared=is_declared):
         return Change("", f"changes from {type(sent).__name__} to {type(arrived).__name__}")
-    if isinstance(sent, datetime) and _has_zone_rules(sent):
+    if isinstance(sent, datetime) and has_zone_rules(sent):
         return Change("", "keeps only the current offset of its time zone")
     if getattr(sent, "model_fields_set", None) != getattr(arrived, "model_fields_set", None):
         return Change("", "does not keep which of its fields were set", is_hidden=True)
@@ -58,10 +60,53 @@ def find_change(sent: Any, arrived: Any, *, is_declared: bool) -> Change | None:
     return None
 
 
+def is_intact(sent: object, arrived: object, *, allows_models: bool = True) -> bool:
+    """Whether a value has certainly arrived without any loss or change. False for parts of unknown classes."""
+    try:
+        return _are_intact((sent,), (arrived,), allows_models)
+    except AttributeError:  # an object lacks one of its fields
+        return False
+
+
+def _are_intact(sent: Iterable[Any], arrived: Iterable[Any], allows_models: bool) -> bool:
+    """Compare two equally long rows of values. This loop sees every part of every argument, so it avoids calls."""
+    for before, after in zip(sent, arrived):  # noqa: B905 - the keyword doubles the cost of a short loop
+        kind = type(before)
+        if kind is not type(after):
+            is_same = kind is int and type(after) is float and before == after
+        elif kind in SCALARS:
+            is_same = before == after
+        elif kind is list or kind is tuple:
+            is_same = len(before) == len(after) and (not before or _are_intact(before, after, allows_models))
+        elif kind is datetime:
+            is_same = before == after and not has_zone_rules(before)
+        elif kind is dict:
+            entries = [*before, *before.values()], [*after, *after.values()]
+            is_same = len(before) == len(after) and _are_intact(*entries, allows_models)
+        elif (plan := plan_of(kind)) is None:
+            is_same = (kind in (set, frozenset) or isinstance(before, Enum)) and before == after
+        elif plan.is_model and not (allows_models and _has_same_state(before, after)):
+            is_same = False
+        else:
+            is_same = _are_intact(plan.values_of(before), plan.values_of(after), allows_models)
+        if not is_same:
+            return False
+    return True
+
+
+def _has_same_state(sent: Any, arrived: Any) -> bool:
+    """Whether two models certainly agree in what they keep beside their declared fields."""
+    if sent.__pydantic_extra__ or sent.__pydantic_private__:
+        return False
+    return bool(sent.__pydantic_fields_set__ == arrived.__pydantic_fields_set__)
+
+
 def is_exact_copy(sent: Any, arrived: Any) -> bool:
     """Whether two values are equal, and have the same types in all their parts. Private attributes do not count."""
     if type(sent) is not type(arrived):
         return _is_harmless(sent, arrived, is_declared=False) and is_equal(sent, arrived)
+    if type(sent) in SCALARS:
+        return bool(sent == arrived)
     if isinstance(sent, deque) and sent.maxlen != arrived.maxlen:
         return False
     if (fields := fields_of(sent)) is not None:
@@ -110,8 +155,8 @@ def _is_harmless(sent: object, arrived: object, *, is_declared: bool) -> bool:
     return are_collections or isinstance(sent, type(arrived))
 
 
-def _has_zone_rules(time: datetime) -> bool:
-    """Whether its zone has several offsets, such as for daylight saving time."""
+def has_zone_rules(time: datetime) -> bool:
+    """Whether a time's zone has several offsets, such as for daylight saving time."""
     return time.tzinfo is not None and time.tzinfo.utcoffset(None) is None
 
 

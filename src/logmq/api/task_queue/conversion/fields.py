@@ -12,6 +12,7 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_o
 import msgspec
 
 from logmq.api.arguments.json_losses import fields_of
+from logmq.api.arguments.plans import plan_of
 from logmq.api.arguments.unions import field_types
 from logmq.api.task_queue.conversion.annotations import is_declared_in_full
 from logmq.api.task_queue.conversion.changes import is_exact_copy
@@ -23,6 +24,14 @@ _EMPTY_COLLECTIONS = (list, dict, set, frozenset, tuple)
 def has_factory(field: Any) -> bool:
     """Whether the application's code makes the default of a field of a pydantic model."""
     return field.default_factory is not None and field.default_factory not in _EMPTY_COLLECTIONS
+
+
+def is_constant_default(field: Any, value: object) -> bool:
+    """Whether a field of a pydantic model has a constant default, which is equal to a value."""
+    if has_factory(field):
+        return False
+    default = field.default if field.default_factory is None else field.default_factory()
+    return value is default or is_exact_copy(default, value)
 
 
 @cache
@@ -47,11 +56,8 @@ class Part(NamedTuple):
     model: Any = None
     """The pydantic model of which it is the field `name`, if there is one."""
     name: str = ""
-
-    @property
-    def field(self) -> Any:
-        """The `FieldInfo` in its model."""
-        return type(self.model).model_fields[self.name]
+    field: Any = None
+    """The `FieldInfo` in its model."""
 
     @property
     def is_unset(self) -> bool:
@@ -67,10 +73,7 @@ class Part(NamedTuple):
     @property
     def is_constant_default(self) -> bool:
         """Whether its field has a constant default, which is equal to it."""
-        if has_factory(self.field):
-            return False
-        default = self.default
-        return self.value is default or is_exact_copy(default, self.value)
+        return is_constant_default(self.field, self.value)
 
 
 def without_root(value: Any) -> Any:
@@ -108,21 +111,16 @@ def parts_of(value: Any, tree: Any) -> Iterator[Part]:
 
 
 def _stored_fields(value: Any, tree: dict[str, Any]) -> Iterator[Part]:
-    owner = type(value)
-    model_fields = getattr(owner, "model_fields", ())
-    aliases = _aliases_of(owner)
-    for name, part in (fields_of(value) or {}).items():
-        key = aliases[name] if aliases.get(name) in tree else name
+    if (plan := plan_of(type(value))) is None:
+        return
+    model = value if plan.is_model else None
+    for name, alias, info in plan.fields:
+        key = alias if alias in tree else name
         if key in tree:
-            yield Part(key, part, value if name in model_fields else None, name)
-
-
-def _aliases_of(owner: Any) -> dict[str, str]:
-    """The names under which fields are written, at least of those that are renamed."""
-    if issubclass(owner, msgspec.Struct):
-        return dict(zip(owner.__struct_fields__, owner.__struct_encode_fields__, strict=True))
-    fields = getattr(owner, "model_fields", {})
-    return {name: field.serialization_alias for name, field in fields.items() if field.serialization_alias}
+            yield Part(key, getattr(value, name, None), model, name, info)
+    if plan.is_model and value.model_extra:
+        extras = [name for name in value.model_extra if name in tree and name not in plan.names]
+        yield from (Part(name, getattr(value, name, None), None, name) for name in extras)
 
 
 # -- types -------------------------------------------------------------------------------------------------------------
@@ -182,7 +180,8 @@ class Place:
         fields = defaultdict[str, list[_Field]](list)
         for kind in self._objects:
             owner = get_origin(kind) or kind
-            aliases = _aliases_of(owner)
+            plan = plan_of(owner)
+            aliases = {} if plan is None else plan.aliases
             for name, annotation in field_types(owner).items():
                 field = _Field(owner, name, aliases.get(name, name), getattr(owner, "model_fields", {}).get(name))
                 for key in {name, field.alias}:

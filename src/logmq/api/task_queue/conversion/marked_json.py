@@ -11,6 +11,7 @@ In memory it is a *tree* of dicts, lists and scalars, with an `Unset` in place o
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from enum import Enum
 from secrets import token_hex
@@ -22,30 +23,41 @@ import msgspec
 class Mark(Enum):
     """What stands between the name of an unset field and its value."""
 
-    INVALID = b'"\t:\t '
+    INVALID = msgspec.Raw(b'"\t:\t ')
     """The value is a constant default that its own model refuses as input."""
-    OWN = b'"\t: '
+    OWN = msgspec.Raw(b'"\t: ')
     """The value is the instance's own: a factory has made it, or it was changed in place."""
-    INEXACT = b'"\t:\t'
+    INEXACT = msgspec.Raw(b'"\t:\t')
     """The same, but validating the JSON would not give it back, as with a secret."""
-    DEFAULT = b'"\t:'
+    DEFAULT = msgspec.Raw(b'"\t:')
     """The value is the default. Release 0.2.0 writes this mark for all unset fields, and reads the others as this."""
 
 
-class Unset:
-    """The value of a field that was not set. It is no dataclass, which msgspec would encode as an object."""
+class Unset(msgspec.Struct, array_like=True, eq=False):
+    """The value of a field that was not set.
 
-    __slots__ = ("mark", "tree")
+    msgspec writes it as `[mark,tree,<NUL>]`. No JSON has those control characters, so replacing bytes is enough to turn
+    that into a marked or a plain value.
+    """
 
-    def __init__(self, mark: Mark, tree: Any) -> None:
-        self.mark = mark
-        self.tree = tree
+    mark: Mark
+    tree: Any
+    end: msgspec.Raw = msgspec.Raw(b"\0")
 
 
-_SEPARATOR = token_hex(16)
-"""While the JSON is decoded or encoded, a marked name ends with this and the name of its mark."""
-_STAND_INS = {mark.value: f'{_SEPARATOR}{mark.name}":'.encode() for mark in Mark}
-_START_OF_MARKS = Mark.DEFAULT.value
+BRANCHES = frozenset({dict, list, Unset})
+"""The classes of those parts of a tree that may have marks."""
+
+_START_OF_MARKS = bytes(Mark.DEFAULT.value)
+_MARKS_BY_OPENING = {b'":[%b,' % bytes(mark.value): bytes(mark.value) for mark in Mark}
+_OPENINGS = re.compile(rb'\["\t:[\t ]*,')
+_CLOSING = b",\0]"
+
+_SEPARATOR = token_hex(8)
+SUFFIXES = {mark: f"{_SEPARATOR}{number}" for number, mark in enumerate(Mark)}
+"""What `decode_with_suffixes` appends to the key of a marked field."""
+_MARKS_BY_NUMBER = {str(number): mark for number, mark in enumerate(Mark)}
+_STAND_INS = {bytes(mark.value): f'{suffix}":'.encode() for mark, suffix in SUFFIXES.items()}
 
 decode_exactly = msgspec.json.Decoder(float_hook=msgspec.Raw).decode
 """Ignores marks, and keeps all digits of numbers."""
@@ -56,30 +68,46 @@ def has_marks(stored: bytes) -> bool:
     return _START_OF_MARKS in stored
 
 
-def tree_of(stored: bytes) -> Any:
-    """Decode JSON with its marks."""
+def mark_count(stored: bytes) -> int:
+    """How many fields are marked."""
+    return stored.count(_START_OF_MARKS)
+
+
+def without_marks(stored: bytes) -> bytes:
+    """The same JSON without the white space of its marks, apart from the space of an `INVALID` one."""
+    return stored.replace(b"\t: ", b":").translate(None, b"\t")
+
+
+def decode_with_suffixes(stored: bytes) -> Any:
+    """Decode JSON to dicts and lists, in which each marked key ends with one of the `SUFFIXES`."""
     for mark, stand_in in _STAND_INS.items():
         stored = stored.replace(mark, stand_in)
-    return _from_stand_ins(decode_exactly(stored))
+    return decode_exactly(stored)
+
+
+def tree_of(stored: bytes) -> Any:
+    """Decode JSON with its marks."""
+    return _from_suffixes(decode_with_suffixes(stored))
 
 
 def marked_json(tree: Any) -> bytes:
     """Encode a tree with its marks."""
-    stored = msgspec.json.encode(_to_stand_ins(tree))
-    for mark, stand_in in _STAND_INS.items():
-        stored = stored.replace(stand_in, mark)
+    stored = msgspec.json.encode(tree).replace(_CLOSING, b"")
+    for opening, mark in _MARKS_BY_OPENING.items():
+        stored = stored.replace(opening, mark)
     return stored
 
 
-plain_json = msgspec.json.Encoder(enc_hook=lambda unset: unset.tree).encode
-"""Encodes a tree with all its fields, and without marks."""
+def plain_json(tree: Any) -> bytes:
+    """Encode a tree with all its fields, and without marks."""
+    return _OPENINGS.sub(b"", msgspec.json.encode(tree)).replace(_CLOSING, b"")
 
 
 def with_only(tree: Any, is_wanted: Callable[[Unset], bool]) -> Any:
     """A tree without marks, and without the unset fields that are not wanted."""
     if isinstance(tree, dict):
         return {
-            key: with_only(part, is_wanted)
+            key: with_only(part, is_wanted) if type(part) in BRANCHES else part
             for key, part in tree.items()
             if not isinstance(part, Unset) or is_wanted(part)
         }
@@ -107,30 +135,15 @@ def unset_in(tree: Any) -> Iterator[tuple[str, Unset]]:
             yield from unset_in(part)
 
 
-def _from_stand_ins(plain: Any) -> Any:
+def _from_suffixes(plain: Any) -> Any:
     if isinstance(plain, list):
-        return list(map(_from_stand_ins, plain))
+        return list(map(_from_suffixes, plain))
     if not isinstance(plain, dict):
         return plain
 
     tree = {}
     for name, part in plain.items():
         key, _, mark = name.partition(_SEPARATOR)
-        branch = _from_stand_ins(part)
-        tree[key] = Unset(Mark[mark], branch) if mark else branch
+        branch = _from_suffixes(part) if type(part) in BRANCHES else part
+        tree[key] = Unset(_MARKS_BY_NUMBER[mark], branch) if mark else branch
     return tree
-
-
-def _to_stand_ins(tree: Any) -> Any:
-    if isinstance(tree, list):
-        return list(map(_to_stand_ins, tree))
-    if not isinstance(tree, dict):
-        return tree
-
-    plain = {}
-    for key, part in tree.items():
-        if isinstance(part, Unset):
-            plain[key + _SEPARATOR + part.mark.name] = _to_stand_ins(part.tree)
-        else:
-            plain[key] = _to_stand_ins(part)
-    return plain

@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from typing import Any, get_args
+from typing import Any
 
 import msgspec
 
 from logmq.api.arguments.json_losses import is_secret, values_in
-from logmq.api.arguments.unions import field_types
-from logmq.api.task_queue.conversion.annotations import is_declared_in_full
+from logmq.api.task_queue.conversion.annotations import annotations_in, is_declared_in_full
 from logmq.api.task_queue.conversion.changes import is_builtin
 from logmq.api.task_queue.conversion.fields import parts_of, without_root
 from logmq.api.task_queue.conversion.marked_json import decode_exactly
@@ -22,23 +21,12 @@ from logmq.wire.masking import MASK, JsonPath
 
 def declares_secrets(kind: object) -> bool:
     """Whether an annotation has the type of a secret, also in a field."""
-    return any(map(is_secret, _annotations_in(kind)))
+    return any(map(is_secret, annotations_in(kind)))
 
 
 def may_have_secrets(kind: object) -> bool:
     """The same, or whether it leaves a part of its values open."""
-    return any(is_secret(one) or not is_declared_in_full(one) for one in _annotations_in(kind))
-
-
-def _annotations_in(kind: object) -> Iterator[object]:
-    pending = [kind]
-    seen: set[type] = set()
-    while pending:
-        yield (kind := pending.pop())
-        pending += get_args(kind)
-        if isinstance(kind, type) and kind not in seen:
-            seen.add(kind)
-            pending += field_types(kind).values()
+    return any(is_secret(one) or not is_declared_in_full(one) for one in annotations_in(kind))
 
 
 def has_secrets(value: object) -> bool:

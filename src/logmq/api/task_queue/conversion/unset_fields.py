@@ -20,8 +20,16 @@ import msgspec
 from logmq.api.arguments.json_losses import fields_of
 from logmq.api.arguments.json_values import json_encoder
 from logmq.api.task_queue.conversion.changes import is_exact_copy
-from logmq.api.task_queue.conversion.fields import Part, Place, by_name, has_factory, parts_of, without_root
+from logmq.api.task_queue.conversion.fields import (
+    Part,
+    Place,
+    by_name,
+    has_factory,
+    parts_of,
+    without_root,
+)
 from logmq.api.task_queue.conversion.marked_json import (
+    BRANCHES,
     Mark,
     Unset,
     decode_exactly,
@@ -61,7 +69,7 @@ def with_marks(value: object, whole: bytes, only_set: bytes, decode: Callable[[b
 
 def as_inexact(stored: bytes) -> bytes:
     """The same JSON for a model that does not accept its own defaults as input. Decoding it runs their factories."""
-    return stored.replace(Mark.OWN.value, Mark.INEXACT.value)
+    return stored.replace(bytes(Mark.OWN.value), bytes(Mark.INEXACT.value))
 
 
 def _marked(whole: Any, only_set: Any) -> Any:
@@ -81,7 +89,8 @@ def _mark_own_values(tree: Any, value: object) -> Iterator[tuple[Unset, object]]
     for part in parts_of(value, tree):
         branch = tree[part.key]
         if not part.is_unset:
-            yield from _mark_own_values(branch, part.value)
+            if type(branch) in BRANCHES:
+                yield from _mark_own_values(branch, part.value)
             continue
 
         unset = branch if isinstance(branch, Unset) else Unset(Mark.DEFAULT, branch)  # within another unset field
@@ -208,7 +217,7 @@ class _Decoding:
                 self._classify(part, place)
         elif isinstance(tree, dict):
             for key, part in tree.items():
-                if isinstance(part, dict | list) or (isinstance(part, Unset) and not place.forbids(key)):
+                if type(part) in BRANCHES and not (type(part) is Unset and place.forbids(key)):
                     self._classify(part, place.at(key))
 
     def _first_value(self) -> Any:
@@ -336,7 +345,8 @@ def _marked_parts(tree: Any, value: object) -> Iterator[tuple[Unset, Part]]:
             if part.model is not None:
                 yield branch, part
             branch = branch.tree
-        yield from _marked_parts(branch, part.value)
+        if type(branch) in BRANCHES and branch:
+            yield from _marked_parts(branch, part.value)
 
 
 def _unset_defaults(tree: Any, value: object) -> None:

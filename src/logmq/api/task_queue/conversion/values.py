@@ -1,33 +1,40 @@
 """Stores the values of one annotation as JSON, so that a task gets what a direct call would have given it.
 
 A value is stored in the first format from which it can be read back. Earlier releases know only the first of each type.
+
+A type's plan writes a value once, reads it once, and compares the two in one pass. Trials are needed only if they
+differ, or if a model may act on which of its fields were set.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import is_dataclass
-from functools import partial
+from functools import cached_property, partial
 from types import NoneType
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
 from logmq.api.arguments.json_losses import fields_of, is_equal
-from logmq.api.arguments.json_values import Conversions, contains, json_decoder, json_encoder, refusing_losses
+from logmq.api.arguments.json_values import ValueChecks, contains, json_decoder, json_encoder
 from logmq.api.task_queue.conversion import annotations as kinds
-from logmq.api.task_queue.conversion.changes import Change, find_change, find_dropped_field
+from logmq.api.task_queue.conversion import passive_plans
+from logmq.api.task_queue.conversion.changes import Change, find_change, find_dropped_field, is_builtin, is_intact
 from logmq.api.task_queue.conversion.fields import Place, has_set
 from logmq.api.task_queue.conversion.fields import by_name as _by_name
-from logmq.api.task_queue.conversion.marked_json import set_part
+from logmq.api.task_queue.conversion.marked_json import has_marks, set_part, without_marks
 from logmq.api.task_queue.conversion.outdated_nones import UnsetNones
+from logmq.api.task_queue.conversion.passive_models import has_only_passive_models
 from logmq.api.task_queue.conversion.secrets import declares_secrets, may_have_secrets, revealed_json, secret_paths
-from logmq.api.task_queue.conversion.unset_fields import as_inexact, decode_marked, with_marks
+from logmq.api.task_queue.conversion.unset_fields import (
+    as_inexact,
+    decode_marked,
+    with_marks,
+)
 from logmq.wire.masking import JsonPath
-
-T = TypeVar("T")
 
 _SIMPLE_TYPES = frozenset({NoneType, bool, int, float, str})
 _SAFE_INTEGERS = range(-(2**63), 2**63)
@@ -47,16 +54,12 @@ class _Dump(NamedTuple):
         """The same formats, with secrets in place of their masks."""
         return _Dump(*[partial(_revealed, dump) for dump in self])
 
-    def marked(self, decode: Callable[[bytes], Any], value: object) -> bytes:
-        whole = self.whole(value)
+    def marked(self, decode: Callable[[bytes], Any], value: object, whole: bytes) -> bytes:
         may_have_models = b"{" in whole and "pydantic" in sys.modules
         if may_have_models:
             with suppress(Exception):  # a model's own serializer may need all fields; `find_change` reports the loss
                 return with_marks(value, whole, self.only_set(value), decode)
         return whole
-
-    def marked_inexact(self, decode: Callable[[bytes], Any], value: object) -> bytes:
-        return as_inexact(self.marked(decode, value))
 
 
 def _revealed(dump: Callable[[Any], bytes], value: object) -> bytes:
@@ -68,8 +71,24 @@ class _Library(NamedTuple):
 
     dumps: list[_Dump]
     load: Callable[[bytes], Any]
-    checking: Callable[[Conversions], Conversions]
-    """Adds the check that a value has the type, and can be read back."""
+    accepted: Callable[[Any], object]
+    """Checks that a value has the type, and returns what to encode."""
+    refuse_loss: Callable[[Any, Any, bytes, Callable[[bytes], Any]], None]
+    """Takes a value, what `accepted` has made of it, its JSON and a decoder. Raises if it cannot be read back."""
+
+
+class _Decoded(dict[bytes, Any]):
+    """The values of JSON texts. All checks of one encoding share it, so that each text is decoded once."""
+
+    def __init__(self, decode: Callable[[bytes], Any]) -> None:
+        self._decode = decode
+
+    def __missing__(self, stored: bytes) -> Any:
+        value = self[stored] = self._decode(stored)
+        return value
+
+
+_Encoder = Callable[[Any], tuple[bytes, Change | None]]
 
 
 class ValueType:
@@ -89,12 +108,27 @@ class ValueType:
         """Values of these types are always read back as they were, so they need no check."""
         self._libraries = _libraries_for(kind, self.name)
         self._place = Place([kind])
-        self._encoders = self._encoders_for(_Dump.marked)
-        self._last_resorts = self._encoders_for(_Dump.marked_inexact)
+        self._kind = kind
+        self._dumps = [dump for library in self._libraries for dump in library.dumps]
+        self._encoders = self._encoders_for(is_inexact=False)
+        self._last_resorts = self._encoders_for(is_inexact=True)
 
-    def _encoders_for(self, encode: Callable[..., bytes]) -> list[Callable[[Any], bytes]]:
+    @cached_property
+    def _is_passive(self) -> bool:
+        """Decided at the first use, since a model may refer to classes that are defined after the task."""
+        return not kinds.has_pydantic_part(self._kind) and has_only_passive_models(self._kind)
+
+    @cached_property
+    def _plan(self) -> Callable[[Any, Any, bytes], bytes | None] | None:
+        """What checks and marks a value in one pass, as `passive_plans.marked` does. None if the type needs trials."""
+        if self._is_passive:
+            return passive_plans.marked
+        only_needs_msgspec = self._dumps == _MSGSPEC_DUMPS and not kinds.declares_models(self._kind)
+        return _unmarked if only_needs_msgspec else None
+
+    def _encoders_for(self, *, is_inexact: bool) -> list[_Encoder]:
         return [
-            library.checking(Conversions(partial(encode, dump, self._decode_as_stored), self._decode_as_stored)).encode
+            partial(self._encode_with, library, dump, is_inexact)
             for library in self._libraries
             for dump in (map(_Dump.revealing, library.dumps) if self.may_have_secrets else library.dumps)
         ]
@@ -107,31 +141,42 @@ class ValueType:
         if self._takes_any_iterable and _is_only_iterable(value):
             value = list(value)  # type: ignore[call-overload]
         try:
-            stored, change = self._best_of(self._encoders, value)
+            stored, change = _best_of(self._encoders, value)
         except Exception:
             with suppress(Exception):
-                return self._best_of(self._last_resorts, value)
+                return _best_of(self._last_resorts, value)
             raise
 
         if change is not None and change.is_hidden:  # the model may have noticed that a default was input
             with suppress(Exception):
-                other, other_change = self._best_of(self._last_resorts, value)
+                other, other_change = _best_of(self._last_resorts, value)
                 if other_change is None:
                     return other, None
         return stored, change
 
-    def _best_of(self, encoders: list[Callable[[Any], bytes]], value: object) -> tuple[bytes, Change | None]:
-        encodings = _successes(encoders, value)
-        first = next(encodings)
-        is_kept_anyway = self._is_plain and type(value) in _SIMPLE_TYPES
-        if is_kept_anyway or (change := self._change(value, first)) is None:
-            return first, None
+    def _encode_with(
+        self, library: _Library, dump: _Dump, is_inexact: bool, value: object
+    ) -> tuple[bytes, Change | None]:
+        valid = library.accepted(value)
+        whole = dump.whole(valid)
+        if (plan := self._plan) is not None:
+            try:
+                stored = plan(value, library.load(whole), whole)
+            except Exception:  # the checks below say what is wrong
+                stored = None
+            if stored is not None:
+                return stored, None
 
-        exact = next((stored for stored in encodings if self._change(value, stored) is None), None)
-        return (first, change) if exact is None else (exact, None)
+        decode = _Decoded(self._decode_as_stored).__getitem__
+        stored = dump.marked(decode, valid, whole)
+        if is_inexact:
+            stored = as_inexact(stored)
+        library.refuse_loss(value, valid, stored, decode)
+        return stored, self._change(value, decode(stored))
 
-    def _change(self, value: object, stored: bytes) -> Change | None:
-        arrived = self.decode(stored)
+    def _change(self, value: object, arrived: object) -> Change | None:
+        if self._is_plain and type(value) in _SIMPLE_TYPES:
+            return None
         try:
             return find_change(value, arrived, is_declared=self._is_declared)
         except Exception:  # as for a private attribute that refers back to its model; the JSON itself is valid
@@ -147,9 +192,21 @@ class ValueType:
         return nones.decode_without_misfits(self._decode_as_stored)
 
     def _decode_as_stored(self, stored: bytes) -> Any:
+        if has_marks(stored) and self._is_passive:
+            with suppress(Exception):  # a default may be invalid as input
+                value = self._libraries[0].load(stored)
+                if passive_plans.restore(value, stored):
+                    return value
         if len(self._libraries) == 1:
             return _load(self._libraries[0], self._place, stored)
-        return next(_successes([partial(_load_whole, library, self._place) for library in self._libraries], stored))
+
+        first, second = self._libraries
+        try:
+            return _load_whole(first, self._place, stored)
+        except Exception:
+            with suppress(Exception):
+                return _load_whole(second, self._place, stored)
+            raise
 
     def as_received(self, sent: object, stored: bytes) -> object:
         """What a task gets for a value with this JSON; or that value itself, if chance has a part in what it gets.
@@ -177,10 +234,10 @@ class ValueType:
             return None
 
         kept = []
-        for dump in [dump for library in self._libraries for dump in library.dumps]:
+        for dump in self._dumps:
             with suppress(Exception):  # this format is not for this value
                 encoded = dump.whole(value)
-                if encoded == stored:
+                if encoded == stored or encoded == without_marks(stored):
                     return None
                 kept.append(msgspec.json.decode(encoded))
         return find_dropped_field(set_part(stored), kept)
@@ -191,18 +248,29 @@ def _is_only_iterable(value: object) -> bool:
     return isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping) and fields_of(value) is None
 
 
-def _successes(calls: list[Callable[[Any], T]], argument: object) -> Iterator[T]:
-    """What those calls return that do not raise. Raises: the error of the first call, if all of them do."""
+def _unmarked(sent: object, arrived: object, whole: bytes) -> bytes | None:
+    """The JSON of a value without models, if decoding it has given an exact copy."""
+    is_kept = (is_builtin(sent) and is_equal(sent, arrived)) or is_intact(sent, arrived, allows_models=False)
+    return whole if is_kept else None
+
+
+def _best_of(encoders: list[_Encoder], value: object) -> tuple[bytes, Change | None]:
+    """The first encoding that changes nothing, or else the first. Raises: the first error, if there is no encoding."""
     errors = []
-    for call in calls:
+    inexact = []
+    for encode in encoders:
         try:
-            result = call(argument)
+            stored, change = encode(value)
         except Exception as error:
             errors.append(error)
-        else:
-            yield result
-    if len(errors) == len(calls):
+            continue
+        if change is None:
+            return stored, None
+        inexact.append((stored, change))
+
+    if not inexact:
         raise errors[0]
+    return inexact[0]
 
 
 def _load(library: _Library, place: Place, stored: bytes) -> Any:
@@ -246,7 +314,12 @@ _MSGSPEC_DUMPS = [_Dump.of(json_encoder, by_alias=True), _Dump.of(json_encoder, 
 def _msgspec(kind: Any, name: str) -> _Library:
     """It passes the models within a value on to pydantic."""
     load = json_decoder(kind, name, **(_by_name() if "pydantic" in sys.modules else {}))
-    return _Library(_MSGSPEC_DUMPS, load, partial(refusing_losses, kind, name))
+    checks = ValueChecks(kind, name)
+
+    def refuse_loss(value: object, _valid: object, stored: bytes, decode: Callable[[bytes], Any]) -> None:
+        checks.refuse_loss(value, stored, decode)
+
+    return _Library(_MSGSPEC_DUMPS, load, checks.accepted, refuse_loss)
 
 
 def _pydantic(kind: Any, **validation: Any) -> _Library:
@@ -257,15 +330,10 @@ def _pydantic(kind: Any, **validation: Any) -> _Library:
     def encoder(**dumping: Any) -> Callable[[Any], bytes]:
         return partial(adapter.dump_json, round_trip=True, **dumping)
 
-    def checking(unchecked: Conversions) -> Conversions:
-        def encode(value: object) -> bytes:
-            valid = adapter.validate_python(value, strict=True)
-            stored = unchecked.encode(valid)
-            if unchecked.decode(stored) != valid:
-                raise ValueError("a part of it, such as a secret, would be lost in JSON")
-            return stored
-
-        return unchecked._replace(encode=encode)
+    def refuse_loss(_value: object, valid: object, stored: bytes, decode: Callable[[bytes], Any]) -> None:
+        if decode(stored) != valid:
+            raise ValueError("a part of it, such as a secret, would be lost in JSON")
 
     dumps = [_Dump.of(encoder, by_alias=True), _Dump.of(encoder, by_alias=False)]
-    return _Library(dumps, partial(adapter.validate_json, **validation, **_by_name()), checking)
+    load = partial(adapter.validate_json, **validation, **_by_name())
+    return _Library(dumps, load, partial(adapter.validate_python, strict=True), refuse_loss)

@@ -1,0 +1,87 @@
+"""Ordinary values are converted in one pass. tests/compatibility/test_generated_values.py checks the results."""
+
+from dataclasses import dataclass
+from typing import Annotated, Any
+from uuid import UUID, uuid4
+
+import pytest
+from pydantic import AfterValidator, BaseModel, Field, field_validator, model_validator
+
+from logmq.api.task_queue.conversion.passive_models import has_only_passive_models
+from logmq.api.task_queue.conversion.values import ValueType
+
+
+def test_a_nested_model_with_defaults_is_validated_once_on_each_side():
+    seen = []
+
+    class Line(BaseModel):
+        sku: Annotated[str, AfterValidator(lambda sku: seen.append(sku) or sku)] = Field(pattern="^t")
+        count: int = Field(1, gt=0)
+        tags: list[str] = []
+
+    class Order(BaseModel):
+        id: UUID = Field(default_factory=uuid4)
+        lines: dict[str, list[Line]]
+
+    order = Order(lines={"today": [Line(sku="tea")]})
+    seen.clear()
+
+    stored, change = ValueType(Order).encode(order)
+    assert (seen, change) == (["tea"], None)
+    received = ValueType(Order).decode(stored)
+    assert seen == ["tea", "tea"]
+    assert received == order
+    assert received.model_dump(exclude_unset=True) == {"lines": {"today": [{"sku": "tea"}]}}
+
+
+def test_a_dataclass_is_read_back_once():
+    made = []
+
+    @dataclass
+    class Row:
+        sku: str
+
+        def __post_init__(self):
+            made.append(self)
+
+    ValueType(list[Row]).encode([Row("tea")])
+    assert len(made) == 2
+
+
+class Note(BaseModel):
+    content: Any = None
+    replies: list["Note"] = []
+
+
+class SeesItself(Note):
+    @model_validator(mode="after")
+    def check(self):
+        return self
+
+
+class SeesOtherFields(Note):
+    title: str
+
+    @field_validator("title")
+    @classmethod
+    def check(cls, value, _info):
+        return value
+
+
+class SeesOtherModels(Note):
+    @field_validator("replies")
+    @classmethod
+    def check(cls, value):
+        return value
+
+
+@pytest.mark.parametrize("model", [SeesItself, SeesOtherFields, SeesOtherModels])
+def test_a_validator_that_can_see_which_fields_were_set_needs_trials(model):
+    assert has_only_passive_models(list[Note] | None)
+    assert not has_only_passive_models(list[model] | None)
+
+
+def test_the_first_pass_does_not_use_up_a_generator():
+    stored, change = ValueType(Note).encode(Note(content=(number for number in (1, 2))))
+    assert b"[1,2]" in stored
+    assert change is not None

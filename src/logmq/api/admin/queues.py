@@ -441,11 +441,7 @@ class QueueAdmin:
         if (uuid := job_records.as_uuid(str(job) if isinstance(job, UUID) else job)) is not None:
             return uuid
         if isinstance(job, JobInfo | str):
-            text = job if isinstance(job, str) else job.id
-            try:
-                return str(JobId.parse(text))
-            except InvalidJobId:
-                raise InvalidJobId(text, "a job id, such as 0-17, or the uuid of a job") from None
+            return checked_id(job if isinstance(job, str) else job.id)
         hint = "; unpack it with *" if isinstance(job, list | tuple | set) else ""
         raise TypeError(
             f"a job must be an id such as '0-17', a uuid, a JobInfo or a Receipt, not {type(job).__name__}{hint}"
@@ -476,24 +472,42 @@ class QueueAdmin:
         )
 
     def _ended_job_info(self, job: JobReport) -> JobInfo[Any]:
-        message = None if job.record is None else record_from(self._topic, job.id.partition, job.record)
-        task, uuid = job.identity()
-        decode = msgspec.json.decode if self._decodes_results else msgspec.Raw
-        return JobInfo(
-            id=str(job.id),
-            state="finished" if job.state is None else "dead",
-            attempts=job.attempts,
-            time=time_or_none(job.time_ms),
-            error=job.error or None,
-            worker=None,
-            message=message,
-            outcome=job.outcome,
-            result=None if job.result is None else decode(job.result),
-            bookmark=None if job.bookmark is None else msgspec.json.decode(job.bookmark),
-            uuid=uuid,
-            task=task,
-            ended=None if job.ended is None else job_record_of(job.ended),
-        )
+        return job_info_of(self._topic, job, decodes_result=self._decodes_results)
+
+
+def checked_id(text: str) -> str:
+    """The id of a job in its usual form, from a text that is no uuid. Raises: InvalidJobId."""
+    try:
+        return str(JobId.parse(text))
+    except InvalidJobId:
+        raise InvalidJobId(text, "a job id, such as 0-17, or the uuid of a job") from None
+
+
+def job_info_of(topic: str, job: JobReport, *, decodes_result: bool) -> JobInfo[Any]:
+    """A job that came in one of LogMQ's own requests. Unless it is decoded, its result is a `msgspec.Raw`."""
+    task, uuid = job.identity()
+    decode = msgspec.json.decode if decodes_result else msgspec.Raw
+    return JobInfo(
+        id=str(job.id),
+        state="finished" if job.state is None else job.state.value,
+        attempts=job.attempts,
+        time=time_or_none(job.time_ms),
+        error=job.error or None,
+        worker=job.worker or None,
+        message=None if job.record is None else record_from(topic, job.id.partition, job.record),
+        outcome=job.outcome,
+        result=None if job.result is None else decode(job.result),
+        progress=None if job.progress is None else msgspec.json.decode(job.progress),
+        snooze_reason=job.snooze_reason or None,
+        uuid=uuid,
+        task=task,
+        ended=None if job.ended is None else job_record_of(job.ended),
+        waits_for=job.waits_for or None,
+        wait_reason=job.wait_reason or None,
+        bookmark=None if job.bookmark is None else msgspec.json.decode(job.bookmark),
+        snoozes=job.snoozes,
+        interruptions=job.interruptions,
+    )
 
 
 def job_record_of(record: job_records.JobRecord) -> JobRecord:

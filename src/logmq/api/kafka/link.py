@@ -103,6 +103,11 @@ class KafkaLink(asyncio.Protocol):
         watchdog.add_sibling(self)
 
     @property
+    def is_idle(self) -> bool:
+        """Whether all requests have been answered."""
+        return not self._waiting
+
+    @property
     def is_stale(self) -> bool:
         """Whether it has been idle for too long to be relied on. For any thread."""
         return not self._waiting and monotonic() > self.used_s + IDLE_MAX_S

@@ -17,6 +17,7 @@ from logmq.api.reading.feed import PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.reading.generation_feed import GenerationFeed
 from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.reading.history_feed import HistoryFeed
+from logmq.api.reading.job_lookups import JobLookups
 from logmq.api.reading.key_watches import KeyWatches
 from logmq.api.record import Receipt, Record
 from logmq.api.sending.buffer import SendBuffer
@@ -80,6 +81,7 @@ class ClientSession:
         self._sender = self._direct = DirectSender(self._cluster, self._routes, self._opening, codec)
         self.direct_lookup = DirectLookup(self._cluster, self._direct.links)
         self.direct_watch = DirectWatch(self._cluster, self._direct.links)
+        self.job_lookups = JobLookups(self._cluster, self._direct.links)
         self.key_watches = KeyWatches(self._cluster, self._look_up)
         self._awaited: set[AwaitedSend] = set()
         """Single messages whose senders still wait. Closing does not wait for those that were interrupted."""

@@ -14,7 +14,7 @@ from uuid import UUID
 from msgspec import Raw
 
 from logmq.api.admin.outboxes import OutboxAdmin, record_cancellations
-from logmq.api.admin.queues import QueueAdmin
+from logmq.api.admin.queues import QueueAdmin, checked_id, job_info_of
 from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.job_reports import JobInfo, JobRecord
 from logmq.api.jobs.blocking_waits import blocking_wait
@@ -31,9 +31,10 @@ from logmq.records.job_headers import UNIQUE, read_job_headers
 from logmq.runtime.clock import monotonic
 from logmq.values.arguments import checked
 from logmq.wire.http.outboxes import RefusedRow
+from logmq.wire.job_lookups import JobLookup
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, as_uuid, identity_in
 from logmq.wire.job_state import TaskState, task_state
-from logmq.wire.jobs import JobId
+from logmq.wire.jobs import JobId, JobReport
 
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
@@ -267,6 +268,22 @@ class _JobOfTask(Generic[R_co]):
         handle._place = original.topic, original.job.id
         handle._check(original.job)
         return handle
+
+    def _lookup(self) -> JobLookup:
+        """The request for the first attempt at `status`. Raises: InvalidJobId."""
+        if self._place is None:
+            return JobLookup(group_of(self._task._topic), self._task._topic, self.uuid)
+        topic, id = self._place
+        return JobLookup(group_of(topic), topic, checked_id(id))
+
+    def _looked_up(self, lookup: JobLookup, report: JobReport | None) -> JobInfo[bytes] | None:
+        """The job that a lookup has found; None if `_find_original` is needed. Raises: UnknownJob."""
+        if report is None or (report.ended is not None and report.ended.duplicate_of is not None):
+            return None
+        job = job_info_of(lookup.topic, report, decodes_result=False)
+        self._check(job)
+        self._place = lookup.topic, job.id
+        return job
 
     async def _find_original(self, admin: Admin) -> JobInfo[bytes]:
         handle = self
@@ -561,7 +578,11 @@ class TaskJob(_JobOfTask[R_co]):
 
     def status(self) -> TaskStatus[R_co]:
         """Return the job's state, with its progress, its return value or its error."""
-        return self._status_of(self._ended or self._run(self._find_original))
+        if self._ended is not None:
+            return self._status_of(self._ended)
+        lookup = self._lookup()
+        report = self._task._log._runner().session.job_lookups.find(lookup)
+        return self._status_of(self._looked_up(lookup, report) or self._run(self._find_original))
 
     def result(self, timeout: Duration | None = None) -> R_co:
         """Wait until the job has ended, through all its retries, and return what the function has returned.
@@ -622,7 +643,11 @@ class AsyncTaskJob(_JobOfTask[R_co]):
 
     async def status(self) -> TaskStatus[R_co]:
         """Return the job's state, with its progress, its return value or its error."""
-        return self._status_of(self._ended or await self._find_original(self._admin()))
+        if self._ended is not None:
+            return self._status_of(self._ended)
+        lookup = self._lookup()
+        report = await self._task._log._session().job_lookups.find_async(lookup)
+        return self._status_of(self._looked_up(lookup, report) or await self._find_original(self._admin()))
 
     async def result(self, timeout: Duration | None = None) -> R_co:  # noqa: ASYNC109 - the broker does the waiting
         """Wait until the job has ended, through all its retries, and return what the function has returned.

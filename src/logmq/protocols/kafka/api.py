@@ -14,6 +14,7 @@ from msgspec import Struct
 from logmq.protocols.rights import Rights, needs
 from logmq.wire.conditions import APPEND_IF
 from logmq.wire.fencing import GET_FENCING_TOKENS
+from logmq.wire.job_lookups import LOOK_UP_JOB
 from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, STREAM_JOBS, TAKE_JOBS
 from logmq.wire.key_messages import LOOK_UP_KEY, WATCH_KEYS
 from logmq.wire.topic_versions import GET_TOPIC_VERSION
@@ -177,6 +178,7 @@ OWN_APIS: Mapping[int, Api] = {
         (ACKNOWLEDGE_JOBS, "jobs", "acknowledge_jobs", needs("read group", "read topic")),
         (STREAM_JOBS, "jobs", "stream_jobs", needs("read group", "read topic")),
         (LOOK_UP_KEY, "keys", "look_up_key", needs("read topic")),
+        (LOOK_UP_JOB, "job_lookups", "look_up_job", needs("describe group", "read topic")),
         (WATCH_KEYS, "keys", "watch_keys", needs("read topic", remark="a job also needs `describe group`")),
         (APPEND_IF, "conditions", "append_if", needs("write topic", remark="and `read` for a condition on a key")),
         (GET_FENCING_TOKENS, "fencing", "get_fencing_tokens", needs("write topic")),

@@ -1,0 +1,53 @@
+"""The first attempt at the status of a job, on a connection that the client already has. Others use HTTP."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import msgspec
+
+from logmq.api.kafka.direct_link import DirectLink
+from logmq.api.reading.direct import DirectReader
+from logmq.errors import LogMQError
+from logmq.wire.job_lookups import LOOK_UP_JOB, LOOKUP_TIME_MAX_S, JobLookup, JobLookupResponse
+from logmq.wire.jobs import JobReport
+
+_ENCODER = msgspec.msgpack.Encoder()
+_DECODER = msgspec.msgpack.Decoder(JobLookupResponse)
+_FALL_BACK_AFTER_S = 2 * LOOKUP_TIME_MAX_S
+_CLIENT_TIMEOUT_MIN_S = 10 * _FALL_BACK_AFTER_S
+"""A client with a shorter timeout only uses HTTP, since an unanswered attempt would make it noticeably late."""
+
+
+class JobLookups(DirectReader):
+    """Looks up one job at a time. Its methods return None if the caller has to ask over HTTP."""
+
+    def find(self, lookup: JobLookup) -> JobReport | None:
+        """Look up a job on the caller's thread. Thread-safe."""
+        if self._cluster.timeout_s < _CLIENT_TIMEOUT_MIN_S:
+            return None
+        return self._attempt(partial(self._ask, _ENCODER.encode(lookup)))
+
+    def _ask(self, request: bytes, link: DirectLink) -> JobReport | None:
+        response = link.exchange(LOOK_UP_JOB, 0, request, self._timeout_s, fall_back_after_s=_FALL_BACK_AFTER_S)
+        return _DECODER.decode(response).job
+
+    async def find_async(self, lookup: JobLookup) -> JobReport | None:
+        """Look up a job on the session's event loop.
+
+        A connection answers in order. So it is used only while it is idle, and concurrent lookups do not queue up.
+        """
+        if self._cluster.timeout_s < _CLIENT_TIMEOUT_MIN_S:
+            return None
+        link = self._cluster.links.any_open()
+        if link is None or link is self._too_old or not link.is_idle:
+            return None
+
+        try:
+            response = await link.exchange(LOOK_UP_JOB, 0, _ENCODER.encode(lookup), _FALL_BACK_AFTER_S)
+            return _DECODER.decode(response).job
+        except msgspec.DecodeError:
+            self._too_old = link
+            return None
+        except LogMQError:
+            return None

@@ -1,0 +1,101 @@
+"""`status()` makes its first attempt with a request of its own, with the same result as over HTTP."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from tests.integration.python import direct_calls
+
+import logmq
+from logmq.api.admin.topics import Admin
+from logmq.protocols.kafka.api import OWN_APIS
+from logmq.testing import Broker
+from logmq.wire.job_lookups import LOOK_UP_JOB
+
+lasting_links = direct_calls.lasting_links
+
+
+@pytest.fixture
+def broker(monkeypatch, lasting_links):
+    """However busy the machine is, neither side gives a lookup up."""
+    monkeypatch.setattr("logmq.protocols.kafka.handlers.job_lookups.LOOKUP_TIME_MAX_S", 600)
+    monkeypatch.setattr("logmq.api.reading.job_lookups._FALL_BACK_AFTER_S", 600)
+    with Broker() as broker:
+        yield broker
+
+
+@pytest.fixture
+def mq(broker):
+    with logmq.Client(broker.address) as mq:
+        yield mq
+
+
+@pytest.fixture
+def http_lookups(monkeypatch):
+    actions, caller = [], Admin.caller
+
+    def noted(admin, action):
+        if action.startswith("find job"):
+            actions.append(action)
+        return caller(admin, action)
+
+    monkeypatch.setattr(Admin, "caller", noted)
+    return actions
+
+
+def invert(number: int) -> float:
+    return 1 / number
+
+
+def all_of(status):
+    return status, status.ended, status.bookmark, status.runs, status.snoozes, bool(status.wait_reason)
+
+
+def test_the_status_is_the_same_as_over_http(broker, mq, http_lookups):
+    task = mq.task(name="invert", max_attempts=1)(invert)
+    jobs = [task.enqueue(2), task.enqueue(0)]
+    mq.work(timeout=0)
+    jobs += [task.enqueue(1), task.enqueue(1), task.using(delay=3600).enqueue(1)]
+    jobs.append(task.using(after=jobs[2]).enqueue(1))
+    jobs[3].cancel()
+    with logmq.Client(broker.address) as only_http:
+        same_task = only_http.task(name="invert")(invert)
+        expected = [all_of(same_task.job(job.uuid).status()) for job in jobs]
+    assert [status.state for status, *_ in expected] == ["done", "failed", "ready", "cancelled", "delayed", "waiting"]
+    assert len(http_lookups) >= len(jobs)
+
+    http_lookups.clear()
+    assert [all_of(job.status()) for job in jobs] == expected
+    assert [all_of(task.job(job.uuid).status()) for job in jobs] == expected
+    assert http_lookups == []
+
+
+async def test_only_one_awaited_lookup_at_a_time_uses_the_connection_of_the_sends(broker, http_lookups):
+    async with logmq.AsyncClient(broker.address) as mq:
+        job = await mq.task(invert).enqueue(1)
+        statuses = await asyncio.gather(job.status(), job.status(), job.status())
+    assert [status.state for status in statuses] == ["ready"] * 3
+    assert len(http_lookups) == 2
+
+
+def test_errors_are_raised(mq):
+    task = mq.task(invert)
+    of_other_task = mq.task(name="other")(invert).enqueue(1)
+    for reference in (of_other_task.id, of_other_task.uuid, "0-99", "99-0"):
+        with pytest.raises(logmq.UnknownJob):
+            task.job(reference).status()
+    with pytest.raises(logmq.LogMQError, match="such as 0-17"):
+        task.job("\ud800").status()
+
+
+@pytest.mark.parametrize("fault", ["older broker", "lost connection"])
+async def test_http_takes_over(broker, mq, monkeypatch, fault):
+    task = mq.task(invert)
+    blocking, awaited = task.enqueue(1), await task.aenqueue(1)
+    if fault == "older broker":
+        monkeypatch.delitem(OWN_APIS, LOOK_UP_JOB)
+    else:
+        broker.cut_connections()
+    for _ in range(2):
+        assert blocking.status().state == (await awaited.status()).state == "ready"

@@ -34,6 +34,12 @@ def has_ended(served: ServedQueue, id: JobId) -> bool:
     return state_of(served, id) in ENDED_STATES
 
 
+def is_finished(served: ServedQueue, id: JobId) -> bool:
+    """Whether the queue has read this offset, and has nothing left to do for it."""
+    jobs = served.queue.state.partitions.get(id.partition)
+    return jobs is not None and jobs.has_read(id.offset) and jobs.state_of(id.offset) is None
+
+
 def is_running(served: ServedQueue, id: JobId) -> bool:
     """Whether a worker holds a job with this id."""
     jobs = served.queue.state.partitions.get(id.partition)

@@ -6,7 +6,7 @@ import asyncio
 
 from logmq.broker.queues.lookup.by_id import find_done_job, find_job
 from logmq.broker.queues.lookup.ends import message_of
-from logmq.broker.queues.lookup.states import has_ended, has_unmoved_result, is_running
+from logmq.broker.queues.lookup.states import has_ended, has_unmoved_result, is_finished, is_running
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.tools.admin import bring_up_to_date
 from logmq.limits import JOB_RESULT_SIZE_MAX, TRANSIT_SMALL_SIZE
@@ -45,7 +45,8 @@ async def _current_report(
     served: ServedQueue, id: JobId, message: BatchRecord | None, share: Share, *, with_history: bool
 ) -> JobReport:
     if with_history or not has_unmoved_result(served, id):  # no background work changes a job that is done
-        await bring_up_to_date(served)  # first, since this may take so long that the share would be overdue
+        if not (served.queue.context.logs.alone and is_finished(served, id)):  # in a cluster, bounds may be stale
+            await bring_up_to_date(served)  # first, since this may take so long that the share would be overdue
         await share.wait(_REPORT_BYTES)
         job = await find_job(served, id, with_history=with_history)
     else:

@@ -57,7 +57,10 @@ SCENARIOS = {
     "large-requests": Scenario("large_requests", 1, "how long the largest requests make other clients wait"),
     "work": Scenario("work", 3, "`work`, against arq, Dramatiq and RQ"),
     "work-processes": Scenario("work", 3, "`work` with processes, against Celery's prefork pool and Dramatiq"),
-    "tasks": Scenario("tasks", 3, "tasks with results, against Celery, Dramatiq, taskiq, SAQ and streaQ"),
+    "orders": Scenario("tasks", 3, "typed tasks, enqueued one at a time while the worker runs, against five libraries"),
+    "tasks": Scenario("tasks", 3, "a backlog of empty tasks, against Celery, Dramatiq, taskiq, SAQ and streaQ"),
+    "arguments": Scenario("task_costs", 3, "encoding a task's argument, against Celery's serializer"),
+    "job-status": Scenario("task_costs", 3, "the processor time of `job.status()`"),
     "prefetch": Scenario("prefetch", 3, "workers with and without prefetching, on slow disks, networks and clusters"),
     "router": Scenario("router", 3, "tasks with results through nginx with TLS, against a direct connection"),
     "fan-in": Scenario("tasks", 3, "one job after 10,000 others, against Celery's chord on Redis"),
@@ -158,7 +161,7 @@ def measure_headline(options: argparse.Namespace) -> None:
 def write_tables() -> None:
     for page in results.PAGES:
         text = headline.with_tables(page.read_text("utf-8"), results.stored(headline.SCENARIOS))
-        page.write_text(results.with_current_tables(text), "utf-8")
+        page.write_text(results.with_current_tables(headline.with_comparison(text)), "utf-8")
 
 
 def main(words: Sequence[str] | None = None) -> None:

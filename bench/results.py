@@ -20,6 +20,7 @@ DIRECTORY = ROOT / "bench" / "results"
 PAGES = (ROOT / "docs" / "reference" / "benchmarks.md", ROOT / "README.md")
 SPREAD_MAX = 1.5
 """A rate repeats if its best round is at most so many times its worst."""
+UNSTEADY = "*unsteady*"
 
 Figure = dict[str, float]
 Figures = dict[str, dict[str, Figure]]
@@ -52,10 +53,10 @@ def table(figures: Figures, header: Sequence[str], rows: Iterable[str], *, range
     if unknown := set(titles) - set(columns(figures)):
         raise KeyError(f"no results for the columns {sorted(unknown)}")
 
-    lines = [_line(header), "|---|" + "--:|" * len(titles) + "\n"]
+    lines = [row_line(header), "|---|" + "--:|" * len(titles) + "\n"]
     for row in rows:
-        cells = [_cell(figures[row].get(title), ranges=ranges, rates=rates) for title in titles]
-        lines.append(_line([row, *cells]))
+        cells = [cell(figures[row].get(title), ranges=ranges, rates=rates) for title in titles]
+        lines.append(row_line([row, *cells]))
     return "".join(lines)
 
 
@@ -74,18 +75,18 @@ def with_current_tables(page: str, directory: Path = DIRECTORY) -> str:
 
 
 def _split(line: str) -> list[str]:
-    return [cell.strip() for cell in line.split("|")[1:-1]]
+    return [text.strip() for text in line.split("|")[1:-1]]
 
 
-def _line(cells: Sequence[str]) -> str:
+def row_line(cells: Sequence[str]) -> str:
     return f"| {' | '.join(cells)} |\n"
 
 
-def _cell(figure: Figure | None, *, ranges: bool, rates: bool) -> str:
+def cell(figure: Figure | None, *, ranges: bool, rates: bool) -> str:
     if figure is None:
         return ""
     if rates and figure["max"] > SPREAD_MAX * figure["min"]:
-        return "*unsteady*"
+        return UNSTEADY
     if ranges and figure.get("min") != figure.get("max"):
         return f"{_number(figure['median'])} ({_number(figure['min'])} to {_number(figure['max'])})"
     return _number(figure["median"])

@@ -1,7 +1,7 @@
-"""Empty tasks with results, against other task libraries on Redis.
+"""Tasks with results, against other task libraries on Redis.
 
-In `tasks`, LogMQ syncs every job, with its default options and with `--prefetch auto`.
-Redis syncs once a second, as most people run it.
+`orders` has typed tasks that are enqueued while the worker runs, and `tasks` a backlog of empty ones.
+In both, LogMQ syncs every job. Redis syncs once a second, as most people run it, unless its column says otherwise.
 In `fan-in`, both servers sync before each answer.
 """
 
@@ -32,6 +32,7 @@ AUTO = "--prefetch auto"
 _PACKAGES = ("celery", "dramatiq", "taskiq", "taskiq-redis", "saq", "streaq", "redis", "hiredis")
 _DRAIN_S = 2
 _CALLS_S = 0.7
+_ORDERS_S = 1.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,11 +76,32 @@ _PEERS = [
     Contender("SAQ", ASYNC, "saq_app", "saq {}.settings --quiet", 1200),
     Contender("streaQ", ASYNC, "streaq_app", "streaq run {}:worker", 700),
 ]
+_SYNCED_PEERS = [replace(one, title="Dramatiq, synced", peer=Redis()) for one in _PEERS if one.title == "Dramatiq"]
 CONTENDERS = [*OURS, *_ON_THE_SLOW_DISK, *_PREFETCHING, *_PEERS]
 
 
-def tasks(run: Run) -> Rows:
+def orders(run: Run) -> Rows:
+    _note_versions(run)
+    run.versions["pydantic"] = version("pydantic")
+    for contender in run.in_turns([*OURS, *_PEERS, *_SYNCED_PEERS]):
+        yield from column(contender.title, measure_orders(contender, run))
+
+
+def measure_orders(contender: Contender, run: Run) -> dict[str, float]:
+    with run.temporary() as directory, contender.peer.start(directory) as server:
+        arguments = [server.pid, run.seconds(_ORDERS_S)]
+        figures = _figures_of("ordering", arguments, str(server.address), directory, contender)
+        server.kill()  # a clean stop would only take time
+    row = f"typed {contender.row}"
+    return {row: figures.pop("rate"), **{f"{row}: {part}": cost_us for part, cost_us in figures.items()}}
+
+
+def _note_versions(run: Run) -> None:
     run.versions.update({"redis-server": Redis().version(), **{name: version(name) for name in _PACKAGES}})
+
+
+def tasks(run: Run) -> Rows:
+    _note_versions(run)
     for contender in run.in_turns(CONTENDERS):
         yield from column(contender.title, measure(contender, run))
 
@@ -93,15 +115,22 @@ def measure(contender: Contender, run: Run) -> dict[str, float]:
 
 
 def measure_at(address: str, directory: Path, contender: Contender, run: Run) -> dict[str, float]:
-    module = f"bench.tasks.{contender.app}"
     backlog_count = run.count(contender.expected_rate * _DRAIN_S, 2 * work.TICK_INTERVAL)
-    command = [sys.executable, "-m", "bench.tasks.measuring", module, str(backlog_count), str(run.seconds(_CALLS_S))]
+    figures = _figures_of("measuring", [backlog_count, run.seconds(_CALLS_S)], address, directory, contender)
+    return {contender.row: figures["rate"], f"{contender.row}: median": figures["latency_ms"]}
+
+
+def _figures_of(
+    program: str, arguments: list[float], address: str, directory: Path, contender: Contender
+) -> dict[str, float]:
+    """Run a program of `bench.tasks` with a contender's application and worker."""
+    module = f"bench.tasks.{contender.app}"
+    command = [sys.executable, "-m", f"bench.tasks.{program}", module, *map(str, arguments)]
     command += contender.worker.format(module).split()
 
     ours = {work.ADDRESS_VARIABLE: address, "PYTHONPATH": str(results.ROOT), "C_FORCE_ROOT": "1"}
     output = subprocess.check_output(command, cwd=directory, env={**os.environ, **ours, **contender.environment})
-    figures = json.loads(output)
-    return {contender.row: figures["rate"], f"{contender.row}: median": figures["latency_ms"]}
+    return json.loads(output)
 
 
 def fan_in(run: Run) -> Rows:

@@ -1,13 +1,14 @@
 """Dramatiq on Redis."""
 
 from contextlib import nullcontext
+from typing import Any
 
 import dramatiq
 from dramatiq.brokers.redis import RedisBroker
 from dramatiq.results import Results
 from dramatiq.results.backends import RedisBackend
 
-from bench.tasks import work
+from bench.tasks import orders, work
 
 broker = RedisBroker(url=f"redis://{work.address()}")
 broker.add_middleware(Results(backend=RedisBackend(url=f"redis://{work.address()}?socket_timeout={work.PATIENCE_S}")))
@@ -23,3 +24,14 @@ async def enqueue(numbers: range) -> None:
 
 async def call(number: int) -> int:
     return echo.send(number).get_result(block=True, timeout=1000 * work.PATIENCE_S)
+
+
+bill = dramatiq.actor(orders.bill_json, store_results=True)
+
+
+async def place(order: orders.Order) -> Any:
+    return bill.send(order.model_dump_json())
+
+
+async def invoice_of(job: Any) -> orders.Invoice:
+    return orders.Invoice.model_validate_json(job.get_result(block=True, timeout=1000 * work.PATIENCE_S))

@@ -1,9 +1,10 @@
 """LogMQ with a plain function, for threads and processes."""
 
 from contextlib import nullcontext
+from typing import Any
 
 import logmq
-from bench.tasks import work
+from bench.tasks import orders, work
 
 mq = logmq.Client(work.address())
 echo = mq.task(name="echo")(work.echo)
@@ -16,3 +17,14 @@ async def enqueue(numbers: range) -> None:
 
 async def call(number: int) -> int:
     return echo.enqueue(number).result(work.PATIENCE_S)
+
+
+bill = mq.task(name="bill")(orders.bill)
+
+
+async def place(order: orders.Order) -> Any:
+    return bill.enqueue(order)
+
+
+async def invoice_of(job: Any) -> orders.Invoice:
+    return job.result(work.PATIENCE_S)

@@ -1,7 +1,9 @@
 """LogMQ with a coroutine function."""
 
+from typing import Any
+
 import logmq
-from bench.tasks import work
+from bench.tasks import orders, work
 
 mq = logmq.AsyncClient(work.address())
 echo = mq.task(name="echo")(work.async_echo)
@@ -17,4 +19,15 @@ async def enqueue(numbers: range) -> None:
 
 async def call(number: int) -> int:
     job = await echo.aenqueue(number)
+    return await job.result(work.PATIENCE_S)
+
+
+bill = mq.task(name="bill")(orders.async_bill)
+
+
+async def place(order: orders.Order) -> Any:
+    return await bill.aenqueue(order)
+
+
+async def invoice_of(job: Any) -> orders.Invoice:
     return await job.result(work.PATIENCE_S)

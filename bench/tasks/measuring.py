@@ -17,10 +17,11 @@ from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from importlib import import_module
 from pathlib import Path
 from statistics import median
-from typing import Protocol
+from typing import Any, Protocol
 
 import uvloop
 
+from bench.tasks.orders import Invoice, Order
 from bench.tasks.work import PATIENCE_S, TICK_INTERVAL, TICKS
 
 _WARM_UP_SHARE = 0.15
@@ -37,6 +38,12 @@ class App(Protocol):
 
     async def call(self, number: int) -> int:
         """Enqueue one task, and wait for its result."""
+
+    async def place(self, order: Order) -> Any:
+        """Enqueue the task for an order, and return the library's object for its job."""
+
+    async def invoice_of(self, job: Any) -> Invoice:
+        """Wait for the result of such a job."""
 
 
 async def measure(app: App, backlog_count: int, calls_s: float, command: Sequence[str]) -> dict[str, float]:

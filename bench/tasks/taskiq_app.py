@@ -3,10 +3,11 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from typing import Any
 
 from taskiq_redis import RedisAsyncResultBackend, RedisStreamBroker
 
-from bench.tasks import work
+from bench.tasks import orders, work
 
 _POLL_S = 0.001
 """How often a caller asks for its result. The default is 0.2."""
@@ -31,3 +32,15 @@ async def call(number: int) -> int:
     task = await echo.kiq(number)
     result = await task.wait_result(_POLL_S, work.PATIENCE_S)
     return result.return_value
+
+
+bill = broker.task("bill")(orders.async_bill_json)
+
+
+async def place(order: orders.Order) -> Any:
+    return await bill.kiq(order.model_dump_json())
+
+
+async def invoice_of(job: Any) -> orders.Invoice:
+    result = await job.wait_result(_POLL_S, work.PATIENCE_S)
+    return orders.Invoice.model_validate_json(result.return_value)

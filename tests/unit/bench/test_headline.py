@@ -36,6 +36,16 @@ def test_the_page_has_the_stored_results():
     assert headline.with_tables(page, results.stored(headline.SCENARIOS)) == page, "run `python -m bench tables`"
 
 
+def test_the_readme_compares_each_row_with_its_fastest_peer():
+    cells = {"LogMQ": figure(10, 12), "`auto`": figure(90, 90), "Redis": figure(40, 41), "Dramatiq": figure(5, 5)}
+    table = headline.comparison({"steady": {"jobs, 1 group": cells}})
+    assert table.splitlines()[2:] == ["| bare jobs, one group | 10 | Redis | 40 | 0.25x |"]
+
+    readme = (results.ROOT / "README.md").read_text("utf-8")
+    assert table.splitlines()[0] in readme
+    assert headline.with_comparison(readme) == readme, "run `python -m bench tables`"
+
+
 def test_no_round_begins_after_the_deadline(tmp_path):
     assert repeat(lambda run: iter([("row", {"a": run.round})]), Run(tmp_path), 3, end_s=0) == [[("row", {"a": 0})]]
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from bench import headline
 from bench.rounds import Run
-from bench.scenarios import tasks
+from bench.scenarios import task_costs, tasks
 from bench.tasks.measuring import rate
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks need Linux")
@@ -27,6 +27,13 @@ def test_each_worker_gives_rows_of_the_main_tables(tmp_path, contender):
     assert len(figures) == 2
     assert figures.keys() <= {row for table in headline.PAGE for row in table.rows}
     assert min(figures.values()) > 0
+
+
+@pytest.mark.slow
+def test_typed_tasks_and_their_costs_give_rows_of_the_main_tables(tmp_path):
+    run = Run(tmp_path, scale=0)
+    rows = [*tasks.measure_orders(OURS[1], run), *dict(task_costs.arguments(run)), *dict(task_costs.job_status(run))]
+    assert set(rows) <= {row for table in headline.PAGE for row in table.rows}
 
 
 @pytest.mark.slow

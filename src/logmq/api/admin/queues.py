@@ -222,7 +222,7 @@ class QueueAdmin:
         if job_records.as_uuid(text) is not None:
             return None
         report = watch(self._group, self._topic, JobId.parse(text), wait_s)
-        return None if report is None else self._ended_job_info(report)
+        return None if report is None else job_info_of(self._topic, report, decodes_result=self._decodes_results)
 
     async def wait(self, job: JobReference, wait_s: float | None, spent_s: float = 0.0) -> JobInfo[Any]:
         """One job, once it is finished or failed. The client's own timeout limits how long an outage may last.
@@ -251,7 +251,7 @@ class QueueAdmin:
         if isinstance(outcome, LogMQError):
             raise outcome
         if isinstance(outcome, JobReport):
-            return self._ended_job_info(outcome)
+            return job_info_of(self._topic, outcome, decodes_result=self._decodes_results)
         return self._job_info(await self._unmasked(outcome))
 
     async def _await_end(self, watch: JobWatch, wait_s: float | None) -> None:
@@ -470,9 +470,6 @@ class QueueAdmin:
             snoozes=job.snoozes,
             interruptions=job.interruptions,
         )
-
-    def _ended_job_info(self, job: JobReport) -> JobInfo[Any]:
-        return job_info_of(self._topic, job, decodes_result=self._decodes_results)
 
 
 def checked_id(text: str) -> str:

@@ -55,7 +55,7 @@ def _collect_marks(sent: Any, arrived: Any, marks: list[bytes]) -> bool:
         return bool(sent == arrived)
     if kind is datetime:
         return sent == arrived and not has_zone_rules(sent)
-    if (plan := _model_plan(kind)) is not None:
+    if (plan := _model_plan(sent.__class__)) is not None:
         return plan.collect_marks(sent, arrived, marks)
 
     if kind is list or kind is tuple:

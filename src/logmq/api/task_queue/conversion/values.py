@@ -116,15 +116,19 @@ class ValueType:
     @cached_property
     def _is_passive(self) -> bool:
         """Decided at the first use, since a model may refer to classes that are defined after the task."""
-        return not kinds.has_pydantic_part(self._kind) and has_only_passive_models(self._kind)
+        with suppress(Exception):  # the user's annotations and defaults may refuse to be inspected
+            return not kinds.has_pydantic_part(self._kind) and has_only_passive_models(self._kind)
+        return False
 
     @cached_property
     def _plan(self) -> Callable[[Any, Any, bytes], bytes | None] | None:
         """What checks and marks a value in one pass, as `passive_plans.marked` does. None if the type needs trials."""
         if self._is_passive:
             return passive_plans.marked
-        only_needs_msgspec = self._dumps == _MSGSPEC_DUMPS and not kinds.declares_models(self._kind)
-        return _unmarked if only_needs_msgspec else None
+        with suppress(Exception):  # an annotation may not be resolvable
+            if self._dumps == _MSGSPEC_DUMPS and not kinds.declares_models(self._kind):
+                return _unmarked
+        return None
 
     def _encoders_for(self, *, is_inexact: bool) -> list[_Encoder]:
         return [
@@ -192,7 +196,10 @@ class ValueType:
         return nones.decode_without_misfits(self._decode_as_stored)
 
     def _decode_as_stored(self, stored: bytes) -> Any:
-        if has_marks(stored) and self._is_passive:
+        if len(self._libraries) == 1 and not has_marks(stored):
+            return self._libraries[0].load(stored)
+
+        if self._is_passive:
             with suppress(Exception):  # a default may be invalid as input
                 value = self._libraries[0].load(stored)
                 if passive_plans.restore(value, stored):

@@ -126,7 +126,7 @@ def due_jobs(run: Run, broker: LogMQServer, metric: str) -> float:
     """The jobs are enqueued in bulk, so hundreds share a batch. They become due one by one, in random order."""
     count = run.count(25_000, 2)
     chosen = random.Random(0).sample(range(count), run.count(300))
-    start_s = time.time() + run.seconds(90)  # even a busy machine has stored and read them all by then
+    start_s = time.time() + run.seconds(55)
     due_s = {number: start_s + place / 50 for place, number in enumerate(chosen)}
     with logmq.Client(addresses([broker])) as mq:
         mq.create_topic("t")
@@ -134,6 +134,7 @@ def due_jobs(run: Run, broker: LogMQServer, metric: str) -> float:
             with mq.topic("t").buffered() as buffer:
                 for number in range(count):
                     buffer.send(_MESSAGE[:4000], delay=max(0, due_s.get(number, start_s + 3600) - time.time()))
+            assert time.time() < start_s or run.scale < 1, "too busy: the first pass over the topic would be counted"
             taken = islice(jobs, len(chosen))
             next(taken).done()
             before = broker.metric(metric)  # the queue has read all messages once by now

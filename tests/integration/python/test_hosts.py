@@ -403,6 +403,8 @@ def test_the_type_checker_knows_the_values(tmp_path: Path) -> None:
             class Order:
                 id: int
 
+            def pack_all(batch: list[logmq.Record[Order]]) -> None: ...
+
             async def work(log: logmq.Log, aio: logmq.AsyncClient) -> None:
                 orders = log.topic("orders", type=Order)
                 for message in orders.subscribe(group="billing"):
@@ -417,8 +419,8 @@ def test_the_type_checker_knows_the_values(tmp_path: Path) -> None:
                 assert_type(log.queue("packers", orders).list_jobs("dead")[0].message, logmq.Record[Order] | None)
                 log.queue("packers", orders).configure(max_attempts="3")  # type: ignore[arg-type]
                 orders.send_many([Order(1)], key=lambda order: str(order.id))
-                orders.work(lambda job: assert_type(job, logmq.Job[Order]), "packers")
-                orders.work(lambda batch: assert_type(batch, list[logmq.Record[Order]]), "packers", batch_size=9)
+                orders.work(pack_all, "packers")  # type: ignore[arg-type]
+                orders.work(pack_all, "packers", batch_size=9)
                 orders.send("text")  # type: ignore[arg-type]
                 with log.transaction() as transaction:
                     transaction.send(orders, Order(1))

@@ -161,6 +161,27 @@ async def test_a_long_batch_keeps_its_lock_and_goes_back_whole_when_its_worker_s
 
 
 @on_one_broker
+async def test_a_batch_that_freezes_its_worker_loses_all_its_locks_at_its_time_limit(simulation: Simulation) -> None:
+    """The worker's other handler has no limit, so the broker has to be told that of the batch."""
+    mq, worker = simulation.client(), simulation.client()
+    await numbers_of(mq, key=None)
+
+    async def freeze(_) -> None:
+        await asyncio.sleep(0.1)
+        current_party().freeze()
+        await asyncio.sleep(1000)
+
+    worker.topic("numbers").handler("sum", batch_size=16, time_limit=20)(freeze)
+    worker.topic("others").handler("sum")(freeze)
+    party = simulation.party("worker")
+    party.start(simulation.work(worker, lock_time=3))
+    for running_count in (16, 0):
+        await asyncio.sleep(15)
+        assert (await mq.queue("sum", "numbers").info()).running == running_count
+    simulation.network.kill(party)
+
+
+@on_one_broker
 async def test_cancelling_one_event_does_not_interrupt_its_batch(simulation: Simulation) -> None:
     mq, batches = simulation.client(), []
 

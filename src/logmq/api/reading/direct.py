@@ -8,7 +8,8 @@ from functools import partial
 from math import inf
 from typing import Any, TypeVar
 
-import msgspec
+from msgspec import DecodeError
+from msgspec.msgpack import Decoder, Encoder
 
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.direct_link import DirectLink, DirectLinks
@@ -21,8 +22,8 @@ from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse
 
 T = TypeVar("T")
 
-_ENCODER = msgspec.msgpack.Encoder()
-_DECODER = msgspec.msgpack.Decoder(KeyResponse)
+_ENCODER = Encoder()
+KEY_DECODER = Decoder(KeyResponse)
 _NO_TIME = -1
 _LOOKUPS_BEFORE_CONNECTING = 8
 
@@ -46,15 +47,14 @@ class DirectReader:
         twin = self._cluster.links.any_open()
         try:
             return None if twin is self._too_old else self._links.attempt(twin, call)
-        except msgspec.DecodeError:
+        except DecodeError:
             self._too_old = twin
             return None
 
-    def _ask_for_key(self, request: KeyRequest, link: DirectLink, fall_back_after_s: float = inf) -> KeyResponse:
+    def _ask(self, api: int, request: object, decoder: Decoder[T], link: DirectLink, limit_s: float = inf) -> T:
+        """Send a request and decode its response. After `limit_s`, only the direct link is given up."""
         body = _ENCODER.encode(request)
-        return _DECODER.decode(
-            link.exchange(LOOK_UP_KEY, 0, body, self._timeout_s, fall_back_after_s=fall_back_after_s)
-        )
+        return decoder.decode(link.exchange(api, 0, body, self._timeout_s, fall_back_after_s=limit_s))
 
 
 class DirectLookup(DirectReader):
@@ -65,7 +65,7 @@ class DirectLookup(DirectReader):
 
     def get(self, topic: str, key: bytes) -> Record[Any] | None:
         """The newest message of a key, as `Admin.get` returns it. Raises: NeedsHttp."""
-        response = self._attempt(partial(self._ask_for_key, KeyRequest(topic, key)))
+        response = self._attempt(partial(self._ask, LOOK_UP_KEY, KeyRequest(topic, key), KEY_DECODER))
         if response is None or response.is_declined:
             raise NeedsHttp
         self._unconnected_count = 0

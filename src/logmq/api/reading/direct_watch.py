@@ -12,14 +12,13 @@ from typing import Any, TypeVar
 import msgspec
 
 from logmq.api.kafka.direct_link import DirectLink
-from logmq.api.reading.direct import DirectReader, message_of
+from logmq.api.reading.direct import KEY_DECODER, DirectReader, message_of
 from logmq.api.record import Record
 from logmq.wire.jobs import JobId, JobReport
-from logmq.wire.key_messages import WATCH_KEYS, KeyRequest, NewJobWatch, WatchRequest, WatchResponse
+from logmq.wire.key_messages import LOOK_UP_KEY, WATCH_KEYS, KeyRequest, NewJobWatch, WatchRequest, WatchResponse
 
 T = TypeVar("T")
 
-_ENCODER = msgspec.msgpack.Encoder()
 _WATCH_DECODER = msgspec.msgpack.Decoder(WatchResponse)
 _WATCH_ID = 0
 _WAIT_MS = 25
@@ -53,11 +52,12 @@ class DirectWatch(DirectReader):
 
     def _watch(self, watch: NewJobWatch, link: DirectLink) -> JobReport | None:
         """Wait a moment for a job's report, and leave no watch open."""
+        ask = partial(self._ask, WATCH_KEYS, decoder=_WATCH_DECODER, link=link, limit_s=_FALL_BACK_AFTER_S)
         try:
-            response = self._ask(link, WatchRequest([], [], _WAIT_MS, [watch]))
+            response = ask(WatchRequest([], [], _WAIT_MS, [watch]))
             if not response.ended_jobs:
                 self._waits_to_skip = _SKIPPED_AFTER_MISS
-                response = self._ask(link, WatchRequest([], [watch.id], 0))
+                response = ask(WatchRequest([], [watch.id], 0))
         except BaseException as error:
             if not isinstance(error, msgspec.DecodeError):  # an older broker has opened no watch
                 link.end("a wait on it was interrupted")  # or the next wait could get the report of this job
@@ -65,12 +65,7 @@ class DirectWatch(DirectReader):
         return response.ended_jobs[0].job if response.ended_jobs else None
 
     def _look_up(self, request: KeyRequest, link: DirectLink) -> Record[Any] | None:
-        response = self._ask_for_key(request, link, _FALL_BACK_AFTER_S)
+        response = self._ask(LOOK_UP_KEY, request, KEY_DECODER, link, _FALL_BACK_AFTER_S)
         if (message := message_of(request.topic, response.partition, response.record)) is None:
             self._waits_to_skip = _SKIPPED_AFTER_MISS
         return message
-
-    def _ask(self, link: DirectLink, request: WatchRequest) -> WatchResponse:
-        body = _ENCODER.encode(request)
-        data = link.exchange(WATCH_KEYS, 0, body, self._timeout_s, fall_back_after_s=_FALL_BACK_AFTER_S)
-        return _WATCH_DECODER.decode(data)

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import msgspec
 
-from logmq.api.kafka.direct_link import DirectLink
 from logmq.api.reading.direct import DirectReader
 from logmq.errors import LogMQError
 from logmq.wire.job_lookups import LOOK_UP_JOB, LOOKUP_TIME_MAX_S, JobLookup, JobLookupResponse
@@ -26,11 +23,7 @@ class JobLookups(DirectReader):
         """Look up a job on the caller's thread. Thread-safe."""
         if self._cluster.timeout_s < _CLIENT_TIMEOUT_MIN_S:
             return None
-        return self._attempt(partial(self._ask, _ENCODER.encode(lookup)))
-
-    def _ask(self, request: bytes, link: DirectLink) -> JobReport | None:
-        response = link.exchange(LOOK_UP_JOB, 0, request, self._timeout_s, fall_back_after_s=_FALL_BACK_AFTER_S)
-        return _DECODER.decode(response).job
+        return self._attempt(lambda link: self._ask(LOOK_UP_JOB, lookup, _DECODER, link, _FALL_BACK_AFTER_S).job)
 
     async def find_async(self, lookup: JobLookup) -> JobReport | None:
         """Look up a job on the session's event loop.

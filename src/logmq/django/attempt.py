@@ -125,7 +125,7 @@ class _AsyncView(current.CurrentJob, eq=False):
 
 def _make_current(job: logmq.Job[bytes], *, is_async: bool) -> None:
     """Let `logmq.current_job` return the job. Each job has its own context, so this need not be undone."""
-    current.foreign_job.set(_AsyncView.of(job) if is_async else job)
+    current.foreign_job.set(_AsyncView._of(job) if is_async else job)
 
 
 def _failure_of(error: BaseException) -> Failure:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
+from typing import Self
 
 from logmq.limits import MIB, READ_SIZE, TRANSIT_PATIENCE_S, TRANSIT_SMALL_SIZE
 
@@ -115,7 +116,7 @@ class Share:
         self.line = line
         self.size = 0
 
-    def __enter__(self) -> Share:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -1,10 +1,10 @@
 """The one line of the jobs that a worker has taken and not started. It reads no clock.
 
-    held back    waits for news of its lock, or for a run that is in its way; the machine decides when it starts
+    blocked      waits for news of its lock, or for a run that is in its way; the machine decides when it starts
     requested    was sent for the worker's credit, which includes a fixed `prefetch`
     prefetched   was sent for an offer of `prefetch="auto"`; it starts after the requested ones, or goes back when due
 
-Jobs of one kind start in the order of their arrival. A *blocked* job keeps its place, but is passed until `let_start`.
+Jobs of one kind start in the order of their arrival. A *blocked* job keeps its place, but is skipped until `let_start`.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class WaitingLine:
     """Not thread-safe."""
 
     def __init__(self) -> None:
-        self.held_back = Section()
+        self.blocked = Section()
         self.requested = Section()
         self.prefetched = Section()
         self._places: dict[Attempt, _Place] = {}

@@ -11,7 +11,7 @@ A job starts when it arrives, or waits in line if it was taken in advance. It ha
 
 A batch counts as one job. The broker forms it, and splits it after a failure.
 
-A job is *held back* while its lock is in doubt, or while it would run beside one that has lost its lock (claims.py).
+A job is *blocked* while its lock is in doubt, or while it would run beside one that has lost its lock (claims.py).
 
 The worker as a whole goes through four phases. Stopping does not by itself cost a job an attempt:
 
@@ -81,7 +81,7 @@ _REFRESH_S = 20.0
 _SURPLUS_WAIT_S = 0.25
 """How long a job may wait for a slot, although the worker did not ask for it in advance."""
 _HEAD_START_S = 0.05
-"""How long a free slot is offered only to a group that was passed over."""
+"""How long a free slot is offered only to a starved group, whose job went back for lack of one."""
 _NO_RULES = JobRules()
 
 
@@ -182,7 +182,7 @@ class Machine:
         self._abandoned_max = max(_STUCK_MAX, 2 * options.concurrency)
         self._suspect: Attempt | None = None
         self._results = UnconfirmedResults()
-        self._passed_over: dict[str, None] = {}
+        self._starved: dict[str, None] = {}
         """The groups whose jobs got no slot, in the order of their turns."""
         self._served_s: dict[str, float] = {}
         self._started_count = 0
@@ -209,13 +209,13 @@ class Machine:
             self._advance_stop(now_s)
             return
 
-        if self.line.held_back.attempts and self._start_held_back(now_s):
+        if self.line.blocked.attempts and self._start_blocked(now_s):
             return  # the slots have to hear of these jobs before more can start
         if self.line.attempts:
             self._start_waiting(now_s)
         if self._suspect is not None and self._is_quiet():
             self._start_suspect(self._suspect, now_s)
-        if self._passed_over and self.credit() and self._end_head_start not in self.deadlines:
+        if self._starved and self.credit() and self._end_head_start not in self.deadlines:
             self.deadlines.set(self._end_head_start, now_s + _HEAD_START_S)
 
         if self._started_count == self._options.count_max and not self._running:
@@ -314,18 +314,18 @@ class Machine:
 
     def credit(self, group: str | None = None) -> int:
         """How many more jobs to ask for: in all, or in one of the worker's groups."""
-        if self._passed_over and group not in (None, next(iter(self._passed_over))):
+        if self._starved and group not in (None, next(iter(self._starved))):
             return 0
         if self.phase is not _WORKING or self._suspect is not None or (self._abandoned and self.is_stuck()):
             return 0
         options = self._options
         count = self._slots.free_count(options.concurrency - len(self._running))
         if self._prefetches:
-            count = self.prefetch.credit(None if self._passed_over else group, count, self._slots.are_available)
+            count = self.prefetch.credit(None if self._starved else group, count, self._slots.are_available)
         if options.count_max is not None:
             count = min(count, options.count_max - self._started_count)
         if self.line.attempts:
-            count -= len(self.line.requested.attempts) + len(self.line.held_back.attempts)
+            count -= len(self.line.requested.attempts) + len(self.line.blocked.attempts)
         return max(0, count)
 
     def on_delivered(self, attempt: Attempt, now_s: float) -> None:
@@ -335,12 +335,12 @@ class Machine:
         if self.phase is not _WORKING or self._suspect is not None:
             self._release(attempt)
         elif not attempt.may_start(now_s):
-            self._hold_back(attempt, now_s)
+            self._block(attempt, now_s)
         elif attempt.is_prefetched:
             if not self.prefetch.add(attempt, now_s):
                 self._release(attempt)
         elif self._prefetches and attempt.is_last and self._would_wait_for_other_group():
-            self._pass_over(attempt)  # it would fail if the worker died meanwhile
+            self._return_starved(attempt)  # it would fail if the worker died meanwhile
         elif attempt.is_suspect:
             self._isolate(attempt, now_s)
         elif attempt.state is WAITING:
@@ -354,7 +354,7 @@ class Machine:
         if self._claims.acquire(attempt):
             self._run(attempt, now_s)
         else:
-            self._hold_back(attempt, now_s)
+            self._block(attempt, now_s)
 
     def _run(self, attempt: Attempt, now_s: float) -> None:
         options = self._options
@@ -522,7 +522,7 @@ class Machine:
         for group, own in by_group.items():
             self.commands.append(SendTimeLimits(group, own))  # first, since a job may freeze the worker
             self._served_s[group] = now_s
-            if self._passed_over:
+            if self._starved:
                 self._end_turn(group)
         for attempt in attempts:
             self._start(attempt, now_s)
@@ -541,31 +541,31 @@ class Machine:
         self.commands.append(Release(attempt))
         self.commands.extend(map(Release, self.prefetch.note_released(attempt)))
 
-    # -- jobs that are held back -------------------------------------------------------------------------------------
+    # -- jobs that are blocked -------------------------------------------------------------------------------------
     # They keep their locks and use up credit. If they were released, another worker would run them beside the job that
     # is in their way, and a job that takes longer to arrive than its lock lasts would never start.
 
-    def _hold_back(self, attempt: Attempt, now_s: float) -> None:
+    def _block(self, attempt: Attempt, now_s: float) -> None:
         if attempt is self._suspect:
             self._suspect = None
         if attempt.is_prefetched:  # it has to start soon, and comes back for a free slot
             self._release(attempt)
         else:
-            self.line.add(attempt, self.line.held_back, is_blocked=True)
-            self._refresh_held_back(now_s)
+            self.line.add(attempt, self.line.blocked, is_blocked=True)
+            self._refresh_blocked(now_s)
 
-    def _refresh_held_back(self, now_s: float) -> None:
+    def _refresh_blocked(self, now_s: float) -> None:
         """As `_refresh_waiting`. It also leads to `advance`, which finds out what the renewals have said."""
-        if self.line.held_back.attempts and self._refresh_held_back not in self.deadlines:
-            self.deadlines.set(self._refresh_held_back, now_s + RENEWAL_CHECK_S)
-            for attempt in self.line.held_back.attempts:
+        if self.line.blocked.attempts and self._refresh_blocked not in self.deadlines:
+            self.deadlines.set(self._refresh_blocked, now_s + RENEWAL_CHECK_S)
+            for attempt in self.line.blocked.attempts:
                 attempt.renew_until(None)
 
-    def _start_held_back(self, now_s: float) -> bool:
+    def _start_blocked(self, now_s: float) -> bool:
         """Start or release the first of them whose wait is over. Returns whether there was one."""
         can_expect_slot = self._slots.are_available() and not self.is_stuck()
         has_slot = self._slots.free_count(self._options.concurrency - len(self._running)) > 0
-        for attempt in self.line.held_back.attempts:
+        for attempt in self.line.blocked.attempts:
             if can_expect_slot and attempt.awaits_renewal(now_s):
                 continue
             if not (can_expect_slot and attempt.may_start(now_s)):
@@ -588,7 +588,7 @@ class Machine:
 
     def prefetch_offer(self, group: str, now_s: float) -> Prefetch | None:
         """What to ask for in one of the worker's groups beyond its credit, if anything."""
-        if self.phase is not _WORKING or self._suspect is not None or self._passed_over:
+        if self.phase is not _WORKING or self._suspect is not None or self._starved:
             return None
         if self.is_stuck() or not self._slots.are_available():
             return None
@@ -604,7 +604,7 @@ class Machine:
         return is_full and any(attempt.is_prefetched for attempt in self._running)
 
     def _watch_prefetched(self) -> None:
-        self._release_if_waiting(self.prefetch.stranded())
+        self._release_if_waiting(self.prefetch.without_slot())
         if self._release_overdue not in self.deadlines:
             self.deadlines.set(self._release_overdue, self.prefetch.next_s)
 
@@ -635,24 +635,24 @@ class Machine:
 
     def _release_surplus(self, _: float) -> None:
         for attempt in list(islice(self.line.requested.attempts, self._options.prefetch, None)):
-            self._pass_over(attempt)
+            self._return_starved(attempt)
 
-    def _pass_over(self, attempt: Attempt) -> None:
+    def _return_starved(self, attempt: Attempt) -> None:
         self._line_up(attempt.group)
         self._release(attempt)
 
     def _line_up(self, group: str) -> None:
         """The group that has waited longest goes first, however late its job has arrived."""
-        if group not in self._passed_over:
-            self._passed_over = dict.fromkeys(sorted([*self._passed_over, group], key=self.last_served_s))
+        if group not in self._starved:
+            self._starved = dict.fromkeys(sorted([*self._starved, group], key=self.last_served_s))
             self.deadlines.cancel(self._end_head_start)  # `advance` starts it again, for the group that is first now
 
     def _end_head_start(self, _: float) -> None:
         """Another worker may have taken the job that was released."""
-        self._end_turn(next(iter(self._passed_over)))
+        self._end_turn(next(iter(self._starved)))
 
     def _end_turn(self, group: str) -> None:
-        self._passed_over.pop(group, None)
+        self._starved.pop(group, None)
         self.deadlines.cancel(self._end_head_start)
 
     # -- suspects ----------------------------------------------------------------------------------------------------
@@ -661,7 +661,7 @@ class Machine:
 
     def is_isolating(self, suspect: Attempt) -> bool:
         """Whether it has kept a suspect that has just arrived, to run it alone."""
-        return suspect is self._suspect or suspect in self.line.held_back.attempts
+        return suspect is self._suspect or suspect in self.line.blocked.attempts
 
     def _isolate(self, attempt: Attempt, now_s: float) -> None:
         self._suspect = attempt

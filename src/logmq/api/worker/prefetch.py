@@ -83,7 +83,7 @@ class FixedPrefetch:
         """The jobs that have waited for too long."""
         return ()
 
-    def stranded(self) -> Sequence[Attempt]:
+    def without_slot(self) -> Sequence[Attempt]:
         """The jobs that cannot expect a slot in time."""
         return ()
 
@@ -236,7 +236,7 @@ class AutoPrefetch(FixedPrefetch):
             self._end_quick_run(attempt)
         return list(takewhile(lambda one: self._waiting.attempts[one] <= now_s, self._waiting.attempts))
 
-    def stranded(self) -> list[Attempt]:
+    def without_slot(self) -> list[Attempt]:
         """All prefetched jobs, if every slot has a slow job."""
         return [] if self.quick_slot_count else list(self._waiting.attempts)
 

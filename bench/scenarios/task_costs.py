@@ -14,7 +14,6 @@ from statistics import median
 from typing import Any
 
 import msgspec
-import uvloop
 from kombu.utils import json as kombu_json
 from pydantic import BaseModel, model_validator
 
@@ -85,7 +84,7 @@ def _costs_us(calls: Mapping[str, Callable[[], object]], call_count: int, turn_c
 
 def job_status(run: Run) -> Rows:
     with run.temporary() as directory, LogMQServer(directory) as server:
-        yield from uvloop.run(_status_costs(server, run.count(300, 10))).items()
+        yield from asyncio.run(_status_costs(server, run.count(300, 10))).items()
 
 
 async def _status_costs(server: LogMQServer, call_count: int) -> dict[str, dict[str, float]]:
@@ -102,12 +101,14 @@ async def _status_costs(server: LogMQServer, call_count: int) -> dict[str, dict[
         bill = mq.task(name="bill")(invoice_for)
         done = bill.enqueue(new_order())
         await asyncio.to_thread(mq.work, timeout=0)
-        assert isinstance(done.result(), Invoice)
-        ready = await bill.aenqueue(new_order())
+        assert isinstance(done.result(60), Invoice)
+        async with logmq.AsyncClient(str(server.address)) as async_mq:
+            ready = await async_mq.task(name="bill")(invoice_for).enqueue(new_order())
+            awaited_cost = await cost_of(ready.status, is_async=True)
         over_http = unconnected.task(name="bill")(invoice_for)
         return {
             "a ready job": await cost_of(bill.job(ready.id).status),
-            "a ready job, awaited": await cost_of(ready.status, is_async=True),
+            "a ready job, awaited": awaited_cost,
             "a ready job, over HTTP": await cost_of(over_http.job(ready.id).status),
             "a job with a result": await cost_of(done.status),
             "the same by its uuid": await cost_of(lambda: bill.job(done.uuid).status()),

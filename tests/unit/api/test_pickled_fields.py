@@ -63,7 +63,7 @@ FIELDS = {
 
 
 def is_value(kind) -> bool:
-    if not inspect.isclass(kind) or kind in {logmq.Job, logmq.AsyncJob}:  # those refuse to be pickled
+    if not inspect.isclass(kind) or kind in {logmq.Job, logmq.AsyncJob, logmq.CurrentJob}:  # never pickled
         return False
     return dataclasses.is_dataclass(kind) or issubclass(kind, tuple | msgspec.Struct)
 

@@ -1,6 +1,7 @@
 """Ordinary values are converted in one pass. tests/compatibility/test_generated_values.py checks the results."""
 
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import Annotated, Any
 from uuid import UUID, uuid4
 
@@ -85,3 +86,58 @@ def test_the_first_pass_does_not_use_up_a_generator():
     stored, change = ValueType(Note).encode(Note(content=(number for number in (1, 2))))
     assert b"[1,2]" in stored
     assert change is not None
+
+
+def test_the_reader_validates_only_what_was_set_and_only_once():
+    seen = []
+
+    def note(value):
+        seen.append(value)
+        return value
+
+    class Decorated(BaseModel):
+        coupon: str = "none"
+        check = field_validator("coupon")(note)
+
+    class WithMetadata(BaseModel):
+        coupon: Annotated[str, AfterValidator(note)] = "none"
+
+    class WithItems(BaseModel):
+        coupon: list[Annotated[str, AfterValidator(note)]] = ["none"]
+
+    for model, coupon in [(Decorated, "tea"), (WithMetadata, "tea"), (WithItems, ["tea"])]:
+        sent = [model(), model(coupon=coupon)]
+        stored, _ = ValueType(list[model]).encode(sent)
+        seen.clear()
+        assert ValueType(list[model]).decode(stored) == sent
+        assert seen == ["tea"]
+
+
+@pytest.mark.parametrize("sentinel", ["not given", -1000, 0.5, UUID(int=0), Decimal("1.50")])
+def test_a_default_arrives_as_the_same_object(sentinel):
+    class Patch(BaseModel):
+        value: type(sentinel) = sentinel
+
+    stored, _ = ValueType(Patch).encode(Patch())
+    assert ValueType(Patch).decode(stored).value is sentinel
+
+
+def test_a_stored_default_keeps_its_digits():
+    class Price(BaseModel):
+        amount: Decimal = Decimal("1.50")
+
+    assert str(ValueType(Price).decode(b'{"amount"\t:"1.5"}').amount) == "1.5"
+
+
+class Parcel(BaseModel):
+    label: "Annotated[Label, Field(alias='Label')]"
+
+
+class Label(BaseModel):
+    id: UUID = Field(default_factory=uuid4)
+
+
+def test_unset_fields_survive_in_a_model_that_pydantic_completes_at_its_first_use():
+    received = ValueType(Parcel).decode(b'{"Label":{"id"\t: "00000000-0000-0000-0000-000000000001"}}')
+    assert received.label.id == UUID(int=1)
+    assert received.model_dump(exclude_unset=True) == {"label": {}}

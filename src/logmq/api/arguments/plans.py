@@ -6,7 +6,6 @@ import dataclasses
 from collections.abc import Callable, Iterable
 from datetime import date, time, timedelta
 from decimal import Decimal
-from functools import lru_cache
 from operator import attrgetter
 from types import NoneType
 from typing import Any, NamedTuple
@@ -16,6 +15,7 @@ import msgspec
 
 SCALARS = frozenset({NoneType, bool, int, float, str, bytes, Decimal, UUID, date, time, timedelta})
 """The classes without parts whose equal values are interchangeable. Equal datetimes may have different zones."""
+_PLANS_MAX = 4096
 
 
 class FieldPlan(NamedTuple):
@@ -40,8 +40,7 @@ class ClassPlan:
         """Returns the values of an instance's fields. Raises: AttributeError."""
 
 
-@lru_cache(maxsize=4096)
-def _plan_of(kind: Any) -> ClassPlan | None:
+def _new_plan(kind: Any) -> ClassPlan | None:
     if hasattr(kind, "model_validate_json"):
         fields = [FieldPlan(name, info.serialization_alias or name, info) for name, info in kind.model_fields.items()]
         return ClassPlan(fields, is_model=True)
@@ -54,7 +53,18 @@ def _plan_of(kind: Any) -> ClassPlan | None:
     return None
 
 
-plan_of: Callable[[type], ClassPlan | None] = _plan_of
+class _Plans(dict[type, ClassPlan | None]):
+    """Caches plans, except for a model with unresolved annotations, whose fields pydantic will replace."""
+
+    def __missing__(self, kind: type) -> ClassPlan | None:
+        if not getattr(kind, "__pydantic_complete__", True):
+            return _new_plan(kind)
+        if len(self) >= _PLANS_MAX:
+            self.clear()
+        return self.setdefault(kind, _new_plan(kind))
+
+
+plan_of: Callable[[type], ClassPlan | None] = _Plans().__getitem__
 """Returns the plan of a class; None if it is not of a kind that has fields. Thread-safe."""
 
 

@@ -17,7 +17,7 @@ from typing import Annotated, Any, Literal, Union, get_args, get_origin
 from logmq.api.arguments.json_losses import values_in
 from logmq.api.arguments.json_values import contains, is_model
 from logmq.api.arguments.plans import SCALARS, FieldPlan, plan_of
-from logmq.api.task_queue.conversion.annotations import is_declared_in_full, signature_of
+from logmq.api.task_queue.conversion.annotations import annotations_in, is_declared_in_full, signature_of
 
 _PASSIVE_SETTINGS = frozenset({
     "alias_generator", "extra", "from_attributes", "frozen", "json_schema_extra", "populate_by_name",
@@ -33,6 +33,20 @@ _HOOKS = frozenset({
 def has_only_passive_models(kind: Any) -> bool:
     """Whether an annotation has pydantic models, and all of them are passive."""
     return contains(kind, is_model) and _is_passive(kind, set())
+
+
+def has_validators(kind: Any) -> bool:
+    """Whether reading a value of a passive annotation may call a validator of the application."""
+    return any(map(_has_own_validator, annotations_in(kind)))
+
+
+def _has_own_validator(part: Any) -> bool:
+    from pydantic import AfterValidator, BeforeValidator  # noqa: PLC0415 - it is optional
+
+    if not is_model(part):
+        return type(part) in (AfterValidator, BeforeValidator)
+    metadata = [one for info in part.model_fields.values() for one in info.metadata]
+    return bool(part.__pydantic_decorators__.field_validators) or any(map(_has_own_validator, metadata))
 
 
 def _is_passive(kind: Any, seen: set[type]) -> bool:

@@ -139,6 +139,8 @@ class _ModelPlan:
             constant = self._constants[name]
             if key in tree and type(fields[name]) is type(constant) and fields[name] == constant:
                 set_names.discard(name)
+                if fields[name] is not constant and type(constant) in SCALARS and str(fields[name]) == str(constant):
+                    fields[name] = constant  # a task may test for a sentinel with `is`
         for key, name in self._own_keys.items():
             if key in tree:
                 set_names.discard(name)
@@ -159,7 +161,7 @@ def _simple_constant(field: Any) -> object:
     """A field's constant default, if it has no parts, so that any equal value of its class can stand for it."""
     if field.is_required() or has_factory(field):
         return _NO_CONSTANT
-    default = field.get_default(call_default_factory=True)
+    default = field.default if field.default_factory is None else field.default_factory()
     is_scalar = type(default) in SCALARS or (isinstance(default, Enum) and type(default.value) in SCALARS)
     is_empty = type(default) in (list, dict, tuple, set, frozenset) and not default
     return default if (is_scalar and is_intact(default, default)) or is_empty else _NO_CONSTANT  # NaN is not

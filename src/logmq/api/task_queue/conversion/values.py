@@ -27,7 +27,7 @@ from logmq.api.task_queue.conversion.fields import Place, has_set
 from logmq.api.task_queue.conversion.fields import by_name as _by_name
 from logmq.api.task_queue.conversion.marked_json import has_marks, set_part, without_marks
 from logmq.api.task_queue.conversion.outdated_nones import UnsetNones
-from logmq.api.task_queue.conversion.passive_models import has_only_passive_models
+from logmq.api.task_queue.conversion.passive_models import has_only_passive_models, has_validators
 from logmq.api.task_queue.conversion.secrets import declares_secrets, may_have_secrets, revealed_json, secret_paths
 from logmq.api.task_queue.conversion.unset_fields import (
     as_inexact,
@@ -121,6 +121,11 @@ class ValueType:
         return False
 
     @cached_property
+    def _may_validate_defaults(self) -> bool:
+        """Whether a reader may give pydantic the stored defaults as input. A validator would notice that."""
+        return self._is_passive and not has_validators(self._kind)
+
+    @cached_property
     def _plan(self) -> Callable[[Any, Any, bytes], bytes | None] | None:
         """What checks and marks a value in one pass, as `passive_plans.marked` does. None if the type needs trials."""
         if self._is_passive:
@@ -199,7 +204,7 @@ class ValueType:
         if len(self._libraries) == 1 and not has_marks(stored):
             return self._libraries[0].load(stored)
 
-        if self._is_passive:
+        if self._may_validate_defaults:
             with suppress(Exception):  # a default may be invalid as input
                 value = self._libraries[0].load(stored)
                 if passive_plans.restore(value, stored):

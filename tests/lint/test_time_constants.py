@@ -36,6 +36,7 @@ KEPT = {
         "integration/outbox/test_applications.py": "_REPORT_TIME_MAX_S",
         "integration/outbox/test_reports.py": "_REPORT_TIME_MAX_S",
         "integration/python/conftest.py": "ATTEMPT_MIN_S",
+        "integration/python/test_job_lookups.py": "LOOKUP_TIME_MAX_S _FALL_BACK_AFTER_S",
         "integration/python/test_task_failures.py": "_MOVE_WAIT_S JOB_SEARCH_TIME_S",
         "integration/test_described_numbers.py": "COUNT_TIME_MAX_S",
     },

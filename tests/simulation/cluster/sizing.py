@@ -18,6 +18,7 @@ from tests.simulation.cluster.world import World
 from tests.support.clocks import LoopClock
 
 from logmq.config import Config, topic_settings
+from logmq.diagnostics.problems import Problems
 from logmq.model import Format, Octets, TopicPartition
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.cluster.formats import BROKERS, COUNTERS, LANE_COUNT
@@ -48,6 +49,7 @@ class Services:
     calls: Counter[str] = field(default_factory=Counter)
     put_bytes: int = 0
     revision: int = 0
+    problems: Problems = field(default_factory=Problems)
 
     async def _call(self, kind: str, seconds: float, act: Callable[[], T]) -> T:
         self.calls[kind] += 1

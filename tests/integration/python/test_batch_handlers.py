@@ -176,3 +176,12 @@ def test_a_bad_event_is_found_in_processes(mq, numbers, tmp_path, start_method, 
     added = [line for line in output.splitlines() if line.startswith("added")]
     assert added == ["added [0, 1]", "added [3]", "added [0, 1, 2, 3]"]
     assert [job.id for job in mq.queue("sum", numbers).list_jobs("dead")] == ["0-2"]
+
+
+def test_a_list_without_a_batch_size_gets_a_warning(mq, numbers, caplog):
+    @numbers.handler("sum")
+    def add(batch: list[int]) -> None:
+        pass
+
+    mq.work(timeout=0)
+    assert "pass batch_size" in caplog.text

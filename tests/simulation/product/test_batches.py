@@ -47,6 +47,23 @@ async def test_a_backlog_comes_in_full_batches_in_the_order_of_the_log(simulatio
     assert await mq.lag("sum", "numbers") == 0
 
 
+@pytest.mark.parametrize("key", [None, "one key"])
+@on_one_broker
+async def test_a_batch_can_take_several_reads(simulation: Simulation, key) -> None:
+    mq, counts = simulation.client(), []
+    await mq.create_topic("texts", 1)
+    topic = mq.topic("texts", str)
+    for _ in range(20):
+        await topic.send("x" * 100_000, key=key)
+
+    @topic.handler("count", batch_size=10)
+    async def count_them(texts: list[str]) -> None:
+        counts.append(len(texts))
+
+    await simulation.work(mq, timeout=0)
+    assert counts == [10, 10]
+
+
 @on_one_broker
 async def test_a_batch_starts_when_it_is_full_or_has_waited(simulation: Simulation) -> None:
     mq, batches = simulation.client(), []

@@ -120,6 +120,8 @@ class EventHandler(Definition[..., Any]):
         if _is_plain_class(wanted) and _is_plain_class(kind) and wanted not in kind.__mro__:
             problem = f"handler {self.name} takes {wanted.__name__}, but its topic has the type {kind.__name__}"
             raise TypeError(f"{problem}; get the topic with mq.topic({self.topic!r}, type={wanted.__name__})")
+        if get_origin(wanted) is list and self.batching is None and _is_plain_class(kind) and list not in kind.__mro__:
+            _log.warning("handler %s takes a list, but gets one event at a time; pass batch_size", self.name)
 
         declared = members_of(wanted)
         delivered = [one for one in members_of(kind) if _is_plain_class(one) and one is not NoneType]

@@ -31,6 +31,8 @@ from logmq.model import Bounds, Format, TopicMetadata
 from logmq.storage.engine import PlannedRead
 from logmq.storage.prefetching import Prefetcher
 
+BATCH_READS = 32
+"""So many chunks have about as much as one delivery carries."""
 READ_FAILURES = (Unavailable, PartitionUnreadable)
 """These may concern a single partition for a long time, which must not hold up the jobs of the others."""
 
@@ -160,6 +162,19 @@ class Intake:
             behind = [index for index in behind if self._position(index) < ends.get(index, 0)]
             if behind:
                 await asyncio.sleep(0)
+
+    async def fill_batches(self, topic: TopicMetadata, count: int) -> None:
+        """Read until each partition has `count` jobs for a batch, or the batch would be too large."""
+        partitions = self._state.partitions
+        reads_left = BATCH_READS
+        while reads_left > 0:
+            behind = self._behind(self._with_capacity(topic))
+            short = [one for one in behind if partitions[one].ready.count + partitions[one].blocked.count < count]
+            if not short:
+                return
+            await self._read(short)
+            await asyncio.sleep(0)
+            reads_left -= len(short)
 
     async def find_priorities(self, topic: TopicMetadata, partitions: Collection[int] | None, count: int) -> None:
         """Read the messages so far that may be among the `count` most urgent jobs. Raises: as `fill`.

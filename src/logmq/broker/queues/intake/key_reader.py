@@ -13,7 +13,7 @@ from itertools import filterfalse
 
 from logmq.broker.queues.core.key_order import KeyOrder, Keys
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.intake.intake import READ_FAILURES, Intake
+from logmq.broker.queues.intake.intake import BATCH_READS, READ_FAILURES, Intake
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import Jobs, PartitionState
 from logmq.broker.queues.state.values import Range
@@ -50,6 +50,19 @@ class KeyReader:
             raise
         if queue.lacks_keys and len(self._state.partitions) > 1:
             self._reading_rest.start()
+
+    async def fill_batches(self, count: int) -> None:
+        """Read keys until each partition has `count` jobs in chains, or the batch would be too large."""
+        for _ in range(BATCH_READS):
+            short = (index for index, order in self._lacking().items() if not self._knows(index, order, count))
+            if (index := next(short, None)) is None:
+                return
+            await self._step(index)
+
+    def _knows(self, index: int, order: KeyOrder, count: int) -> bool:
+        """Whether the keys of so many due jobs of a partition have been read."""
+        jobs = self._state.partitions[index]
+        return sum([len(due.offsets_in(0, order.known_end, count)) for due in (jobs.ready, jobs.blocked)]) >= count
 
     async def _read_rest(self) -> None:
         """Read the keys of all partitions that can be read. A take reports the errors of the others."""

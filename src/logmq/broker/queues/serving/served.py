@@ -213,6 +213,9 @@ class ServedQueue:
         queue.advance()
         if (batching := handout.request.batching.get(topic.name)) is not None:
             await self._read_ahead(topic, handout, batching.size)
+            with suppress(*READ_FAILURES):  # the take reports it
+                await self.intake.fill_batches(topic, batching.size)
+                await self._keys.fill_batches(batching.size)
         await self._take_next(topic, partitions, handout)
 
     async def _take_next(self, topic: TopicMetadata, partitions: list[int] | None, handout: Handout) -> None:

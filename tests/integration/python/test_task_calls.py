@@ -6,6 +6,7 @@ import importlib
 import inspect
 import pickle
 import sys
+import warnings
 from unittest import mock
 
 import pydantic
@@ -191,6 +192,21 @@ def test_the_task_of_a_blocking_client_is_enqueued_from_async_code(own, logmq_ow
         return await job.result()
 
     assert (asyncio.run(main()), asyncio.run(main())) == (8, 8)
+
+
+def test_a_blocking_client_that_is_closed_as_its_loop_ends_leaves_no_connection_open(logmq_own_broker):
+    """uvloop warns of each one, and never finishes closing if warnings are errors."""
+    uvloop = pytest.importorskip("uvloop")
+
+    async def main():
+        with logmq.Client(logmq_own_broker.address) as log:
+            job = await log.task(double).aenqueue(4)
+            await job.status()
+
+    with warnings.catch_warnings(record=True) as caught, asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        warnings.simplefilter("always", ResourceWarning)
+        runner.run(main())
+    assert [str(warning.message) for warning in caught] == []
 
 
 def test_the_sync_task_of_an_async_client_enqueues_another(logmq_own_broker):

@@ -360,7 +360,11 @@ class ClientSessions:
         except asyncio.CancelledError:  # `asyncio.run` is ending
             await session.close(flush=not session.is_ctrl_c())
             raise
-        await session.close(flush=flush)
+        try:
+            await session.close(flush=flush)
+        except asyncio.CancelledError:  # nobody waits for `close_soon`, so `asyncio.run` may end halfway through
+            await session.close(flush=False)
+            raise
 
 
 def begin_closing(closing: asyncio.Future[bool], flush: bool) -> None:

@@ -100,7 +100,36 @@ def refuse_false(value):
     return value
 
 
+validated = []
+"""What validators have been called with."""
+
+
+def note(value):
+    validated.append(described(value))
+    return value
+
+
+def note_other_fields(value, info):
+    note((value, info.data))
+    if not all((info.data or {}).values()):
+        raise ValueError("an earlier field is empty")
+    return value
+
+
+def write_reversed(self, value, write):
+    return write(value[::-1] if type(value) in (list, tuple) else value)
+
+
+OBSERVERS = [
+    lambda: pydantic.field_validator("*")(note),
+    lambda: pydantic.field_validator("*", mode="before")(note),
+    lambda: pydantic.model_validator(mode="before")(note),
+    lambda: pydantic.model_validator(mode="after")(lambda self: note(self)),  # noqa: PLW0108 - it must be a method
+]
 HOOKS = [
+    lambda: {"check": pydantic.field_validator("*")(note_other_fields)},
+    lambda: {"write": pydantic.field_serializer("a", mode="wrap")(write_reversed)},
+    lambda: {"write": pydantic.model_serializer(lambda self: dict(vars(self)))},
     lambda: {"_seen": pydantic.PrivateAttr(None), "model_post_init": note_set_fields},
     lambda: {"check": pydantic.model_validator(mode="after")(set_first_field)},
     lambda: {"check": pydantic.field_validator("a")(refuse_false)},
@@ -136,7 +165,8 @@ class Types:
         if self.rng.random() < [0.05, 0.5, 0.7, 0.9, 1][depth]:
             annotation, values = self.rng.choice(RARE_LEAVES if self.is_rare() else LEAVES)
             return Kind(annotation, lambda rng: deepcopy(rng.choice(values)))
-        makers = [self.record, self.record, self.union, self.wrapper] if self.is_rare() else [self.model, self.items]
+        rare_makers = [self.record, self.record, self.union, self.tagged_union, self.wrapper]
+        makers = rare_makers if self.is_rare() else [self.model, self.items]
         return self.rng.choice(makers)(depth + 1)
 
     def items(self, depth):
@@ -154,6 +184,11 @@ class Types:
     def union(self, depth):
         members = [self.model(depth), self.any(depth)]
         return Kind(members[0].annotation | members[1].annotation, lambda rng: rng.choice(members).value(rng))
+
+    def tagged_union(self, depth):
+        members = [self.model(depth, tag=tag) for tag in "xy"]
+        annotation = Annotated[members[0].annotation | members[1].annotation, pydantic.Field(discriminator="TAG")]
+        return Kind(annotation, lambda rng: rng.choice(members).value(rng))
 
     def wrapper(self, depth):
         inner, other = self.model(depth), self.model(depth)
@@ -191,7 +226,7 @@ class Types:
         choices = [{}, {"default": default}, {"default": default}, {"default_factory": factory}]
         return pydantic.Field(**options, **rng.choice([*choices, {"default_factory": lambda: deepcopy(default)}]))
 
-    def model(self, depth):
+    def model(self, depth, tag=None):
         fields = self.fields(depth)
         body = {name: self.field(kind) for name, kind in fields.items()}
         annotations = {name: str if self.is_changed() else kind.annotation for name, kind in fields.items()}
@@ -199,10 +234,14 @@ class Types:
             del body["b"], annotations["b"], fields["b"]
         if self.is_changed():
             body["new"], annotations["new"] = 5, int
+        if tag:
+            body["TAG"], annotations["TAG"] = tag, Literal[tag]
         if self.rng.random() < 0.25:
             body["model_config"] = self.rng.choice(SETTINGS)
         if self.is_rare():
             body |= self.rng.choice(HOOKS)()
+        if self.rng.random() < 0.3:
+            body["observe"] = self.rng.choice(OBSERVERS)()
         body |= {"__annotations__": annotations, "__module__": __name__}
         model = type(self.new_name(), (pydantic.BaseModel,), body)
         return Kind(model, partial(instance_of, model, fields))
@@ -288,9 +327,14 @@ def convert(seed):
         if encoding := step("argument", argument.encode, value):
             stored, _ = encoding
             step("secrets", argument.secret_paths, value, stored)
-            step("received", receive, argument, stored)
-            step("received by a later version", receive, later, stored)
-            step("received from 0.2.0", receive, argument, re.sub(rb"\t:[\t ]+", b"\t:", stored))
+            for name, reader, text in [
+                ("received", argument, stored),
+                ("received by a later version", later, stored),
+                ("received from 0.2.0", argument, re.sub(rb"\t:[\t ]+", b"\t:", stored)),
+            ]:
+                validated.clear()
+                step(name, receive, reader, text)
+                step("validated", validated.copy)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,7 @@
-"""Generated values are stored, received and refused exactly as by 0.10.0, which checked each one without a plan."""
+"""Generated values are stored, received and refused exactly as by 0.10.0, which checked each one without a plan.
+
+A worker's validators are also called with the same values, in the same order.
+"""
 
 from __future__ import annotations
 
@@ -44,3 +47,4 @@ def test_bytes_values_and_refusals_are_unchanged(tmp_path_factory, seeds):
 
     arguments = "\n".join(outcome for _, step, outcome in before if step == "argument")
     assert [case for case in EXPECTED_CASES if case not in arguments] == []
+    assert any("Class" in outcome for _, step, outcome in before if step == "validated")

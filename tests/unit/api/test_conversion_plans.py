@@ -6,13 +6,12 @@ from typing import Annotated, Any
 from uuid import UUID, uuid4
 
 import pytest
-from pydantic import AfterValidator, BaseModel, Field, field_validator, model_validator
+from pydantic import AfterValidator, BaseModel, Field, field_validator
 
-from logmq.api.task_queue.conversion.passive_models import has_only_passive_models
 from logmq.api.task_queue.conversion.values import ValueType
 
 
-def test_a_nested_model_with_defaults_is_validated_once_on_each_side():
+def test_a_nested_model_with_defaults_is_validated_once_by_a_worker():
     seen = []
 
     class Line(BaseModel):
@@ -25,12 +24,12 @@ def test_a_nested_model_with_defaults_is_validated_once_on_each_side():
         lines: dict[str, list[Line]]
 
     order = Order(lines={"today": [Line(sku="tea")]})
-    seen.clear()
 
     stored, change = ValueType(Order).encode(order)
-    assert (seen, change) == (["tea"], None)
+    assert change is None
+    seen.clear()
     received = ValueType(Order).decode(stored)
-    assert seen == ["tea", "tea"]
+    assert seen == ["tea"]
     assert received == order
     assert received.model_dump(exclude_unset=True) == {"lines": {"today": [{"sku": "tea"}]}}
 
@@ -54,32 +53,19 @@ class Note(BaseModel):
     replies: list["Note"] = []
 
 
-class SeesItself(Note):
-    @model_validator(mode="after")
-    def check(self):
-        return self
+def test_a_default_is_tried_for_each_value_if_a_validator_decides_on_it():
+    class Range(BaseModel):
+        start: int
+        end: int = 5
 
+        @field_validator("end")
+        @classmethod
+        def check(cls, end, info):
+            assert end >= info.data["start"]
+            return end
 
-class SeesOtherFields(Note):
-    title: str
-
-    @field_validator("title")
-    @classmethod
-    def check(cls, value, _info):
-        return value
-
-
-class SeesOtherModels(Note):
-    @field_validator("replies")
-    @classmethod
-    def check(cls, value):
-        return value
-
-
-@pytest.mark.parametrize("model", [SeesItself, SeesOtherFields, SeesOtherModels])
-def test_a_validator_that_can_see_which_fields_were_set_needs_trials(model):
-    assert has_only_passive_models(list[Note] | None)
-    assert not has_only_passive_models(list[model] | None)
+    stored, _ = ValueType(list[Range]).encode([Range(start=1), Range(start=9)])
+    assert stored == b'[{"start":1,"end"\t:5},{"start":9,"end"\t:\t 5}]'
 
 
 def test_the_first_pass_does_not_use_up_a_generator():

@@ -8,10 +8,12 @@ from datetime import date, time, timedelta
 from decimal import Decimal
 from operator import attrgetter
 from types import NoneType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 from uuid import UUID
 
 import msgspec
+
+T = TypeVar("T")
 
 SCALARS = frozenset({NoneType, bool, int, float, str, bytes, Decimal, UUID, date, time, timedelta})
 """The classes without parts whose equal values are interchangeable. Equal datetimes may have different zones."""
@@ -53,18 +55,21 @@ def _new_plan(kind: Any) -> ClassPlan | None:
     return None
 
 
-class _Plans(dict[type, ClassPlan | None]):
+class PlanCache(dict[type, T]):
     """Caches plans, except for a model with unresolved annotations, whose fields pydantic will replace."""
 
-    def __missing__(self, kind: type) -> ClassPlan | None:
+    def __init__(self, new_plan: Callable[[type], T]) -> None:
+        self._new_plan = new_plan
+
+    def __missing__(self, kind: type) -> T:
         if not getattr(kind, "__pydantic_complete__", True):
-            return _new_plan(kind)
+            return self._new_plan(kind)
         if len(self) >= _PLANS_MAX:
             self.clear()
-        return self.setdefault(kind, _new_plan(kind))
+        return self.setdefault(kind, self._new_plan(kind))
 
 
-plan_of: Callable[[type], ClassPlan | None] = _Plans().__getitem__
+plan_of: Callable[[type], ClassPlan | None] = PlanCache(_new_plan).__getitem__
 """Returns the plan of a class; None if it is not of a kind that has fields. Thread-safe."""
 
 

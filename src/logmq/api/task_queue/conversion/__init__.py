@@ -2,8 +2,7 @@
 
 values.py          the values of one annotation
 unset_fields.py    keeps which fields of pydantic's models were set
-passive_models.py  decides for which models that needs no trials
-passive_plans.py   does it for those, in one pass
+model_plans.py     writes and reads their marks, by a plan for each class
 marked_json.py     the JSON that says which were set
 outdated_nones.py  gives a field its new default if its unset `None` no longer fits
 secrets.py         stores the secrets among the arguments, and finds their places

@@ -97,7 +97,9 @@ def _are_intact(sent: Iterable[Any], arrived: Iterable[Any], allows_models: bool
 def _has_same_state(sent: Any, arrived: Any) -> bool:
     """Whether two models certainly agree in what they keep beside their declared fields."""
     if sent.__pydantic_extra__ or sent.__pydantic_private__:
-        return False
+        before, after = [(model.__pydantic_extra__, model.__pydantic_private__) for model in (sent, arrived)]
+        if not _are_intact(before, after, allows_models=True):
+            return False
     return bool(sent.__pydantic_fields_set__ == arrived.__pydantic_fields_set__)
 
 

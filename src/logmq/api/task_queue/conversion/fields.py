@@ -6,7 +6,7 @@ import inspect
 from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import is_dataclass
-from functools import cache
+from functools import cache, cached_property
 from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_origin
 
 import msgspec
@@ -28,9 +28,14 @@ def has_factory(field: Any) -> bool:
 
 def is_constant_default(field: Any, value: object) -> bool:
     """Whether a field of a pydantic model has a constant default, which is equal to a value."""
-    if has_factory(field):
+    if field.default_factory is None:
+        default = field.default
+    elif has_factory(field):
         return False
-    default = field.default if field.default_factory is None else field.default_factory()
+    else:
+        default = field.default_factory()
+    if type(value) in _EMPTY_COLLECTIONS and not value:
+        return type(default) is type(value) and not default
     return value is default or is_exact_copy(default, value)
 
 
@@ -160,6 +165,11 @@ class Place:
             renamed = [annotation for kind in dataclasses for annotation in field_types(kind).values()]
             self._of_other_keys = Place(values + renamed, parent=self)
         return self._of_other_keys
+
+    @cached_property
+    def keys_without_factory(self) -> frozenset[str]:
+        """The keys of those fields of an object here whose defaults are not made by the application's code."""
+        return frozenset(key for key, place in self._fields().items() if not place.has_factory)
 
     def forbids(self, key: str) -> bool:
         """Whether a model that is here refuses this key, and no other class has it."""

@@ -54,10 +54,9 @@ _OPENINGS = re.compile(rb'\["\t:[\t ]*,')
 _CLOSING = b",\0]"
 
 _SEPARATOR = token_hex(8)
-SUFFIXES = {mark: f"{_SEPARATOR}{number}" for number, mark in enumerate(Mark)}
-"""What `decode_with_suffixes` appends to the key of a marked field."""
+"""While JSON is decoded, a marked key ends with this and the number of its mark."""
 _MARKS_BY_NUMBER = {str(number): mark for number, mark in enumerate(Mark)}
-_STAND_INS = {bytes(mark.value): f'{suffix}":'.encode() for mark, suffix in SUFFIXES.items()}
+_STAND_INS = {bytes(mark.value): f'{_SEPARATOR}{number}":'.encode() for number, mark in _MARKS_BY_NUMBER.items()}
 
 decode_exactly = msgspec.json.Decoder(float_hook=msgspec.Raw).decode
 """Ignores marks, and keeps all digits of numbers."""
@@ -74,20 +73,15 @@ def mark_count(stored: bytes) -> int:
 
 
 def without_marks(stored: bytes) -> bytes:
-    """The same JSON without the white space of its marks, apart from the space of an `INVALID` one."""
-    return stored.replace(b"\t: ", b":").translate(None, b"\t")
-
-
-def decode_with_suffixes(stored: bytes) -> Any:
-    """Decode JSON to dicts and lists, in which each marked key ends with one of the `SUFFIXES`."""
-    for mark, stand_in in _STAND_INS.items():
-        stored = stored.replace(mark, stand_in)
-    return decode_exactly(stored)
+    """The same JSON without the white space of its marks."""
+    return stored.replace(b"\t: ", b":").replace(b"\t ", b"").translate(None, b"\t")
 
 
 def tree_of(stored: bytes) -> Any:
     """Decode JSON with its marks."""
-    return _from_suffixes(decode_with_suffixes(stored))
+    for mark, stand_in in _STAND_INS.items():
+        stored = stored.replace(mark, stand_in)
+    return _from_suffixes(decode_exactly(stored))
 
 
 def marked_json(tree: Any) -> bytes:
@@ -144,6 +138,6 @@ def _from_suffixes(plain: Any) -> Any:
     tree = {}
     for name, part in plain.items():
         key, _, mark = name.partition(_SEPARATOR)
-        branch = _from_suffixes(part) if type(part) in BRANCHES else part
+        branch = _from_suffixes(part) if part and type(part) in BRANCHES else part
         tree[key] = Unset(_MARKS_BY_NUMBER[mark], branch) if mark else branch
     return tree

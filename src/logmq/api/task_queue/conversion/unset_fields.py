@@ -9,7 +9,7 @@ no longer fits (outdated_nones.py).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator, Mapping, Set
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from itertools import repeat
@@ -18,46 +18,40 @@ from typing import Any
 import msgspec
 
 from logmq.api.arguments.json_losses import fields_of
-from logmq.api.arguments.json_values import json_encoder
+from logmq.api.arguments.plans import FieldPlan
 from logmq.api.task_queue.conversion.changes import is_exact_copy
 from logmq.api.task_queue.conversion.fields import (
-    Part,
     Place,
-    by_name,
     has_factory,
+    is_constant_default,
     parts_of,
-    without_root,
 )
 from logmq.api.task_queue.conversion.marked_json import (
     BRANCHES,
     Mark,
     Unset,
     decode_exactly,
-    has_marks,
     marked_json,
     plain_json,
-    tree_of,
     unset_in,
     with_only,
+    without_marks,
 )
+from logmq.api.task_queue.conversion.model_plans import Marking, encode_by_alias, invalid_keys, marked_fields
 
 _REFUSALS = (ValueError, msgspec.ValidationError)
 _MASKED_SECRET = b'"**********"'
 _MISSING = object()
-
-_encode = json_encoder(by_alias=True)
+_OWN = Mark.OWN  # looking up a member of an enum is slow
 
 
 # -- encoding ----------------------------------------------------------------------------------------------------------
 
 
-def with_marks(value: object, whole: bytes, only_set: bytes, decode: Callable[[bytes], Any]) -> bytes:
-    """The JSON of a value, with a mark on each field that its JSON without the unset fields lacks."""
-    if whole == only_set:
-        return whole
-
-    tree = _marked(decode_exactly(whole), decode_exactly(only_set))
-    own_values = dict(_mark_own_values(tree, value))
+def with_inexact_marks(marking: Marking, decode: Callable[[bytes], Any]) -> bytes:
+    """The JSON of a value that has not come back intact. Trials show which of its unset fields cannot be input."""
+    tree = marking.tree
+    own_values = dict(marking.own_values)
     stored = marked_json(tree)
     while own_values and (inexact := _inexact(tree, own_values, stored, decode)):
         for unset in inexact:
@@ -72,67 +66,6 @@ def as_inexact(stored: bytes) -> bytes:
     return stored.replace(bytes(Mark.OWN.value), bytes(Mark.INEXACT.value))
 
 
-def _marked(whole: Any, only_set: Any) -> Any:
-    if isinstance(whole, list) and isinstance(only_set, list) and len(whole) == len(only_set):
-        return list(map(_marked, whole, only_set))
-    if not (isinstance(whole, dict) and isinstance(only_set, dict)):
-        return whole
-    return {
-        key: _marked(part, only_set[key]) if key in only_set else Unset(Mark.DEFAULT, part)
-        for key, part in whole.items()
-    }
-
-
-def _mark_own_values(tree: Any, value: object) -> Iterator[tuple[Unset, object]]:
-    """Mark the unset fields, and yield those that do not have a constant default, each with its value."""
-    constants = {}
-    for part in parts_of(value, tree):
-        branch = tree[part.key]
-        if not part.is_unset:
-            if type(branch) in BRANCHES:
-                yield from _mark_own_values(branch, part.value)
-            continue
-
-        unset = branch if isinstance(branch, Unset) else Unset(Mark.DEFAULT, branch)  # within another unset field
-        tree[part.key] = unset
-        if part.is_constant_default:
-            constants[part.key] = unset
-            continue
-        unset.mark = Mark.OWN
-        if not _is_read_as_written(part):
-            tree[part.name] = tree.pop(part.key)
-        yield unset, part.value
-        yield from _mark_own_values(unset.tree, part.value)
-
-    if constants:
-        for key in constants.keys() & _invalid_keys(without_root(value), tree):
-            constants[key].mark = Mark.INVALID
-
-
-def _invalid_keys(model: Any, tree: dict[str, Any]) -> set[str]:
-    """The keys that a model refuses in its own JSON. Objects do not count, as they may have valid fields to keep."""
-    from pydantic import ValidationError  # noqa: PLC0415 - it is optional
-
-    with suppress(Exception):  # the user's validators may raise anything
-        try:
-            model.__pydantic_validator__.validate_json(plain_json(tree), **by_name())
-        except ValidationError as error:
-            refused = {step for problem in error.errors() for step in problem["loc"][:1]}
-            return {key for key, part in tree.items() if key in refused and not _has_object(part)}
-    return set()
-
-
-def _has_object(tree: Any) -> bool:
-    if isinstance(tree, Unset):
-        return _has_object(tree.tree)
-    return any(map(_has_object, tree)) if isinstance(tree, list) else isinstance(tree, dict)
-
-
-def _is_read_as_written(part: Part) -> bool:
-    alias = part.field.validation_alias
-    return part.key in (part.name, alias, *getattr(alias, "choices", ()))
-
-
 def _inexact(tree: Any, own_values: dict[Unset, object], stored: bytes, decode: Callable[[bytes], Any]) -> list[Unset]:
     """Those of these fields that validation refuses or changes. The innermost are blamed first."""
     try:
@@ -141,8 +74,8 @@ def _inexact(tree: Any, own_values: dict[Unset, object], stored: bytes, decode: 
         keys = _refused_keys(error)
         found = {unset for key, unset in unset_in(tree) if unset in own_values and key in keys}
     else:
-        pairs = [(unset, part.value) for unset, part in _marked_parts(tree, arrived) if unset in own_values]
-        found = {unset for unset, value in pairs if not is_exact_copy(own_values[unset], value)}
+        copies = [(unset, getattr(model, field.name, None)) for unset, model, _, field in marked_fields(arrived, tree)]
+        found = {unset for unset, copy in copies if unset in own_values and not is_exact_copy(own_values[unset], copy)}
     return [unset for unset in found if not any(inner in found for _, inner in unset_in(unset))]
 
 
@@ -158,21 +91,18 @@ def _refused_keys(error: BaseException | None) -> set[object]:
 # -- decoding ----------------------------------------------------------------------------------------------------------
 
 
-def decode_marked(stored: bytes, place: Place, decode: Callable[[bytes], Any], encode: Callable[[Any], bytes]) -> Any:
-    """Decode JSON so that the marked fields have their stored values, but do not count as set.
+class Decoding:
+    """Decodes JSON so that the marked fields have their stored values, but do not count as set.
 
-    Raises: whatever `decode` raises, also for a marked field that no longer fits.
+    One validation is enough, unless the model has changed, changes an unset field, or needs one as the tag of a union.
     """
-    return _Decoding(stored, place, decode, encode).value() if has_marks(stored) else decode(stored)
-
-
-class _Decoding:
-    """Decides which of the unset fields of one value are given to pydantic as input."""
 
     def __init__(
-        self, stored: bytes, place: Place, decode: Callable[[bytes], Any], encode: Callable[[Any], bytes]
+        self, stored: bytes, tree: Any, place: Place, decode: Callable[[bytes], Any], encode: Callable[[Any], bytes]
     ) -> None:
-        self._tree = tree_of(stored)
+        """`tree` is that of `stored`. It may get more marks."""
+        self._stored = stored
+        self._tree = tree
         self._place = place
         self._decode = decode
         self._encode = encode
@@ -182,9 +112,10 @@ class _Decoding:
         self._unchecked: set[Unset] = set()
         """These have factories, but their sender has not checked that they can be input."""
         self._given: set[Unset] = set()
-        self._classify(self._tree, place)
+        self._usual_input = self._classify(tree, place)
 
     def value(self) -> Any:
+        """The decoded value. Raises: whatever `decode` raises, also for a marked field that no longer fits."""
         first = value = self._first_value()
         replaced: set[Unset] = set()
         while differing := self._differing_in(value) - self._given - replaced:
@@ -202,23 +133,33 @@ class _Decoding:
             self._unset_given(value)
         return value
 
-    def _classify(self, tree: Any, place: Place) -> None:
-        if isinstance(tree, Unset):
-            self._allowed.add(tree)
-            if tree.mark is Mark.OWN:
-                self._own.add(tree)
-            elif tree.mark is Mark.DEFAULT:
-                _mark_within_default(tree.tree, place)
-                if place.has_factory and _looks_exact(tree, place):
-                    self._unchecked.add(tree)
-            self._classify(tree.tree, place)
-        elif isinstance(tree, list):
-            for part in tree:
-                self._classify(part, place)
-        elif isinstance(tree, dict):
-            for key, part in tree.items():
-                if type(part) in BRANCHES and not (type(part) is Unset and place.forbids(key)):
-                    self._classify(part, place.at(key))
+    def _classify(self, tree: Any, place: Place) -> Any:
+        """Sort the unset fields of an array or an object. Returns it with only those that have their own values."""
+        if type(tree) is list:
+            return [self._classify(part, place) if type(part) in BRANCHES else part for part in tree]
+
+        given = {}
+        constants = place.keys_without_factory
+        for key, part in tree.items():
+            if type(part) is not Unset:
+                given[key] = self._classify(part, place.at(key)) if type(part) in BRANCHES else part
+            elif key in constants and part.mark is not _OWN and not (part.tree and type(part.tree) in BRANCHES):
+                self._allowed.add(part)  # a simple constant, as most are
+            elif not place.forbids(key):
+                content = self._classify_unset(part, place.at(key))
+                if part.mark is _OWN:
+                    given[key] = content
+        return given
+
+    def _classify_unset(self, unset: Unset, place: Place) -> Any:
+        self._allowed.add(unset)
+        if unset.mark is _OWN:
+            self._own.add(unset)
+        elif unset.mark is Mark.DEFAULT:
+            _mark_within_default(unset.tree, place)
+            if place.has_factory and _looks_exact(unset, place):
+                self._unchecked.add(unset)
+        return self._classify(unset.tree, place) if type(unset.tree) in (dict, list) else unset.tree
 
     def _first_value(self) -> Any:
         if self._unchecked:
@@ -237,20 +178,23 @@ class _Decoding:
         return self._decode_with(self._allowed)
 
     def _decode_with(self, given: set[Unset]) -> Any:
-        value = self._decode(plain_json(with_only(self._tree, given.__contains__)))
+        tree = self._usual_input if given is self._own else with_only(self._tree, given.__contains__)
+        value = self._decode(msgspec.json.encode(tree))
         self._given = given
         return value
 
     def _never_valid(self, value: object, keys: set[object]) -> set[Unset]:
         """The constants under these keys that their sender's model would have refused too."""
         marked = {unset for key, unset in unset_in(self._tree) if key in keys and unset.mark is Mark.INVALID}
-        parts = _marked_parts(self._tree, value)
-        return marked | {unset for unset, part in parts if part.key in keys and _looks_invalid(unset, part)}
+        for unset, model, key, field in marked_fields(value, self._tree):
+            if key in keys and _looks_invalid(unset, model, key, field):
+                marked.add(unset)
+        return marked
 
     def _differing_in(self, value: object) -> set[Unset]:
         """The unset fields for which a value does not have what is stored."""
         made = self._encode(value)
-        if made == plain_json(self._tree):
+        if made == without_marks(self._stored):
             return set()
         return set(self._differing(self._tree, decode_exactly(made), self._place))
 
@@ -271,10 +215,10 @@ class _Decoding:
                 yield from self._differing(part, fields.get(key, fields.get(inner.alias, _MISSING)), inner)
 
     def _unset_given(self, value: object) -> None:
-        for unset, part in _marked_parts(self._tree, value):
-            part.model.model_fields_set.discard(part.name)
-            if unset.mark is Mark.DEFAULT and unset in self._given:
-                _unset_defaults(unset.tree, part.value)
+        for unset, model, _, field in marked_fields(value, self._tree):
+            model.__pydantic_fields_set__.discard(field.name)
+            if unset in self._given and unset.mark is Mark.DEFAULT:
+                _unset_defaults(unset.tree, getattr(model, field.name, None))
 
 
 def _mark_within_default(tree: Any, place: Place) -> None:
@@ -295,12 +239,12 @@ def _looks_exact(unset: Unset, place: Place) -> bool:
     return place.is_exact and unset.tree not in ({}, []) and _MASKED_SECRET not in plain_json(unset)
 
 
-def _looks_invalid(unset: Unset, part: Part) -> bool:
+def _looks_invalid(unset: Unset, model: Any, key: str, field: FieldPlan) -> bool:
     """Release 0.2.0 does not mark an invalid constant. The sign is that the reader has one of the same JSON type."""
-    if unset.mark is not Mark.DEFAULT or not part.is_constant_default:
+    if unset.mark is not Mark.DEFAULT or not is_constant_default(field.info, getattr(model, field.name, None)):
         return False
-    own = decode_exactly(_encode(part.model))
-    return part.key in _invalid_keys(part.model, own) and type(own[part.key]) is type(unset.tree)
+    own = decode_exactly(encode_by_alias(model))
+    return key in invalid_keys(model, own) and type(own[key]) is type(unset.tree)
 
 
 def _comparable(tree: Any, place: Place) -> Hashable:
@@ -331,22 +275,6 @@ def _common_count(tree: Any, made: Any) -> int:
     if not (isinstance(tree, dict) and isinstance(made, dict)):
         return 0
     return sum(plain_json(tree[key]) == plain_json(made[key]) for key in tree.keys() & made.keys())
-
-
-def _marked_parts(tree: Any, value: object) -> Iterator[tuple[Unset, Part]]:
-    """Each marked field of a tree, with that field of a model in the decoded value."""
-    if isinstance(tree, list) and isinstance(items := without_root(value), Set) and any(unset_in(tree)):
-        by_json = {_encode(item): item for item in items if hasattr(item, "model_fields_set")}
-        value = [by_json.get(plain_json(branch)) for branch in tree]
-
-    for part in parts_of(value, tree):
-        branch = tree[part.key]
-        if isinstance(branch, Unset):
-            if part.model is not None:
-                yield branch, part
-            branch = branch.tree
-        if type(branch) in BRANCHES and branch:
-            yield from _marked_parts(branch, part.value)
 
 
 def _unset_defaults(tree: Any, value: object) -> None:

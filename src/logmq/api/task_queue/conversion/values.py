@@ -2,8 +2,7 @@
 
 A value is stored in the first format from which it can be read back. Earlier releases know only the first of each type.
 
-A type's plan writes a value once, reads it once, and compares the two in one pass. Trials are needed only if they
-differ, or if a model may act on which of its fields were set.
+A value is written once, read once as a worker would read it, and compared. Trials follow only if the two differ.
 """
 
 from __future__ import annotations
@@ -21,19 +20,14 @@ import msgspec
 from logmq.api.arguments.json_losses import fields_of, is_equal
 from logmq.api.arguments.json_values import ValueChecks, contains, json_decoder, json_encoder
 from logmq.api.task_queue.conversion import annotations as kinds
-from logmq.api.task_queue.conversion import passive_plans
 from logmq.api.task_queue.conversion.changes import Change, find_change, find_dropped_field, is_builtin, is_intact
 from logmq.api.task_queue.conversion.fields import Place, has_set
 from logmq.api.task_queue.conversion.fields import by_name as _by_name
-from logmq.api.task_queue.conversion.marked_json import has_marks, set_part, without_marks
+from logmq.api.task_queue.conversion.marked_json import has_marks, marked_json, set_part, tree_of, without_marks
+from logmq.api.task_queue.conversion.model_plans import Marking, observes_input, restore_unset
 from logmq.api.task_queue.conversion.outdated_nones import UnsetNones
-from logmq.api.task_queue.conversion.passive_models import has_only_passive_models, has_validators
 from logmq.api.task_queue.conversion.secrets import declares_secrets, may_have_secrets, revealed_json, secret_paths
-from logmq.api.task_queue.conversion.unset_fields import (
-    as_inexact,
-    decode_marked,
-    with_marks,
-)
+from logmq.api.task_queue.conversion.unset_fields import Decoding, as_inexact, with_inexact_marks
 from logmq.wire.masking import JsonPath
 
 _SIMPLE_TYPES = frozenset({NoneType, bool, int, float, str})
@@ -55,11 +49,15 @@ class _Dump(NamedTuple):
         return _Dump(*[partial(_revealed, dump) for dump in self])
 
     def marked(self, decode: Callable[[bytes], Any], value: object, whole: bytes) -> bytes:
-        may_have_models = b"{" in whole and "pydantic" in sys.modules
-        if may_have_models:
+        if _may_have_models(whole):
             with suppress(Exception):  # a model's own serializer may need all fields; `find_change` reports the loss
-                return with_marks(value, whole, self.only_set(value), decode)
+                marking = Marking(value, whole, self.only_set)
+                return whole if marking.tree is None else with_inexact_marks(marking, decode)
         return whole
+
+
+def _may_have_models(whole: bytes) -> bool:
+    return b"{" in whole and "pydantic" in sys.modules
 
 
 def _revealed(dump: Callable[[Any], bytes], value: object) -> bytes:
@@ -114,26 +112,18 @@ class ValueType:
         self._last_resorts = self._encoders_for(is_inexact=True)
 
     @cached_property
-    def _is_passive(self) -> bool:
-        """Decided at the first use, since a model may refer to classes that are defined after the task."""
-        with suppress(Exception):  # the user's annotations and defaults may refuse to be inspected
-            return not kinds.has_pydantic_part(self._kind) and has_only_passive_models(self._kind)
-        return False
-
-    @cached_property
-    def _may_validate_defaults(self) -> bool:
-        """Whether a reader may give pydantic the stored defaults as input. A validator would notice that."""
-        return self._is_passive and not has_validators(self._kind)
-
-    @cached_property
-    def _plan(self) -> Callable[[Any, Any, bytes], bytes | None] | None:
-        """What checks and marks a value in one pass, as `passive_plans.marked` does. None if the type needs trials."""
-        if self._is_passive:
-            return passive_plans.marked
+    def _declares_models(self) -> bool:
+        """Decided at the first use, since a class may refer to others that are defined after the task."""
         with suppress(Exception):  # an annotation may not be resolvable
-            if self._dumps == _MSGSPEC_DUMPS and not kinds.declares_models(self._kind):
-                return _unmarked
-        return None
+            return self._dumps != _MSGSPEC_DUMPS or kinds.declares_models(self._kind)
+        return True
+
+    @cached_property
+    def _takes_whole_input(self) -> bool:
+        """Whether pydantic may get the defaults as input too, which is faster than letting it copy them."""
+        with suppress(Exception):  # the user's defaults may refuse to be inspected
+            return self._dumps == _MSGSPEC_DUMPS and not observes_input(self._kind)
+        return False
 
     def _encoders_for(self, *, is_inexact: bool) -> list[_Encoder]:
         return [
@@ -168,20 +158,38 @@ class ValueType:
     ) -> tuple[bytes, Change | None]:
         valid = library.accepted(value)
         whole = dump.whole(valid)
-        if (plan := self._plan) is not None:
-            try:
-                stored = plan(value, library.load(whole), whole)
-            except Exception:  # the checks below say what is wrong
-                stored = None
-            if stored is not None:
-                return stored, None
+        decoded = _Decoded(self._decode_as_stored)
+        try:
+            stored = self._intact_json(dump, valid, whole, decoded)
+        except Exception:  # the checks below say what is wrong
+            stored = None
+        if stored is not None and valid is value and library.dumps is _MSGSPEC_DUMPS and not is_inexact:
+            return stored, None  # pydantic's check also asks the value's own `__eq__`
 
-        decode = _Decoded(self._decode_as_stored).__getitem__
-        stored = dump.marked(decode, valid, whole)
+        decode = decoded.__getitem__
+        stored = stored or dump.marked(decode, valid, whole)
         if is_inexact:
             stored = as_inexact(stored)
         library.refuse_loss(value, valid, stored, decode)
         return stored, self._change(value, decode(stored))
+
+    def _intact_json(self, dump: _Dump, value: object, whole: bytes, decoded: _Decoded) -> bytes | None:
+        """The JSON `whole` with its marks; None unless a worker would get an exact copy of the value from it."""
+        if not (self._declares_models and _may_have_models(whole)):
+            arrived = decoded[whole]
+            is_kept = (is_builtin(value) and is_equal(value, arrived)) or is_intact(value, arrived, allows_models=False)
+            return whole if is_kept else None
+
+        try:
+            copy = self._libraries[0].load(whole) if self._takes_whole_input else None
+        except Exception:  # a default may be invalid as input
+            copy = None
+        marking = Marking(value, whole, dump.only_set, copy)
+        stored = whole if marking.tree is None else marked_json(marking.tree)
+        if marking.is_copy_intact:
+            return stored
+        arrived = decoded[stored] = self._decode_as_stored(stored, marking.tree)
+        return stored if is_intact(value, arrived) and not marking.is_ambiguous else None
 
     def _change(self, value: object, arrived: object) -> Change | None:
         if self._is_plain and type(value) in _SIMPLE_TYPES:
@@ -200,17 +208,15 @@ class ValueType:
                 raise
         return nones.decode_without_misfits(self._decode_as_stored)
 
-    def _decode_as_stored(self, stored: bytes) -> Any:
-        if len(self._libraries) == 1 and not has_marks(stored):
-            return self._libraries[0].load(stored)
-
-        if self._may_validate_defaults:
+    def _decode_as_stored(self, stored: bytes, tree: Any = None) -> Any:
+        """A sender has the `tree` of the JSON already."""
+        if tree is None and has_marks(stored) and self._takes_whole_input:
             with suppress(Exception):  # a default may be invalid as input
                 value = self._libraries[0].load(stored)
-                if passive_plans.restore(value, stored):
+                if restore_unset(value, stored):
                     return value
         if len(self._libraries) == 1:
-            return _load(self._libraries[0], self._place, stored)
+            return _load(self._libraries[0], self._place, stored, tree)
 
         first, second = self._libraries
         try:
@@ -260,12 +266,6 @@ def _is_only_iterable(value: object) -> bool:
     return isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping) and fields_of(value) is None
 
 
-def _unmarked(sent: object, arrived: object, whole: bytes) -> bytes | None:
-    """The JSON of a value without models, if decoding it has given an exact copy."""
-    is_kept = (is_builtin(sent) and is_equal(sent, arrived)) or is_intact(sent, arrived, allows_models=False)
-    return whole if is_kept else None
-
-
 def _best_of(encoders: list[_Encoder], value: object) -> tuple[bytes, Change | None]:
     """The first encoding that changes nothing, or else the first. Raises: the first error, if there is no encoding."""
     errors = []
@@ -285,8 +285,10 @@ def _best_of(encoders: list[_Encoder], value: object) -> tuple[bytes, Change | N
     return inexact[0]
 
 
-def _load(library: _Library, place: Place, stored: bytes) -> Any:
-    return decode_marked(stored, place, library.load, library.dumps[0].whole)
+def _load(library: _Library, place: Place, stored: bytes, tree: Any = None) -> Any:
+    if not has_marks(stored):
+        return library.load(stored)
+    return Decoding(stored, tree or tree_of(stored), place, library.load, library.dumps[0].whole).value()
 
 
 def _load_whole(library: _Library, place: Place, stored: bytes) -> Any:

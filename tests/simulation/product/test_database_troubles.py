@@ -246,9 +246,9 @@ async def test_a_rotated_login_is_no_new_address(simulation: Simulation, user: s
 @on_a_cluster(cluster="postgresql://app.live@pooler")
 async def test_a_cluster_that_has_recorded_no_user_starts(simulation: Simulation) -> None:
     world = simulation.services.world
-    record = json.loads(world.values["loss_check"].value)
+    record = json.loads(world.values["continuity"].value)
     del record["users"], record["is_mere_doubt"]
-    world.commit({}, {"loss_check": json.dumps(record).encode()}, [])
+    world.commit({}, {"continuity": json.dumps(record).encode()}, [])
     simulation.services.database.restart()
     await redeploy(simulation)
 

@@ -93,6 +93,16 @@ class StandardLoop(_OwnThreads, asyncio.SelectorEventLoop):  # type: ignore[misc
         finally:
             self._shared.leave()
 
+    def run_in_executor(self, executor: Executor | None, function: Callable[..., Any], *arguments: Any) -> Any:  # type: ignore[override]
+        """See `AbstractEventLoop.run_in_executor`. Under gevent, starting a thread lets other greenlets run."""
+        if self._shared is None or running_loop() is not self:
+            return super().run_in_executor(executor, function, *arguments)
+        self._shared.leave()
+        try:
+            return super().run_in_executor(executor, function, *arguments)
+        finally:
+            self._shared.enter(self)
+
     def time(self) -> float:
         """See `AbstractEventLoop.time`."""
         return monotonic()

@@ -411,3 +411,20 @@ def test_new_records_are_fresh_after_time_was_moved() -> None:
         assert payloads(broker, "orders") == [b"new"]
         broker.move_time(8 * 86_400)
         until(lambda: not payloads(broker, "orders"))
+
+
+@pytest.mark.skipif(sys.platform == "linux" and not hasattr(socket, "AF_ALG"), reason="gevent fails on imitated macOS")
+@pytest.mark.slow
+def test_greenlets_do_not_see_a_loop_that_starts_a_thread(program: Program) -> None:
+    assert program("""
+        from gevent import monkey; monkey.patch_all()
+        import asyncio, gevent
+        from logmq.embedded.loop import new_loop, running_loop
+
+        async def start_a_thread():
+            gevent.spawn(lambda: print(running_loop()))
+            await asyncio.to_thread(int)
+
+        with asyncio.Runner(loop_factory=new_loop) as runner:
+            runner.run(start_a_thread())
+    """) == ["None"]

@@ -14,6 +14,7 @@ import pytest
 from pydantic import BaseModel
 from tests.integration.archives import client_of
 from tests.integration.line_client import LineClient
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.needs("faketime"), pytest.mark.parametrize("source", ["data", "backup"])]
 
@@ -64,4 +65,5 @@ def test_a_log_is_still_known_to_have_been_compacted(source, tmp_path):
 
         with LineClient(log.port) as operator:  # so that no setting hints at it
             assert operator.ask(b"ALTER prices cleanup.policy=default").strip() == b"OK"
-        assert httpx.get(f"http://127.0.0.1:{log.port}/topics/prices").json()["record_count"] == 3
+        # A request counts only for a moment, and the next one continues.
+        until(lambda: httpx.get(f"http://127.0.0.1:{log.port}/topics/prices").json()["record_count"] == 3)

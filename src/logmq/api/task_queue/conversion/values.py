@@ -210,7 +210,10 @@ class ValueType:
 
     def _decode_as_stored(self, stored: bytes, tree: Any = None) -> Any:
         """A sender has the `tree` of the JSON already."""
-        if tree is None and has_marks(stored) and self._takes_whole_input:
+        is_marked = has_marks(stored)
+        if not is_marked and len(self._libraries) == 1:
+            return self._libraries[0].load(stored)
+        if is_marked and tree is None and self._takes_whole_input:
             with suppress(Exception):  # a default may be invalid as input
                 value = self._libraries[0].load(stored)
                 if restore_unset(value, stored):

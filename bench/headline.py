@@ -92,6 +92,7 @@ _COMPARED = {
     "on PostgreSQL": "the same on PostgreSQL",
     "jobs, 1 group": "bare jobs, one group",
     "jobs, 10 groups": "bare jobs, ten groups",
+    "in batches": "the same in batches of up to 500",
     "produce, pipelined": "messages, pipelined",
     "`send`, one at a time": "messages, one at a time",
 }
@@ -103,6 +104,8 @@ def comparison(measured: Mapping[str, Figures]) -> str:
     figures = {row: cells for some in measured.values() for row, cells in some.items()}
     if "postgresql" in measured:  # its rows are the contenders
         figures["on PostgreSQL"] = {name: cells["jobs a second"] for name, cells in measured["postgresql"].items()}
+    if "with batches" in (ten := figures.get("jobs, 10 groups", {})):
+        figures["in batches"] = {**ten, "LogMQ": ten["with batches"]}
 
     lines = ["| per second | LogMQ | fastest peer | its rate | ratio |\n", "|---|--:|---|--:|--:|\n"]
     for row, title in _COMPARED.items():

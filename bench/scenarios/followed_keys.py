@@ -98,6 +98,7 @@ def followed_keys(run: Run) -> Rows:
                         buffer.send(_VALUE, key=key)
             with followers(address, len(followed)):
                 wait_until_idle(broker)
+                measure(broker, mq, others[:100])  # to warm up
                 yield "other keys", measure(broker, mq, others)
                 yield "1 in 100 is followed", measure(broker, mq, mixed)
                 yield "all are followed", measure(broker, mq, followed[: len(others)])

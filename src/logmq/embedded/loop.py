@@ -75,7 +75,7 @@ class _SharedThread(selectors.SelectSelector):
             self.enter(loop)
 
 
-class StandardLoop(_OwnThreads, asyncio.SelectorEventLoop):  # type: ignore[misc]
+class StandardLoop(_OwnThreads, asyncio.SelectorEventLoop):
     """asyncio's own loop, on the real clock."""
 
     def __init__(self) -> None:

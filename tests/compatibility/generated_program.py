@@ -95,6 +95,15 @@ class Program:
         def fail(order: Order) -> None:
             raise ValueError(echo(order).customer)
 
+        def resume(order: Order) -> int:
+            job = logmq.current_job()
+            done = job.bookmark(int, 0)
+            if done < 2:
+                job.save_bookmark(done + 1)
+                raise ValueError(order.customer)
+            return done
+
+        self.resumable = mq.task(resume, name="resume", queue="long", resumable=True, max_attempts=2, backoff=0)
         self.tasks = [
             mq.task(echo, name="echo"),
             mq.task(echo, name="unique", unique=True),
@@ -153,6 +162,14 @@ class Program:
         return sorted(messages, key=lambda message: message.partition)
 
     @step(1)
+    def work_in_batches(self, random):
+        batches = []
+        topic = self.mq.topic(f"batches-{random.randrange(10**6)}", Order)
+        topic.send_many([Order(key) for key in random.choices(KEYS, k=7)], key=lambda order: order.customer)
+        topic.work(batches.append, group="ledger", batch_size=random.randint(1, 8), concurrency=1, timeout=0)
+        return [[job.value for job in batch] for batch in batches]
+
+    @step(1)
     def seek_group(self, random):
         topic = self.topic(random).name
         return self.mq.seek_group("audit", topic, random.choice(["earliest", "latest"])), self.mq.lag("audit", topic)
@@ -191,6 +208,13 @@ class Program:
         self.runs = []
         self.mq.work(queues=[random.choice(QUEUES)], concurrency=1, timeout=0)
         return self.runs
+
+    @step(1)
+    def resume(self, random):
+        job = self.resumable.enqueue(Order(random.choice(KEYS)))
+        while job.status().state not in {"done", "failed"}:
+            self.mq.work(queues=["long"], concurrency=1, timeout=0)
+        return job.status()
 
     @step(3)
     def status(self, random):

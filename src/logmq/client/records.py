@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 from base64 import urlsafe_b64encode
-from collections.abc import AsyncGenerator, Iterable, Sequence
-from typing import Any
+from collections.abc import AsyncGenerator, Iterable
 
 from msgspec.structs import replace
 
-from logmq.client.address import Address
 from logmq.client.errors import too_old
 from logmq.client.http_link import Caller, HttpLink, RequestRefused
 from logmq.client.streams import MessageStream
 from logmq.runtime.liveness import POLL_S
 from logmq.wire.conditions import LastIs
-from logmq.wire.http.producing import PRODUCE_RECORDS, NewRecords, Placed
 from logmq.wire.http.records import (
     READ_KEY,
     READ_KEY_RECORDS,
@@ -33,15 +30,6 @@ from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.key_layouts import broken_history
 
 _PAGE_COUNT_MAX = 5_000
-
-
-async def produce_records(link: HttpLink, topic: str, records: Sequence[Any]) -> list[Placed]:
-    """Store records, all or none, and return their places. Each has the fields of `NewRecord`; the broker checks them.
-
-    Durability: when this returns, they survive a power cut (if the broker's `sync` is `always`).
-    Raises: RequestRefused: none is stored. CannotConnect, ConnectionLost.
-    """
-    return (await link.call(PRODUCE_RECORDS(NewRecords(records=list(records)), topic=topic))).offsets
 
 
 async def newest_record(caller: Caller, topic: str, key: str, query: KeyQuery) -> RecordAnswer | None:
@@ -120,6 +108,11 @@ async def offset_at(link: HttpLink, topic: str, partition: int, position: str) -
     return page.records[0].offset if page.records else page.next_offset
 
 
+async def offsets_at(link: HttpLink, topic: str, partitions: Iterable[int], position: str) -> dict[int, int]:
+    """The offset of a position such as `-10` or `@<ms>` in each partition. Raises: as `newest_record`."""
+    return {partition: await offset_at(link, topic, partition, position) for partition in partitions}
+
+
 async def read_records(
     link: HttpLink, topic: str, partition: int, offset: int, count: int
 ) -> tuple[list[RecordAnswer], int]:
@@ -141,18 +134,6 @@ async def partition_count(link: HttpLink, topic: str) -> int | None:
         raise
 
 
-async def takes_http(address: Address, topic: str, timeout_s: float) -> bool:
-    """Whether the port serves HTTP; some accept only the text protocol. Raises: as `produce_records`."""
-    try:
-        async with HttpLink(address, timeout_s) as link:
-            await partition_count(link, topic)
-    except RequestRefused as error:
-        if error.code == "WRONG_PROTOCOL":
-            return False
-        raise
-    return True
-
-
 async def record_batches(stream: MessageStream, *, decodes: bool) -> AsyncGenerator[list[RecordAnswer], None]:
     """Read what `stream.batches` would, but as whole records. With `decodes`, the broker decodes keys and values.
 
@@ -171,9 +152,3 @@ async def record_batches(stream: MessageStream, *, decodes: bool) -> AsyncGenera
                 return
             offset = page.next_offset
             left = None if left is None else left - len(page.records)
-
-
-async def offsets_at(server: Address, topic: str, partitions: Iterable[int], position: str) -> dict[int, int]:
-    """The offset of a position such as `-10` or `@<ms>` in each partition. Raises: RequestRefused."""
-    async with HttpLink(server) as link:
-        return {partition: await offset_at(link, topic, partition, position) for partition in partitions}

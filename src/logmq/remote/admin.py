@@ -63,7 +63,7 @@ def list_topics(server: Address, *, internal: bool) -> list[dict[str, Any]]:
                 "messages_exact": t.record_count_exact,
                 "compacted": t.compacted,
             }
-            for t in over_http(server, lambda link: listed_topics(link, internal=internal))
+            for t in call(server, lambda link: listed_topics(link, internal=internal))
         ]
     except NoListing:
         with TextClient(server) as client:
@@ -179,7 +179,7 @@ def list_groups(server: Address) -> list[dict[str, Any]]:
         return [
             {"name": each.group, "state": each.state, "members": each.member_count, "lag": each.lag, **_lag_json(each)}
             | ({} if each.jobs is UNSET else {"jobs": _jobs_json(each.jobs)})
-            for each in over_http(server, listed_groups)
+            for each in call(server, listed_groups)
         ]
     except NoListing:
         with TextClient(server) as client:

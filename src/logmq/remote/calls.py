@@ -15,22 +15,24 @@ from logmq.runtime.interrupts import run
 from logmq.wire.http.call import HttpRequest
 
 A = TypeVar("A")
+Requests = HttpRequest[A] | Callable[[HttpLink], Awaitable[A]]
+
+
+async def with_link(server: Address, work: Callable[[HttpLink], Awaitable[A]]) -> A:
+    """Await `work` with an HTTP connection to the broker. Raises: ClientError."""
+    async with HttpLink(server) as link:
+        return await work(link)
 
 
 def over_http(server: Address, work: Callable[[HttpLink], Awaitable[A]]) -> A:
-    """Run `work` with a connection to the broker. Raises: ClientError."""
-
-    async def connected() -> A:
-        async with HttpLink(server) as link:
-            return await work(link)
-
-    return run(connected())
+    """Run `work` with an HTTP connection to the broker, and block until it ends. Raises: ClientError."""
+    return run(with_link(server, work))
 
 
-def call(server: Address, request: HttpRequest[A]) -> A:
-    """Send one request, and return its response. Raises: NoListing: the port has no HTTP; ClientError."""
+def call(server: Address, request: Requests[A]) -> A:
+    """Send a request, or run a function that sends several. Raises: NoListing: the port has no HTTP; ClientError."""
     with needing_http():
-        return over_http(server, lambda link: link.call(request))
+        return over_http(server, request if callable(request) else lambda link: link.call(request))
 
 
 class TextClient(Client):

@@ -13,7 +13,7 @@ from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.http_link import HttpLink
 from logmq.client.older_brokers import refused_as_too_old
 from logmq.errors import UnknownGroup, UnknownQueue
-from logmq.remote.retries import report_waiting, retried
+from logmq.remote.retries import report, retried
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import POLL_S
 from logmq.wire.http.decoding import decode_answer
@@ -39,7 +39,7 @@ async def wait_for_job(link: HttpLink, group: str, topic: str, id: str, timeout_
         except (UnknownGroup, UnknownQueue):
             job = None
             if not has_reported_missing_queue:
-                report_waiting(f"group {group} has no queue for {topic} yet; waiting for its first worker")
+                report(f"group {group} has no queue for {topic} yet; waiting for its first worker")
             has_reported_missing_queue = True
             await asyncio.sleep(_QUEUE_CHECK_S)
 

@@ -1,4 +1,4 @@
-"""Reads the messages with one key, over HTTP. With `decodes`, the broker decodes them."""
+"""Reads the messages with one key, over HTTP. With `decodes`, the broker decodes them if it can."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ from itertools import groupby
 
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
+from logmq.client.features import decodes_records
 from logmq.client.http_link import HttpLink
 from logmq.client.records import followed_page, history_page, newest_record, partition_count
 from logmq.errors import LogMQError
 from logmq.remote.reading import Batch, from_http
-from logmq.remote.retries import Outage, report_waiting, retried
+from logmq.remote.retries import Outage, report, retried
 from logmq.runtime.liveness import POLL_S
 from logmq.wire.http.records import KeyQuery, KeyRecordsAnswer, KeyRecordsQuery
 
@@ -22,6 +23,7 @@ _MISSING_INTERVAL_S = 0.5
 async def newest(server: Address, topic: str, partition: int | None, key: str, *, decodes: bool) -> Batch:
     """The newest message with a key. Raises: ServerError: there is none."""
     async with HttpLink(server) as link:
+        decodes = decodes and await decodes_records(link, topic)
         found = await newest_record(link, topic, key, KeyQuery(partition, decode=decodes))
     if found is None:
         raise ServerError("NO_RECORD", f"there is no message with this key in {topic}")
@@ -33,6 +35,7 @@ async def history(
 ) -> AsyncGenerator[Batch, None]:
     """All messages with a key, the oldest first."""
     async with HttpLink(server) as link:
+        decodes = decodes and await decodes_records(link, topic)
         cursor = None
         while True:
             page = await history_page(link, topic, key, KeyRecordsQuery(partition, cursor, decode=decodes))
@@ -42,24 +45,21 @@ async def history(
                 return
 
 
-async def wait_for_topic(server: Address, topic: str, retry_s: float) -> bool:
-    """Wait until a topic exists. Returns whether it was missing."""
-    async with HttpLink(server) as link:
-        if await partition_count(link, topic) is not None:
-            return False
-        report_waiting(f"logmq: topic {topic} does not exist; waiting for it")
-        while await retried(f"follow a key in {topic}", retry_s, lambda: partition_count(link, topic)) is None:  # noqa: ASYNC110
-            await asyncio.sleep(_MISSING_INTERVAL_S)
-    return True
-
-
 async def follow(
     server: Address, topic: str, key: bytes, position: str | None, retry_s: float, *, decodes: bool
 ) -> AsyncGenerator[Batch, None]:
-    """The messages with a key from a position on, as they arrive."""
-    outage = Outage(f"follow a key in {topic}", retry_s)
-    wait_ms = 0  # a prompt answer fixes where `latest` is, and ends an outage
+    """The messages with a key from a position on, as they arrive. A missing topic is awaited, and read in full."""
+    action = f"follow a key in {topic}"
     async with HttpLink(server) as link:
+        if await partition_count(link, topic) is None:
+            report(f"logmq: topic {topic} does not exist; waiting for it")
+            while await retried(action, retry_s, lambda: partition_count(link, topic)) is None:  # noqa: ASYNC110
+                await asyncio.sleep(_MISSING_INTERVAL_S)
+            position = "earliest"
+        decodes = decodes and await decodes_records(link, topic)
+
+        outage = Outage(action, retry_s)
+        wait_ms = 0  # a prompt answer fixes where `latest` is, and ends an outage
         while True:
             query = KeyRecordsQuery(position=position, timeout_ms=wait_ms, decode=decodes)
             try:

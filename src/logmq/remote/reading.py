@@ -26,19 +26,19 @@ from msgspec import UNSET
 from logmq.api.record import Record
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S, TopicDescription
-from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError
+from logmq.client.errors import ConnectionLost, ServerError
+from logmq.client.features import decodes_records
 from logmq.client.http_link import HttpLink
-from logmq.client.records import record_batches
-from logmq.client.replies import Message, PartitionSummary
+from logmq.client.records import boundaries_of, offsets_at, record_batches
+from logmq.client.replies import Message
 from logmq.client.requests import Offset
 from logmq.client.streams import MessageStream
 from logmq.errors import LogMQError, OffsetOutOfRange, RetriableError, Unavailable
 from logmq.model import Format
-from logmq.remote.ports import needs_http
-from logmq.remote.retries import Outage, connect_to_serving
+from logmq.remote.ports import describe, serves_http
+from logmq.remote.retries import Outage, report
 from logmq.runtime.clock import monotonic
-from logmq.wire.http.records import DecodedAnswer, RecordAnswer, bytes_of
-from logmq.wire.http.topics import DESCRIBE_TOPIC
+from logmq.wire.http.records import SHOW_PARTITIONER, DecodedAnswer, RecordAnswer, bytes_of
 from logmq.wire.key_layouts import Boundaries, SharedKeys, Span, by_generation, readable_count
 
 RawRecord = Record[bytes | None]
@@ -90,7 +90,6 @@ class MessageSource:
     topic: TopicDescription
     partition: int | None
     """The partition that the user has named; None for the whole topic, which may get more while it is followed."""
-    detail: Detail
     starts: Mapping[int, Offset]
     """The first offset of each partition to read."""
     ends: Mapping[int, int]
@@ -102,8 +101,65 @@ class MessageSource:
     """How long to wait for a broker that goes away."""
     is_http_only: bool
     """Whether the port serves no other protocol."""
+    detail: Detail = Detail.VALUES
     boundaries: Boundaries = ()
-    """If there are any, it reads one generation after the other."""
+    """Where keys have moved. If there are any, it reads one generation after the other."""
+
+    @classmethod
+    async def open(
+        cls, server: Address, name: str, partition: int | None, count: int | None, retry_s: float, *, follows: bool
+    ) -> MessageSource:
+        """All values of a topic or a partition. Unless it `follows`, it stops where they end now."""
+        topic, is_http_only = await describe(server, name)
+        ends = {each.index: each.high_watermark for each in topic.partitions}
+        starts: dict[int, Offset] = dict.fromkeys(ends if partition is None else [partition], "earliest")
+        return cls(server, topic, partition, starts, {} if follows else ends, follows, count, retry_s, is_http_only)
+
+    async def with_detail(self, *, whole: bool, can_omit: bool, decodes: bool) -> MessageSource:
+        """A source of whole or decoded records. With `can_omit`, values will do on a port that has nothing else."""
+        whole = whole and self.topic.format != Format.PLAIN
+        if not whole and not decodes:
+            return self
+
+        async with HttpLink(self.server) as link:
+            if (can_omit or not whole) and not await serves_http(link, self.topic.name):
+                if whole:
+                    report("this port accepts only the text protocol, which has no keys, headers or timestamps")
+                return self
+            if decodes and await decodes_records(link, self.topic.name):
+                return replace(self, detail=Detail.DECODED)
+        return replace(self, detail=Detail.RECORDS) if whole else self
+
+    async def between(self, start: str, end: str | None) -> MessageSource:
+        """A source for a range of positions: offsets, `earliest`, `latest`, `-10` or `@<ms>`."""
+        ends = dict(self.ends)
+        starts: dict[int, Any]
+        async with HttpLink(self.server) as link:
+            if end is not None:
+                ends |= await offsets_at(link, self.topic.name, self.starts, end)
+            if start.startswith(("-", "@")):
+                starts = await offsets_at(link, self.topic.name, self.starts, start)
+            else:
+                starts = dict.fromkeys(self.starts, int(start) if start.isdigit() else start)
+        return replace(self, starts=starts, ends=ends)
+
+    async def in_key_order(self) -> MessageSource:
+        """A source for an export, which begins with the messages from before keys moved between partitions."""
+        if self.detail is Detail.VALUES or len(self.starts) == 1:
+            return self
+        name = self.topic.name
+        async with HttpLink(self.server) as link:
+            boundaries = await boundaries_of(link, name)
+            if not any(map(any, boundaries)):
+                return self
+            key_hash = (await link.call(SHOW_PARTITIONER(topic=name))).partitioner
+
+        advice = f"import this with --spread, into a topic with key.hash={key_hash}"
+        report(f"logmq: the keys of {name} have moved between partitions; {advice}")
+        source = replace(self, boundaries=boundaries)
+        if source._readable_count <= len(boundaries):
+            report("logmq: warning: this ends where they moved, since an open transaction hides earlier messages")
+        return source
 
     def length(self) -> int | None:
         """How many offsets there are to read, if it is known in advance."""
@@ -132,7 +188,7 @@ class MessageSource:
                 yield batch
 
     @property
-    def readable_count(self) -> int:
+    def _readable_count(self) -> int:
         """How many generations it can read without leaving a gap in the history of a key."""
         return readable_count(self.boundaries, {each.index: each.high_watermark for each in self.topic.partitions})
 
@@ -145,7 +201,7 @@ class MessageSource:
             whole.append(Span(each.index, start, self.ends[each.index]))
 
         starts = dict(self.starts)  # "earliest" stays so, since retention may move it
-        for number, spans in enumerate(by_generation(whole, self.boundaries)[: self.readable_count]):
+        for number, spans in enumerate(by_generation(whole, self.boundaries)[: self._readable_count]):
             if not spans:
                 continue
             ends = {span.partition: span.end for span in spans}
@@ -324,24 +380,3 @@ async def _merged(streams: Sequence[AsyncGenerator[Batch, None]]) -> AsyncGenera
         for reader in readers:
             reader.cancel()
         await asyncio.gather(*readers, return_exceptions=True)
-
-
-async def describe(server: Address, topic: str) -> tuple[TopicDescription, bool]:
-    """Describe a topic, and tell whether the port serves only HTTP."""
-    try:
-        connection = await connect_to_serving(server)
-        try:
-            return await connection.describe(topic), False
-        finally:
-            await connection.close()
-    except (ServerError, ProtocolViolation) as error:
-        if not await needs_http(server, error):
-            raise
-
-    async with HttpLink(server) as link:
-        found = await link.call(DESCRIBE_TOPIC(topic=topic))
-    partitions = [
-        PartitionSummary(one.partition, one.log_start_offset, one.last_stable_offset, one.size_bytes, one.segment_count)
-        for one in found.partitions
-    ]
-    return TopicDescription(found.name, found.format, (), tuple(partitions)), True

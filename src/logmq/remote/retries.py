@@ -22,9 +22,9 @@ _FIRST_PAUSE_S = 0.05
 _PAUSE_MAX_S = 1.0
 
 
-def report_waiting(reason: str) -> None:
-    """Tell the user why the command waits."""
-    print(reason, file=sys.stderr, flush=True)  # noqa: T201
+def report(note: str) -> None:
+    """Tell the user why the command waits, or what its output lacks."""
+    print(note, file=sys.stderr, flush=True)  # noqa: T201
 
 
 class Outage:
@@ -48,7 +48,7 @@ class Outage:
             raise error
         if self._began_s is None:
             self._began_s = monotonic()
-            report_waiting(f"cannot {self._action} yet, retrying: {error}")
+            report(f"cannot {self._action} yet, retrying: {error}")
 
         left_s = self._began_s + self._timeout_s - monotonic()
         if left_s <= 0:

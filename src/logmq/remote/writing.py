@@ -16,19 +16,24 @@ from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from msgspec.structs import replace
+
 from logmq.client.address import Address
 from logmq.client.connection import connect
-from logmq.client.errors import ConnectionLost, ServerError
+from logmq.client.errors import ConnectionLost, ServerError, too_old
+from logmq.client.features import announced_features
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.probe import probe
-from logmq.client.records import produce_records
+from logmq.client.records import key_in_base64, newest_record
 from logmq.errors import LogMQError, RequestError
 from logmq.model import TopicPartition
 from logmq.remote.retries import connect_to_serving, retried
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import Watchdog
+from logmq.wire.features import Feature
 from logmq.wire.http.broker import SHOW_HEALTH
-from logmq.wire.http.producing import Placed
+from logmq.wire.http.producing import NO_RECORD, PRODUCE_RECORDS, NewRecords, Placed, ProduceQuery
+from logmq.wire.http.records import KeyQuery
 
 if TYPE_CHECKING:
     from logmq.api.sending.numbered_batches import NumberedBatches
@@ -221,8 +226,9 @@ class RecordWriter(_Writer):
         return places
 
     def _store_over_http(self, records: Sequence[Any]) -> list[Placed]:
+        request = PRODUCE_RECORDS(NewRecords(records=list(records)), topic=self._topic)
         try:
-            places = self._runner.run(produce_records(self._link, self._topic, records))
+            places = self._runner.run(self._link.call(request)).offsets
         except RequestRefused as error:
             if error.code != "BODY_TOO_LARGE":
                 at_fault = _FIELD.fullmatch(error.field)
@@ -249,6 +255,27 @@ class RecordWriter(_Writer):
 
     async def _disconnect(self) -> None:
         await self._link.close()
+
+
+async def store_if(
+    link: HttpLink, topic: str, partition: int | None, key: bytes | None, records: list[Any], query: ProduceQuery
+) -> list[Placed]:
+    """Store records together if the condition in `query` holds, whose `if_last` lacks the key's partition.
+
+    The condition is a parameter and not a header, because an older broker rejects an unknown parameter.
+    """
+    if query.if_last not in {None, NO_RECORD}:
+        if partition is None:
+            found = await newest_record(link, topic, key_in_base64(key or b""), KeyQuery(base64=True))
+            partition = 0 if found is None else found.partition  # without a message, any gives a conflict
+        query = replace(query, if_last=f"{partition}-{query.if_last}")
+
+    try:
+        return (await link.call(PRODUCE_RECORDS(query, NewRecords(records=records), topic=topic))).offsets
+    except RequestRefused as error:
+        if error.field in {"if_last", "if_end"} and Feature.CONDITIONAL_APPENDS not in await announced_features(link):
+            raise too_old("check --if-last or --if-end") from None
+        raise
 
 
 def _bytes_of(field: Any) -> bytes:

@@ -14,6 +14,7 @@ from tests.unit.client.scripted_broker import ScriptedBroker
 
 from logmq.client.address import parse_address
 from logmq.remote.group_position import GroupPosition
+from logmq.remote.reading import MessageSource
 
 
 @pytest.fixture(autouse=True)
@@ -116,7 +117,8 @@ def test_commit_reconnects_after_an_idle_timeout(broker: ScriptedBroker) -> None
     """If the broker has closed the connection for commits, a new one is opened."""
 
     async def commit_twice() -> None:
-        async with aclosing(GroupPosition(parse_address(broker.address), "g", "t", is_plain=True)) as place:
+        source = await MessageSource.open(parse_address(broker.address), "t", 0, None, 10, follows=False)
+        async with aclosing(GroupPosition(source, "g")) as place:
             await place.commit(0, 7)
             assert place._connection is not None
             await place._connection.close()

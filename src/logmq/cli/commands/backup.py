@@ -52,10 +52,10 @@ def backup(context: click.Context, url: str | None, server: Address) -> None:
         return
     if url is None:
         raise click.UsageError("say where to write the copy, as in: logmq backup --to /backups/today")
-    asyncio.run(_copy(server, url))
+    over_http(server, lambda link: _copy(link, url))
 
 
-async def _copy(server: Address, url: str) -> None:
+async def _copy(link: HttpLink, url: str) -> None:
     store = open_to_write(url)
     await prepare_to_write(store, url)
     objects = giving_up(store)
@@ -64,7 +64,7 @@ async def _copy(server: Address, url: str) -> None:
     token = token_hex(8)
     generation = await claim(objects, token)
     with progress("copying", None, unit="bytes") as shown:
-        async with HttpLink(server) as link, aclosing(backup_objects(link, generation)) as made:
+        async with aclosing(backup_objects(link, generation)) as made:
             async for name, data in made:
                 if name.startswith(STATES):
                     await check_generation(objects, generation, token)

@@ -29,12 +29,10 @@ from logmq.cli.options.parameters import (
 from logmq.cli.output.details import count_cell, end_header, print_transactions
 from logmq.cli.output.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
-from logmq.client.listings import needing_http
 from logmq.client.records import offsets_at
 from logmq.client.requests import check_group
 from logmq.remote import admin
 from logmq.remote.calls import call
-from logmq.runtime.interrupts import run
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.queues import DELETE_QUEUE, QueueAnswer
 
@@ -131,8 +129,8 @@ def seek(name: str, target: Target, position: str, server: Address) -> None:
     if is_offset(position):
         offsets = {one["partition"]: _offset(target.topic, one, position) for one in partitions}
     else:
-        with needing_http():
-            offsets = run(offsets_at(server, target.topic, [one["partition"] for one in partitions], position))
+        indexes = [one["partition"] for one in partitions]
+        offsets = call(server, lambda link: offsets_at(link, target.topic, indexes, position))
     admin.set_offsets(server, name, target.topic, offsets)
     for index, number in offsets.items():
         click.echo(f"group {name} continues from {number} in {target.topic}/{index}", err=True)

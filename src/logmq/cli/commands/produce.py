@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import shlex
 import sys
@@ -26,7 +25,7 @@ from logmq.cli.options.parameters import (
     parse_seconds,
 )
 from logmq.cli.output.terminal import ProgressListener, progress, visible_text
-from logmq.cli.producing.conditional import ConditionOptions, records_of, store_if
+from logmq.cli.producing.conditional import condition_of, records_of
 from logmq.cli.producing.csv_table import CsvOptions, CsvTable
 from logmq.cli.producing.input_file import (
     AUTO,
@@ -43,8 +42,9 @@ from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost, ProduceError, TimedOut
 from logmq.limits import JOB_PRIORITY_MAX
 from logmq.model import TopicPartition
-from logmq.remote.writing import ValueWriter
-from logmq.wire.http.producing import Placed
+from logmq.remote.calls import over_http
+from logmq.remote.writing import ValueWriter, store_if
+from logmq.wire.http.producing import Placed, ProduceQuery
 
 _FORMATS = {
     **dict.fromkeys((".csv", ".tsv"), MessageFormat.CSV),
@@ -181,11 +181,7 @@ def produce(
     )
     _check(recipe)
     _check_input(recipe.form, table, encoding)
-    condition = None
-    if if_last is not None or if_end is not None:
-        condition = ConditionOptions(if_last, if_end)
-        condition.check(recipe)
-    job = ProduceJob(server, target.partition, recipe, offsets, quiet, condition)
+    job = ProduceJob(server, target.partition, recipe, offsets, quiet, condition_of(if_last, if_end, recipe))
     if message is not None:
         _check_message(message, file, recipe)
         job.store_message(message)
@@ -303,7 +299,7 @@ class ProduceJob:
     recipe: Recipe
     prints_offsets: bool
     quiet: bool
-    condition: ConditionOptions | None = None
+    condition: ProduceQuery | None = None
 
     def store_message(self, message: str) -> None:
         """Store one message, and print its offset."""
@@ -416,11 +412,14 @@ class ProduceJob:
                 shown.advance(size, len(places))
         return f"{_messages(count)} stored in {self.target.topic}"
 
-    def _store_if(self, runs: Iterable[LineChunk], condition: ConditionOptions) -> list[Placed]:
-        records = records_of(runs, self.recipe)
+    def _store_if(self, runs: Iterable[LineChunk], condition: ProduceQuery) -> list[Placed]:
+        topic, recipe = self.target.topic, self.recipe
+        records = records_of(runs, recipe)
         if not records:
             return []
-        return asyncio.run(store_if(self.server, self.target.topic, self.recipe, records, condition))
+        return over_http(
+            self.server, lambda link: store_if(link, topic, recipe.partition, recipe.key, records, condition)
+        )
 
     def _print_places(self, places: list[Placed]) -> None:
         if self.prints_offsets and places:

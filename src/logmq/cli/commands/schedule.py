@@ -20,11 +20,11 @@ from logmq.cli.options.parameters import (
 )
 from logmq.cli.output.terminal import print_json, print_table, visible_text
 from logmq.client.address import Address
-from logmq.client.listings import listed_schedules, needing_http
+from logmq.client.listings import listed_schedules
 from logmq.client.schedules import set_request
 from logmq.config.quantities import show_duration
 from logmq.limits import JOB_PRIORITY_MAX
-from logmq.remote.calls import call, over_http
+from logmq.remote.calls import call
 from logmq.wire.http.schedules import DELETE_SCHEDULE, RUN_SCHEDULE, ScheduleAnswer, check_schedule_name
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 
@@ -42,8 +42,7 @@ def schedule() -> None:
 @format_option
 def list_schedules(topic: str | None, server: Address, output: OutputFormat) -> None:
     """List schedules with their next ticks and their problems."""
-    with needing_http():
-        schedules = over_http(server, lambda link: listed_schedules(link, topic))
+    schedules = call(server, lambda link: listed_schedules(link, topic))
     if topic is not None and not schedules:
         call(server, DESCRIBE_TOPIC(topic=topic))  # fails if the topic does not exist
     if output is OutputFormat.JSON:

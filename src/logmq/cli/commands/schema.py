@@ -21,7 +21,7 @@ from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.config.kinds import SITE
 from logmq.limits import REGISTRY_PAGE_COUNT_MAX
 from logmq.payloads.registry.site import Site
-from logmq.remote.calls import over_http
+from logmq.remote.calls import over_http, with_link
 from logmq.runtime.interrupts import run, run_until_terminated
 from logmq.wire.http.registry import ErrorCode, SchemaAnswer, SkippedIds
 
@@ -110,13 +110,13 @@ def show(subject: str, version: int | None, server: Address, output: OutputForma
 def import_schemas(url: str, password_file: str | None, ca: Path | None, server: Address) -> None:
     """Copy another registry's subjects with their ids. It can be repeated."""
     contents = run(read_registry(Site(_with_password(url, password_file), ca)))
-    run_until_terminated(_write(contents, server))  # so that SIGTERM does not leave the registry in import mode
+    writing = with_link(server, lambda link: _write(link, contents))
+    run_until_terminated(writing)  # so that SIGTERM does not leave the registry in import mode
 
 
-async def _write(contents: Contents, server: Address) -> None:
-    async with HttpLink(server) as link:
-        work = Import(link, lambda problem: click.echo(visible_text(problem), err=True))
-        mode = await work.run(contents)
+async def _write(link: HttpLink, contents: Contents) -> None:
+    work = Import(link, lambda problem: click.echo(visible_text(problem), err=True))
+    mode = await work.run(contents)
     version_count = len(contents.versions) + len(contents.unreadable)
     subject_count = len({subject for subject, _ in work.imported})
     click.echo(f"imported {len(work.imported)} of {version_count} versions; subjects: {subject_count}", err=True)

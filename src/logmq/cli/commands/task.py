@@ -41,10 +41,8 @@ from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import Cell, is_too_wide, print_json, print_table
 from logmq.client.address import Address
 from logmq.client.http_link import RequestRefused
-from logmq.client.listings import needing_http
-from logmq.client.older_brokers import needing_records
 from logmq.errors import UnknownGroup
-from logmq.remote.calls import call, over_http
+from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.queues import (
@@ -72,9 +70,8 @@ def list_tasks(group: str, queue: str | None, server: Address, output: OutputFor
 
     The counts begin up to a day before the broker started.
     """
-    with needing_records(), needing_http():
-        request = calls.LIST_TASKS(calls.ApplicationQuery(group, queue))
-        tasks = over_http(server, lambda link: fully_counted(link.call, request)).tasks
+    request = calls.LIST_TASKS(calls.ApplicationQuery(group, queue))
+    tasks = call_for_records(server, lambda link: fully_counted(link.call, request)).tasks
     headers = ["TASK", "QUEUES", "DONE", "RETRIED", "FAILED", "CANCELLED", "EXPIRED", "PER MINUTE", "DURATION", "WAIT"]
     rows = list(map(_task_row, tasks))
     if is_too_wide(headers, rows):
@@ -137,8 +134,7 @@ def failures(
         attempts = output is not OutputFormat.JSON
     query = calls.FailuresQuery(group, queue, name, release, time_ms(since) or 0, attempts)
     if output is OutputFormat.JSON:
-        with needing_records(), needing_http():
-            found = over_http(server, lambda link: fully_counted(link.call, calls.LIST_FAILURES(query)))
+        found = call_for_records(server, lambda link: fully_counted(link.call, calls.LIST_FAILURES(query)))
         print_json(msgspec.to_builtins(found.groups[:limit]))
     else:
         found = _print_failures(server, query, limit)
@@ -153,9 +149,8 @@ def failures(
 
 def _print_failures(server: Address, query: calls.FailuresQuery, limit: int) -> calls.FailureList:
     """Print the groups that match, all releases, and what to do next. Returns the former."""
-    with needing_records(), needing_http():
-        request = calls.TASK_HISTORY(calls.TaskQuery(query.group, query.queue, query.task))
-        history = over_http(server, lambda link: fully_counted(link.call, request))
+    request = calls.TASK_HISTORY(calls.TaskQuery(query.group, query.queue, query.task))
+    history = call_for_records(server, lambda link: fully_counted(link.call, request))
     try:
         found = call_for_records(server, calls.LIST_FAILURES(query))
     except RequestRefused as error:
@@ -275,8 +270,7 @@ def jobs(
         logmq task jobs ada@example.com --task shop.send_welcome --since 1d
     """
     query = calls.JobSearchQuery(group, queue, name, state, " ".join(words), **filter_fields(**filters))
-    with needing_records(), needing_http():
-        page = over_http(server, lambda link: found_jobs(link.call, query, limit))
+    page = call_for_records(server, lambda link: found_jobs(link.call, query, limit))
     found = page.jobs
     headers = ["JOB", "TASK", "QUEUE", "STATE", "TIME", "ARGUMENTS", "ERROR"]
     rows = list(map(_job_row, found))

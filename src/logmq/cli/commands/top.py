@@ -7,29 +7,19 @@ import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 
 import click
 
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import Quantity, parse_seconds
-from logmq.cli.output.dashboard import (
-    GROUP_HEADERS,
-    ORDERS,
-    TOPIC_HEADERS,
-    Sample,
-    SampleRates,
-    group_rows,
-    picture,
-    rates,
-    summary,
-    take_sample,
-    topic_rows,
-)
+from logmq.cli.output import dashboard
+from logmq.cli.output.dashboard import Sample, SampleRates, rates, take_sample
 from logmq.cli.output.terminal import print_table
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost
 from logmq.client.http_link import HttpLink
-from logmq.runtime.interrupts import run
+from logmq.remote.calls import over_http
 
 
 @click.command()
@@ -46,40 +36,39 @@ def top(interval_ms: int, server: Address) -> None:
 
     Press r, m, s or n to sort by rate, messages, size or name, and q to quit. Without a terminal, it prints once.
     """
-    run(_watch(server, interval_ms / 1000) if sys.stdout.isatty() else _print_once(server, interval_ms / 1000))
+    show = partial(_watch, server) if sys.stdout.isatty() else _print_once
+    over_http(server, lambda link: show(link, interval_ms / 1000))
 
 
-async def _print_once(server: Address, interval_s: float) -> None:
-    async with HttpLink(server) as link:
-        before = await take_sample(link)
-        await asyncio.sleep(interval_s)
-        found = rates(before, await take_sample(link))
-    click.echo("\n".join([*summary(found), ""]))
-    print_table(TOPIC_HEADERS, topic_rows(found, "r"))
+async def _print_once(link: HttpLink, interval_s: float) -> None:
+    before = await take_sample(link)
+    await asyncio.sleep(interval_s)
+    found = rates(before, await take_sample(link))
+    click.echo("\n".join([*dashboard.summary(found), ""]))
+    print_table(dashboard.TOPIC_HEADERS, dashboard.topic_rows(found, "r"))
     click.echo()
-    print_table(GROUP_HEADERS, group_rows(found, "r"))
+    print_table(dashboard.GROUP_HEADERS, dashboard.group_rows(found, "r"))
 
 
-async def _watch(server: Address, interval_s: float) -> None:
+async def _watch(server: Address, link: HttpLink, interval_s: float) -> None:
     """Draw until q is pressed."""
     from rich.live import Live  # noqa: PLC0415 - needed only on a terminal
 
     order, title = "r", f"LogMQ at {server}"
-    async with HttpLink(server) as link:
-        now = await take_sample(link)
-        found = rates(now, now)
-        with pressed_keys() as keys, Live(screen=True, auto_refresh=False) as live:
-            while True:
-                live.update(picture(title, found, order, live.console.height), refresh=True)
-                pressed = ""
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(interval_s):
-                        pressed = await keys.get()
-                if "q" in pressed:
-                    return
-                order = next((key for key in pressed if key in ORDERS), order)
-                if not pressed:
-                    title, now, found = await _next(link, server, now, found)
+    now = await take_sample(link)
+    found = rates(now, now)
+    with pressed_keys() as keys, Live(screen=True, auto_refresh=False) as live:
+        while True:
+            live.update(dashboard.picture(title, found, order, live.console.height), refresh=True)
+            pressed = ""
+            with suppress(TimeoutError):
+                async with asyncio.timeout(interval_s):
+                    pressed = await keys.get()
+            if "q" in pressed:
+                return
+            order = next((key for key in pressed if key in dashboard.ORDERS), order)
+            if not pressed:
+                title, now, found = await _next(link, server, now, found)
 
 
 async def _next(link: HttpLink, server: Address, before: Sample, shown: SampleRates) -> tuple[str, Sample, SampleRates]:

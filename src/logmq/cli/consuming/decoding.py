@@ -10,9 +10,6 @@ import click
 import msgspec
 
 from logmq.cli.consuming.messages import header_pairs, values
-from logmq.client.address import Address
-from logmq.client.features import decodes_records
-from logmq.client.http_link import HttpLink
 from logmq.client.replies import Message
 from logmq.remote.reading import HttpRecord, Messages, RawRecord, keys
 from logmq.wire.http.records import DecodedAnswer
@@ -31,16 +28,10 @@ class Decoding:
 
     def __init__(self, decoder: Decoder | None = None, encoding: PayloadEncoding | None = None) -> None:
         """Without a decoder the broker decodes. `encoding` is that of values, if it is known."""
+        self.is_by_broker = decoder is None
         self._decoder = decoder
         self._encoding = encoding
         self._reported: set[str] = set()
-
-    async def asks_broker(self, address: Address, topic: str) -> bool:
-        """Whether the broker should decode: there is no local decoder, and the broker supports it."""
-        if self._decoder is not None:
-            return False
-        async with HttpLink(address) as link:
-            return await decodes_records(link, topic)
 
     async def decode(self, messages: Messages) -> Messages:
         """The messages with decoded keys and values."""

@@ -42,11 +42,7 @@ def times_ms(messages: Messages) -> list[int]:
     return [-1 if isinstance(each, Message) or each.timestamp_ms is None else each.timestamp_ms for each in messages]
 
 
-Stage = Callable[[Messages], Messages]
-"""A step that filters or changes a batch of messages before it is printed."""
-
-
-def grep(pattern: str, *, ignore_case: bool) -> Stage:
+def grep(pattern: str, *, ignore_case: bool) -> Callable[[Messages], Messages]:
     """Keep the messages with a match in the value; `^` and `$` match at each of its lines. Raises: UsageError."""
     try:
         search = re.compile(pattern, re.MULTILINE | (re.IGNORECASE if ignore_case else 0)).search

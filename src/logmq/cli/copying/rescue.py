@@ -23,6 +23,7 @@ from logmq.errors import Damaged, InvalidPartitionCount, NotAuthorized, UnknownT
 from logmq.limits import MIB
 from logmq.model import SCHEDULES_TOPIC, Format, KeyHash, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
+from logmq.remote.calls import with_link
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import LogStore, ProducerBatch, Role
@@ -69,7 +70,7 @@ async def send_topics(
             await _send_topic(engine.store, topic, server, changes)
             entries = [one for one in schedules if one.definition.topic_id == topic.id]
             if with_schedules:
-                await _send_schedules(schedules, entries, server)
+                await with_link(server, partial(_send_schedules, schedules, entries))
             elif entries:
                 click.echo(f"topic {topic.name} had {len(entries)} schedules; --schedules restores them", err=True)
 
@@ -81,15 +82,14 @@ async def _load_schedules(engine: LocalEngine) -> ScheduleTable:
     return table
 
 
-async def _send_schedules(table: ScheduleTable, entries: Iterable[Entry], server: Address) -> None:
-    async with HttpLink(server) as link:
-        for entry in entries:
-            one = entry.definition
-            if doubt := table.doubt_about(entry):
-                click.echo(f"left out schedule {one.name} of topic {one.topic}: {doubt}", err=True)
-                continue
-            await link.call(_request_for(one))
-            click.echo(f"set schedule {one.name} of topic {one.topic}", err=True)
+async def _send_schedules(table: ScheduleTable, entries: Iterable[Entry], link: HttpLink) -> None:
+    for entry in entries:
+        one = entry.definition
+        if doubt := table.doubt_about(entry):
+            click.echo(f"left out schedule {one.name} of topic {one.topic}: {doubt}", err=True)
+            continue
+        await link.call(_request_for(one))
+        click.echo(f"set schedule {one.name} of topic {one.topic}", err=True)
 
 
 def _request_for(one: Definition) -> HttpRequest[ScheduleAnswer]:
@@ -115,8 +115,7 @@ async def _send_topic(store: LogStore, topic: TopicMetadata, server: Address, ch
     repeats_moves = has_moved_keys and await _can_move_keys(server, topic.name)
     first_count = counts[0] if repeats_moves else topic.partition_count
     request = CREATE_TOPIC(NewTopic(topic.name, first_count, topic.format, {**settings}))
-    async with HttpLink(server) as link:  # the client's `create_topic` takes no format
-        await link.call(request)
+    await with_link(server, lambda link: link.call(request))  # the client's `create_topic` takes no format
     try:
         async with AsyncClient(server) as client:
             created = await client.describe_topic(topic.name)  # the broker's defaults may limit its retention too
@@ -219,8 +218,8 @@ class _Replay:
 
     async def _fix_hash(self, key_hash: KeyHash) -> None:
         await self._client.alter_topic(self._topic.name, settings={"key.hash": key_hash})
-        async with HttpLink(self._server) as link:  # before 0.10, only this makes the boundary
-            await link.call(PLACE_KEYS(KeysToPlace([]), topic=self._topic.name))
+        request = PLACE_KEYS(KeysToPlace([]), topic=self._topic.name)  # before 0.10, only this makes the boundary
+        await with_link(self._server, lambda link: link.call(request))
         self._fixed_hash = key_hash
 
 

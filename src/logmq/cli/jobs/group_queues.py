@@ -30,11 +30,11 @@ from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import Cell, print_json, print_table, text_of, visible_text
 from logmq.client.address import Address
 from logmq.client.http_link import HttpLink
-from logmq.client.listings import listed_jobs, needing_http
+from logmq.client.listings import listed_jobs
 from logmq.client.older_brokers import needing_bookmarks, refused_as_too_old
 from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownTopic
 from logmq.remote.admin import STATES
-from logmq.remote.calls import call, over_http
+from logmq.remote.calls import call
 from logmq.wire.celery_messages import CELERY_HEADER, arguments_in
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
@@ -175,8 +175,7 @@ def jobs(
         queries = {state: JobsQuery(JobState(state), search=search) for state in states or STATES}
         return {state: await listed_jobs(link, name, topic, query, limit, kind) for state, query in queries.items()}
 
-    with needing_http():
-        pages = over_http(server, listed)
+    pages = call(server, listed)
     found = [job for page, _ in pages.values() for job in page]
     if output is OutputFormat.JSON:
         print_json(found)
@@ -332,8 +331,7 @@ def wait_for_end(server: Address, group: str, topic: str, id: str, timeout_s: fl
     """The job as JSON, once it has ended or the time is over; None if its queue still does not exist then."""
     from logmq.remote.job_waiting import wait_for_job  # noqa: PLC0415 - it loads the Python API
 
-    with needing_http():
-        return over_http(server, lambda link: wait_for_job(link, group, topic, id, timeout_s))
+    return call(server, lambda link: wait_for_job(link, group, topic, id, timeout_s))
 
 
 def print_end(

@@ -11,12 +11,13 @@ import click
 
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
+from logmq.client.listings import listed_queues
 from logmq.config.groups import is_task_queue
 from logmq.errors import LogMQError, UnknownGroup, UnknownJob, UnknownQueue
 from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
 from logmq.wire.http.outboxes import LIST_OUTBOXES, OutboxLine
-from logmq.wire.http.queues import FIND_JOB, LIST_QUEUES, QueueLine, QueuesQuery
+from logmq.wire.http.queues import FIND_JOB, QueueLine
 from logmq.wire.http.tasks import DEFAULT_GROUP
 from logmq.wire.job_records import as_uuid
 
@@ -80,15 +81,10 @@ def _others(group: str, names: Iterable[str]) -> list[str]:
 
 
 def _task_queues(server: Address) -> list[QueueLine]:
-    """As far as they can be listed, since a hint must not make its command fail."""
-    queues: list[QueueLine] = []
-    after: str | None = ""
+    """The queues of all applications; none if they cannot be listed, since a hint must not make its command fail."""
     with suppress(LogMQError):
-        while after is not None:
-            page = call(server, LIST_QUEUES(QueuesQuery(after=after)))
-            queues += [one for one in page.queues if is_task_queue(one.group, one.topic)]
-            after = page.next
-    return queues
+        return [one for one in call(server, listed_queues) if is_task_queue(one.group, one.topic)]
+    return []
 
 
 def _has_job(server: Address, group: str, uuid: str) -> bool:

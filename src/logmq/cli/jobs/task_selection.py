@@ -17,9 +17,8 @@ from logmq.client.address import Address
 from logmq.client.errors import ServerError
 from logmq.client.older_brokers import needing_records
 from logmq.errors import InvalidJobId, UnknownGroup, UnknownJob
-from logmq.remote.calls import call
+from logmq.remote.calls import Requests, call
 from logmq.wire.http import tasks as calls
-from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.queues import (
     FIND_JOB,
     LIST_QUEUES_OF_GROUP,
@@ -117,7 +116,7 @@ def locate_job(server: Address, group: str, queue: str | None, job: str) -> tupl
     return found.topic, found.id
 
 
-def call_for_records(server: Address, request: HttpRequest[A]) -> A:
-    """Send a request, and say so if the broker is too old to keep records of jobs."""
+def call_for_records(server: Address, request: Requests[A]) -> A:
+    """Send requests, and say so if the broker is too old to keep records of jobs."""
     with needing_records():
         return call(server, request)

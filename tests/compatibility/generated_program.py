@@ -167,7 +167,7 @@ class Program:
         topic = self.mq.topic(f"batches-{random.randrange(10**6)}", Order)
         topic.send_many([Order(key) for key in random.choices(KEYS, k=7)], key=lambda order: order.customer)
         topic.work(batches.append, group="ledger", batch_size=random.randint(1, 8), concurrency=1, timeout=0)
-        return [[job.value for job in batch] for batch in batches]
+        return [job.value for batch in batches for job in batch]
 
     @step(1)
     def seek_group(self, random):

@@ -258,16 +258,7 @@ def _group_over_text(server: Address, name: str) -> dict[str, Any]:
             }
             for one in description.members
         ],
-        "offsets": [
-            {
-                "topic": each.topic,
-                "partition": each.partition,
-                "offset": each.offset,
-                "high_watermark": each.high_watermark,
-                "lag": each.lag,
-            }
-            for each in description.offsets
-        ],
+        "offsets": msgspec.to_builtins(list(description.offsets)),
     }
 
 

@@ -7,7 +7,7 @@ import click
 from logmq.cli.app import CommandGroup
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import OutputFormat, argument, format_option
-from logmq.cli.output.terminal import print_json, print_table
+from logmq.cli.output.terminal import print_list
 from logmq.client.address import Address
 from logmq.remote.calls import TextClient
 from logmq.wire.acl import WILDCARD, Permission, Rule, parse_operation, parse_resource, word_of
@@ -28,18 +28,12 @@ def list_rules(user: str | None, server: Address, output: OutputFormat) -> None:
     principal = None if user is None else Principal.parse(user)
     with TextClient(server) as client:
         rules = [rule for rule in client.acls() if principal in (None, rule.principal)]
-    if output is OutputFormat.JSON:
-        print_json([_json_of(rule) for rule in rules])
-    elif rules:
-        print_table(
-            ["PERMISSION", "USER", "OPERATION", "RESOURCE", "HOST"],
-            [
-                (word_of(each.permission), str(each.principal), word_of(each.operation), each.resource, each.host)
-                for each in rules
-            ],
-        )
-    else:
-        click.echo("there are no access rules: only superusers have access; add one with: logmq acl add", err=True)
+    rows = [
+        (word_of(one.permission), str(one.principal), word_of(one.operation), one.resource, one.host) for one in rules
+    ]
+    headers = ["PERMISSION", "USER", "OPERATION", "RESOURCE", "HOST"]
+    if_empty = "there are no access rules: only superusers have access; add one with: logmq acl add"
+    print_list(output, list(map(_json_of, rules)), headers, rows, if_empty)
 
 
 _user = argument("user", help="The user that the rule applies to; 'User:*' matches all users.")

@@ -7,7 +7,6 @@ from contextlib import aclosing
 from secrets import token_hex
 
 import click
-import msgspec
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.copying.backups import (
@@ -91,7 +90,7 @@ def status(server: Address, url: str | None, output: OutputFormat) -> None:
         return
     found = over_http(server, lambda link: link.call(DESCRIBE_BACKUP()))
     if output is OutputFormat.JSON:
-        print_json(msgspec.to_builtins(found))
+        print_json(found)
     else:
         _print_facts(
             ("backup", found.url),

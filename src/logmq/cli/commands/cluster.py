@@ -35,7 +35,7 @@ from logmq.remote.calls import call
 from logmq.wire.http.broker import CONFIRM_RECOVERY, SHOW_CLUSTER_STATUS
 
 if TYPE_CHECKING:
-    from logmq.wire.cluster_status import ClusterStatus, Overview, RequestRates
+    from logmq.wire.cluster_status import ClusterStatus, LaneOverview, Overview, RequestRates
 
 _BROKER_COUNT = 3
 _WAIT_S = 30.0
@@ -259,13 +259,11 @@ def _show(found: Overview) -> None:
         ],
     )
     click.echo()
-    print_table(
-        ("lane", "leader", "term", "commits", "object", "checkpoint"),
-        [
-            (one.lane, one.leader or "nobody", one.term, one.commits, one.object or "", one.checkpoint or "")
-            for one in found.lanes
-        ],
-    )
+    print_table(("lane", "leader", "term", "commits", "object", "checkpoint"), list(map(_lane_row, found.lanes)))
+
+
+def _lane_row(one: LaneOverview) -> tuple[str | int, ...]:
+    return one.lane, one.leader or "nobody", one.term, one.commits, one.object or "", one.checkpoint or ""
 
 
 @cluster.command()
@@ -287,10 +285,7 @@ def lanes(cluster: str, objects: str | None, output: OutputFormat) -> None:
         click.echo(json.dumps({"lanes": [asdict(one) for one in found]}))
         return
     headers = ["lane", "leader", "term", "commits", "last object", "checkpoint"]
-    rows: list[tuple[str | int, ...]] = [
-        (one.lane, one.leader or "nobody", one.term, one.commits, one.object or "", one.checkpoint or "")
-        for one in found
-    ]
+    rows = list(map(_lane_row, found))
     if objects is not None or any(one.logs is not None for one in found):
         headers += ["logs", "bytes"]
         rows = [(*row, one.logs or 0, one.size_bytes or 0) for row, one in zip(rows, found, strict=True)]
@@ -358,15 +353,15 @@ def drain(cluster: str, broker: str, wait: bool, undo: bool) -> None:
     from logmq.storage.cluster.membership import drains  # noqa: PLC0415 - an extra
 
     async def run() -> None:
-        async with connected(cluster) as keys:
+        async with connected(cluster) as kv:
             if undo:
-                click.echo(f"broker {await drains.undo(keys, broker)} will lead again soon", err=True)
+                click.echo(f"broker {await drains.undo(kv, broker)} will lead again soon", err=True)
                 return
-            incarnation = await drains.drain(keys, broker)
+            incarnation = await drains.drain(kv, broker)
             click.echo(f"broker {incarnation} is being drained; --undo lets it lead again", err=True)
             if wait:
                 await drains.wait_until_drained(
-                    keys, incarnation, lambda left: click.echo(f"{left} lanes left", err=True)
+                    kv, incarnation, lambda left: click.echo(f"{left} lanes left", err=True)
                 )
 
     asyncio.run(run())

@@ -82,7 +82,7 @@ def describe(name: str, server: Address, output: OutputFormat) -> None:
     check_group(name)
     document, damage = admin.describe_group(server, name)
     if output is OutputFormat.JSON:
-        print_json(msgspec.to_builtins(document))
+        print_json(document)
     elif "queues" in document:
         _print_queues(document)
     else:

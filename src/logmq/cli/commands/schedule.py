@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 
 import click
-import msgspec
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.options.broker import server_option, topic_argument
@@ -46,7 +45,7 @@ def list_schedules(topic: str | None, server: Address, output: OutputFormat) -> 
     if topic is not None and not schedules:
         call(server, DESCRIBE_TOPIC(topic=topic))  # fails if the topic does not exist
     if output is OutputFormat.JSON:
-        print_json(msgspec.to_builtins(schedules))
+        print_json(schedules)
     elif schedules:
         print_table(["TOPIC", "SCHEDULE", "WHEN", "NEXT TICK", "LAST TICK"], list(map(_row, schedules)))
         for one in schedules:

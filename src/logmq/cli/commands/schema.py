@@ -15,7 +15,7 @@ from logmq.cli.exits import ExitCode
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import OutputFormat, argument, format_option
 from logmq.cli.options.passwords import existing_password
-from logmq.cli.output.terminal import print_json, print_table, visible_text
+from logmq.cli.output.terminal import print_json, print_list, visible_text
 from logmq.client.address import Address
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.config.kinds import SITE
@@ -41,12 +41,8 @@ def list_schemas(subject: str | None, server: Address, output: OutputFormat) -> 
     """List the subjects with their newest versions."""
     found = over_http(server, lambda link: _newest(link) if subject is None else _versions(link, subject))
     rows = [(one.subject, one.version, one.id, one.schema_type) for one in found]
-    if output is OutputFormat.JSON:
-        print_json([dict(zip(("subject", "version", "id", "type"), row, strict=True)) for row in rows])
-    elif rows:
-        print_table(["SUBJECT", "VERSION", "ID", "TYPE"], rows)
-    else:
-        click.echo("there are no subjects", err=True)
+    fields = [dict(zip(("subject", "version", "id", "type"), row, strict=True)) for row in rows]
+    print_list(output, fields, ["SUBJECT", "VERSION", "ID", "TYPE"], rows, "there are no subjects")
 
 
 async def _newest(link: HttpLink) -> list[SchemaAnswer]:

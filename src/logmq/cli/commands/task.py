@@ -6,7 +6,6 @@ import shutil
 from typing import Any
 
 import click
-import msgspec
 from msgspec.structs import replace
 
 from logmq.api.admin.tasks import found_jobs, fully_counted
@@ -38,7 +37,7 @@ from logmq.cli.options.parameters import (
     format_option,
 )
 from logmq.cli.output.details import local_time
-from logmq.cli.output.terminal import Cell, is_too_wide, print_json, print_table
+from logmq.cli.output.terminal import Cell, is_too_wide, print_json, print_list
 from logmq.client.address import Address
 from logmq.client.http_link import RequestRefused
 from logmq.errors import UnknownGroup
@@ -77,7 +76,7 @@ def list_tasks(group: str, queue: str | None, server: Address, output: OutputFor
     if is_too_wide(headers, rows):
         rows = [[cell for header, cell in zip(headers, row, strict=True) if header in _MAIN_COLUMNS] for row in rows]
         headers = [header for header in headers if header in _MAIN_COLUMNS]
-    _print(output, tasks, headers, rows, "no job of a task has ended yet")
+    print_list(output, tasks, headers, rows, "no job of a task has ended yet")
     _advise(server, group, output, is_empty=not tasks)
 
 
@@ -135,7 +134,7 @@ def failures(
     query = calls.FailuresQuery(group, queue, name, release, time_ms(since) or 0, attempts)
     if output is OutputFormat.JSON:
         found = call_for_records(server, lambda link: fully_counted(link.call, calls.LIST_FAILURES(query)))
-        print_json(msgspec.to_builtins(found.groups[:limit]))
+        print_json(found.groups[:limit])
     else:
         found = _print_failures(server, query, limit)
 
@@ -214,7 +213,7 @@ def _forget_outbox(server: Address, group: str, name: str) -> None:
 def _list_outboxes(server: Address, group: str, output: OutputFormat) -> None:
     found = task_outboxes.outboxes_of(server, group)
     if output is OutputFormat.JSON:
-        print_json(msgspec.to_builtins(found))
+        print_json(found)
     elif found:
         task_outboxes.print_outboxes(found)
     else:
@@ -225,7 +224,7 @@ def _list_outboxes(server: Address, group: str, output: OutputFormat) -> None:
 def _list_workers(server: Address, group: str, queue: str | None, output: OutputFormat) -> None:
     found = call_for_records(server, calls.LIST_WORKERS(calls.ApplicationQuery(group, queue))).workers
     titles = ["WORKER", "QUEUES", "RUNNING", "SINCE", "SLOTS", "TASKS", "RELEASE"]
-    _print(output, found, titles, list(map(_worker_row, found)), "there are no workers")
+    print_list(output, found, titles, list(map(_worker_row, found)), "there are no workers")
     if output is not OutputFormat.JSON:
         for worker in found:
             if worker.problem:
@@ -281,7 +280,7 @@ def jobs(
         for one in found:
             _print_found(one)
     else:
-        _print(output, found, headers, rows, "no job matches")
+        print_list(output, found, headers, rows, "no job matches")
     _advise(server, group, output, is_empty=not found)
     if page.next is not None:
         click.echo(f"stopped after {counted_jobs(limit)}; there may be more, so raise --limit to see them", err=True)
@@ -303,15 +302,6 @@ def _job_row(job: calls.FoundJob) -> list[Cell]:
     task_name = one_line(job.task or "-", 250)
     time = local_time(job.time_ms)
     return [job.uuid or job.id, task_name, job.queue, job.state, time, arguments, first_line(job.error)]
-
-
-def _print(output: OutputFormat, items: object, headers: list[str], rows: list[list[Cell]], if_empty: str) -> None:
-    if output is OutputFormat.JSON:
-        print_json(msgspec.to_builtins(items))
-    elif rows:
-        print_table(headers, rows)
-    else:
-        click.echo(if_empty, err=True)
 
 
 for command in (task_job.job, task_job.wait, task_changes.retry, task_changes.cancel):

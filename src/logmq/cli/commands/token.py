@@ -9,7 +9,7 @@ import click
 from logmq.cli.app import CommandGroup
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import OutputFormat, Quantity, argument, format_option, show_time
-from logmq.cli.output.terminal import print_json, print_table
+from logmq.cli.output.terminal import print_list
 from logmq.client.address import Address
 from logmq.client.replies import TokenSummary
 from logmq.config import parse_duration
@@ -31,13 +31,8 @@ def list_tokens(server: Address, output: OutputFormat) -> None:
     """List your tokens, or all tokens if you have the permission."""
     with TextClient(server) as client:
         tokens = client.tokens()
-    if output is OutputFormat.JSON:
-        print_json([_json_of(token) for token in tokens])
-    elif tokens:
-        rows = [(each.user, each.name, show_time(each.created_ms), _expires(each)) for each in tokens]
-        print_table(["USER", "TOKEN", "CREATED", "VALID UNTIL"], rows)
-    else:
-        click.echo("there are no tokens", err=True)
+    rows = [(each.user, each.name, show_time(each.created_ms), _expires(each)) for each in tokens]
+    print_list(output, tokens, ["USER", "TOKEN", "CREATED", "VALID UNTIL"], rows, "there are no tokens")
 
 
 @token.command()
@@ -80,12 +75,3 @@ def _owner(user: str | None, server: Address) -> str:
 
 def _expires(token: TokenSummary) -> str:
     return "no expiry" if token.expires_ms is None else show_time(token.expires_ms)
-
-
-def _json_of(token: TokenSummary) -> dict[str, object]:
-    return {
-        "user": token.user,
-        "name": token.name,
-        "created_ms": token.created_ms,
-        "expires_ms": token.expires_ms,
-    }

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
 import click
-import msgspec
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.copying.topic_copy import convert, copy, stored_as_option
@@ -21,7 +19,7 @@ from logmq.cli.options.parameters import (
     yes_option,
 )
 from logmq.cli.output.details import count_cell, end_header, print_transactions
-from logmq.cli.output.terminal import Cell, print_json, print_table
+from logmq.cli.output.terminal import Cell, print_json, print_list, print_table
 from logmq.client.address import Address
 from logmq.errors import LogMQError
 from logmq.model import Format, asks_for_compression, plain_compression_warning
@@ -44,12 +42,15 @@ def topic() -> None:
 def list_topics(every: bool, server: Address, output: OutputFormat) -> None:
     """List the topics."""
     topics = admin.list_topics(server, internal=every)
-    if output is OutputFormat.JSON:
-        print_json(topics)
-    elif topics:
-        _print_list(topics)
-    else:
-        click.echo("there are no topics yet; a topic is created by its first message", err=True)
+    headers = ["TOPIC", "PARTITIONS", "FORMAT"]
+    rows: list[list[Cell]] = [[one["name"], one["partitions"], one["format"]] for one in topics]
+    if topics and "size_bytes" in topics[0]:
+        headers += ["MESSAGES", "SIZE", "COMPACTED"]
+        for row, one in zip(rows, topics, strict=True):
+            compacted = {True: "yes", False: "no"}.get(one["compacted"], "-")
+            count = 0 if one["size_bytes"] == 0 else count_cell(one["messages"], exact=one["messages_exact"])
+            row.extend([count, one["size_bytes"], compacted])
+    print_list(output, topics, headers, rows, "there are no topics yet; a topic is created by its first message")
 
 
 @topic.command()
@@ -85,7 +86,7 @@ def describe(topic: str, server: Address, output: OutputFormat) -> None:
     """Show a topic's settings, partitions and open transactions."""
     document = admin.describe_topic(server, topic)
     if output is OutputFormat.JSON:
-        print_json(msgspec.to_builtins(document))
+        print_json(document)
     else:
         _print_description(document)
     _report_unused_codec(document, {name: one["value"] for name, one in document["settings"].items()})
@@ -179,18 +180,6 @@ def _report_unused_codec(document: dict[str, Any], settings: dict[str, str]) -> 
 
 
 # -- output ----------------------------------------------------------------------------------------------------
-
-
-def _print_list(topics: Sequence[dict[str, Any]]) -> None:
-    headers = ["TOPIC", "PARTITIONS", "FORMAT"]
-    rows: list[list[Cell]] = [[one["name"], one["partitions"], one["format"]] for one in topics]
-    if "size_bytes" in topics[0]:
-        headers += ["MESSAGES", "SIZE", "COMPACTED"]
-        for row, one in zip(rows, topics, strict=True):
-            compacted = {True: "yes", False: "no"}.get(one["compacted"], "-")
-            count = 0 if one["size_bytes"] == 0 else count_cell(one["messages"], exact=one["messages_exact"])
-            row.extend([count, one["size_bytes"], compacted])
-    print_table(headers, rows)
 
 
 def _print_description(document: dict[str, Any]) -> None:

@@ -22,7 +22,7 @@ from logmq.cli.options.parameters import (
     yes_option,
 )
 from logmq.cli.options.passwords import new_password
-from logmq.cli.output.terminal import print_json, print_table
+from logmq.cli.output.terminal import print_list
 from logmq.client.address import Address
 from logmq.client.replies import UserSummary
 from logmq.remote.calls import TextClient
@@ -64,13 +64,9 @@ def list_users(server: Address, data_dir: Path | None, cluster: str | None, outp
     else:
         with TextClient(server) as client:
             users = client.users()
-    if output is OutputFormat.JSON:
-        print_json([_json_of(user) for user in users])
-    elif users:
-        rows = [(user.name, user.role, ", ".join(user.mechanisms), show_time(user.created_ms)) for user in users]
-        print_table(["USER", "ROLE", "MECHANISMS", "CREATED"], rows)
-    else:
-        click.echo("there are no users yet; create one with: logmq user add", err=True)
+    rows = [(user.name, user.role, ", ".join(user.mechanisms), show_time(user.created_ms)) for user in users]
+    if_empty = "there are no users yet; create one with: logmq user add"
+    print_list(output, users, ["USER", "ROLE", "MECHANISMS", "CREATED"], rows, if_empty)
 
 
 @user.command()
@@ -143,15 +139,6 @@ async def _summaries(users: Users) -> list[UserSummary]:
 def _summary(user: User) -> UserSummary:
     mechanisms = tuple(mechanism.value for mechanism in user.credentials)
     return UserSummary(user.name, "superuser" if user.superuser else "user", user.created_ms, mechanisms)
-
-
-def _json_of(user: UserSummary) -> dict[str, object]:
-    return {
-        "name": user.name,
-        "role": user.role,
-        "created_ms": user.created_ms,
-        "mechanisms": list(user.mechanisms),
-    }
 
 
 # -- without a running broker, which is how the first user is created --------------------------------------------------

@@ -15,7 +15,9 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 import click
+import msgspec
 
+from logmq.cli.options.parameters import OutputFormat
 from logmq.values.escaping import visible_line
 from logmq.values.escaping import visible_text as visible_text  # noqa: PLC0414 - commands get all they print with from here
 
@@ -32,7 +34,7 @@ def text_of(data: bytes) -> str:
 
 
 def visible(data: bytes) -> bytes:
-    """As `visible_text`, for bytes."""
+    """Escape the control characters and the invalid UTF-8 in some bytes."""
     return visible_text(text_of(data)).encode()
 
 
@@ -40,9 +42,10 @@ def visible(data: bytes) -> bytes:
 
 Cell: TypeAlias = str | int | None
 """None means unknown, and is shown as `-`."""
+Rows: TypeAlias = Collection[Sequence[Cell]]
 
 
-def print_table(headers: Sequence[str], rows: Collection[Sequence[Cell]], *, exact: Collection[str] = ()) -> None:
+def print_table(headers: Sequence[str], rows: Rows, *, exact: Collection[str] = ()) -> None:
     """Print rows in columns under `headers`, with numbers aligned to the right.
 
     On a terminal thousands are separated, except in the columns `exact`: offsets are copied into the next command.
@@ -51,19 +54,19 @@ def print_table(headers: Sequence[str], rows: Collection[Sequence[Cell]], *, exa
     if sys.stdout.isatty():
         _print_rich(headers, rows, numeric, exact)
     else:
-        for line in plain_lines(headers, rows, numeric):
+        for line in _plain_lines(headers, rows, numeric):
             click.echo(line)
 
 
-def is_too_wide(headers: Sequence[str], rows: Collection[Sequence[Cell]]) -> bool:
+def is_too_wide(headers: Sequence[str], rows: Rows) -> bool:
     """Whether a table goes to a terminal that would have to fold its cells."""
     if not sys.stdout.isatty():
         return False
-    lines = plain_lines(headers, rows, [False] * len(headers))
+    lines = _plain_lines(headers, rows, [False] * len(headers))
     return max(map(len, lines)) > shutil.get_terminal_size().columns
 
 
-def plain_lines(headers: Sequence[str], rows: Collection[Sequence[Cell]], numeric: Sequence[bool]) -> list[str]:
+def _plain_lines(headers: Sequence[str], rows: Rows, numeric: Sequence[bool]) -> list[str]:
     """The table as lines of columns two spaces apart."""
     texts = [list(headers), *([_text_of(cell) for cell in row] for row in rows)]
     widths = [max(map(len, column)) for column in zip(*texts, strict=True)]
@@ -81,9 +84,7 @@ def _text_of(cell: Cell) -> str:
     return "-" if cell is None else visible_line(str(cell))
 
 
-def _print_rich(
-    headers: Sequence[str], rows: Collection[Sequence[Cell]], numeric: Sequence[bool], exact: Collection[str]
-) -> None:
+def _print_rich(headers: Sequence[str], rows: Rows, numeric: Sequence[bool], exact: Collection[str]) -> None:
     from rich.console import Console  # noqa: PLC0415 - needed only on a terminal
     from rich.table import Table  # noqa: PLC0415
 
@@ -102,8 +103,18 @@ def _print_rich(
 
 
 def print_json(document: object) -> None:
-    """Print a JSON document."""
-    click.echo(json.dumps(document, indent=2))
+    """Print a JSON document, which may contain structs and dataclasses."""
+    click.echo(json.dumps(document, indent=2, default=msgspec.to_builtins))
+
+
+def print_list(output: OutputFormat, items: object, headers: Sequence[str], rows: Rows, if_empty: str) -> None:
+    """Print `items` as JSON, or their `rows` as a table. Without rows, `if_empty` goes to standard error."""
+    if output is OutputFormat.JSON:
+        print_json(items)
+    elif rows:
+        print_table(headers, rows)
+    else:
+        click.echo(if_empty, err=True)
 
 
 # -- progress bars -----------------------------------------------------------------------------------------------------

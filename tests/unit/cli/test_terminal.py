@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from logmq.cli.output import terminal as module
-from logmq.cli.output.terminal import NoProgress, ProgressLine, print_table, progress
+from logmq.cli.output.terminal import ProgressLine, print_table
 
 
 class Terminal(io.StringIO):
@@ -45,13 +45,15 @@ def test_offsets_have_no_thousands_separators(monkeypatch: pytest.MonkeyPatch) -
     assert "7,654,321" in terminal.getvalue()
 
 
-def test_progress_is_shown_only_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("kind", "enabled"), [(io.StringIO, True), (Terminal, False)])
+def test_progress_is_shown_only_on_a_terminal(monkeypatch: pytest.MonkeyPatch, kind: type, enabled: bool) -> None:
     """Standard error in a file, or --quiet, gets no progress."""
-    monkeypatch.setattr(sys, "stderr", io.StringIO())
-    assert isinstance(progress("x", 1), NoProgress)
-    monkeypatch.setattr(sys, "stderr", Terminal())
-    assert isinstance(progress("x", 1), ProgressLine)
-    assert isinstance(progress("x", 1, enabled=False), NoProgress)
+    monkeypatch.setattr(module, "_SHOW_AFTER_S", -1)
+    monkeypatch.setenv("FORCE_COLOR", "1")  # so that Rich would draw in a file too
+    monkeypatch.setattr(sys, "stderr", kind())
+    with ProgressLine("x", 1, enabled=enabled) as shown:
+        shown.advance(1)
+    assert sys.stderr.getvalue() == ""
 
 
 @pytest.mark.parametrize("total", [None, 200])
@@ -61,7 +63,7 @@ def test_progress_appears_when_work_takes_a_while(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(module, "time", type("Time", (), {"monotonic": staticmethod(lambda: now[0])}))
     terminal = Terminal()
     monkeypatch.setattr(sys, "stderr", terminal)
-    with progress("to t", total) as shown:
+    with ProgressLine("to t", total) as shown:
         shown.advance(50, 5)
         assert terminal.getvalue() == ""
         now[0] = 2.0

@@ -15,14 +15,13 @@ from logmq.cli.copying.backups import (
     exit_if_damaged,
     from_option,
     open_point,
-    showing_progress,
     time_and_age,
     until_option,
 )
 from logmq.cli.exits import ExitCode
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import OutputFormat, format_option
-from logmq.cli.output.terminal import print_json, progress, visible_text
+from logmq.cli.output.terminal import ProgressLine, print_json, visible_text
 from logmq.client.address import Address
 from logmq.client.backups import backup_objects
 from logmq.client.http_link import HttpLink
@@ -62,13 +61,13 @@ async def _copy(link: HttpLink, url: str) -> None:
         raise BackupError(f"{url} has a backup already, which is never overwritten: choose another path")
     token = token_hex(8)
     generation = await claim(objects, token)
-    with progress("copying", None, unit="bytes") as shown:
+    with ProgressLine("copying", None, unit="bytes") as shown:
         async with aclosing(backup_objects(link, generation)) as made:
             async for name, data in made:
                 if name.startswith(STATES):
                     await check_generation(objects, generation, token)
                 await objects.put(name, data)
-                shown.advance(len(data), len(data))
+                shown.advance(len(data))
     await check_generation(objects, generation, token)
     _, found = await open_point(url)
     outcome = restoring.Outcome(found.point, restoring.select(found.point, ()), found.problems, [])
@@ -145,5 +144,5 @@ def verify(url: str, until_ms: int | None) -> None:
 
 async def _verify(url: str, until_ms: int | None) -> restoring.Outcome:
     objects, found = await open_point(url, until_ms)
-    with showing_progress("checking", restoring.size_of(restoring.select(found.point, ()))) as shown:
-        return await restoring.verify(objects, found, shown)
+    with ProgressLine("checking", restoring.size_of(restoring.select(found.point, ())), unit="bytes") as shown:
+        return await restoring.verify(objects, found, shown.advance)

@@ -17,7 +17,7 @@ from logmq.cli.consuming.messages import grep
 from logmq.cli.options.broker import Target, server_option, target_argument
 from logmq.cli.options.parameters import CountParameter, Position, Quantity, Separator, parse_seconds
 from logmq.cli.output.standard_output import while_output_is_read, write_all
-from logmq.cli.output.terminal import ProgressListener, progress
+from logmq.cli.output.terminal import ProgressLine
 from logmq.client.address import Address
 from logmq.client.connection import CONNECT_TIMEOUT_S
 from logmq.client.replies import Message
@@ -182,11 +182,11 @@ class Printer:
     async def print_source(self, source: MessageSource, position: GroupPosition | None = None) -> None:
         """Print a topic's messages, with a progress bar unless they go to a terminal or have no end."""
         has_bar = not self.follows and not sys.stdout.isatty()
-        with progress(f"from {source.topic.name}", source.length(), enabled=has_bar) as bar:
+        with ProgressLine(f"from {source.topic.name}", source.length(), enabled=has_bar) as bar:
             await self.print(source.batches(), position, bar)
 
     async def print(
-        self, batches: AsyncGenerator[Batch], position: GroupPosition | None = None, bar: ProgressListener | None = None
+        self, batches: AsyncGenerator[Batch], position: GroupPosition | None = None, bar: ProgressLine | None = None
     ) -> None:
         """Print messages as they arrive; `position` then commits how far they were read."""
         left = self.count

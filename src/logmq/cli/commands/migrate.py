@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
 from logmq.cli.options.storage import check_objects, cluster_option, data_dir_option, objects_option
-from logmq.cli.output.terminal import print_table, progress
+from logmq.cli.output.terminal import ProgressLine, print_table
 from logmq.config import Config
 from logmq.errors import MigrationRefused, StartupError, UnreadableDirectory
 from logmq.limits import GROUP_PARTITION_COUNT
@@ -24,7 +23,6 @@ if TYPE_CHECKING:
     from logmq.broker.migration.migration import LostRange, Side
     from logmq.storage.engine import Engine
 
-T = TypeVar("T")
 
 _ADDRESS = ("logmq-migrate", 0)
 """The address announced to the cluster, at which this process cannot be reached."""
@@ -189,18 +187,15 @@ async def _copy_and_compare(source: _Location, target: _Location) -> list[LostRa
         maintenance = asyncio.create_task(maintain(filled.store))
         stack.push_async_callback(_cancel, maintenance)
         size, had = await opened.size(), await filled.size()
-        await _with_progress("copying", size - had, migration.copy)
-        lost = await _with_progress("comparing", size, migration.compare)
+        with ProgressLine("copying", size - had, unit="bytes") as shown:
+            await migration.copy(shown.advance)
+        with ProgressLine("comparing", size, unit="bytes") as shown:
+            lost = await migration.compare(shown.advance)
         await migration.finish()
         topics = await opened.topics()
     partitions = sum(topic.partition_count for topic in topics)
     click.echo(f"{len(topics)} topics, {partitions} partitions, {size:,} bytes: copied and compared", err=True)
     return lost
-
-
-async def _with_progress(label: str, total: int, work: Callable[[Callable[[int], None]], Awaitable[T]]) -> T:
-    with progress(label, total, unit="bytes") as shown:
-        return await work(lambda size: shown.advance(size, size))
 
 
 async def _cancel(task: asyncio.Task[None]) -> None:

@@ -24,7 +24,7 @@ from logmq.cli.options.parameters import (
     argument,
     parse_seconds,
 )
-from logmq.cli.output.terminal import ProgressListener, progress, visible_text
+from logmq.cli.output.terminal import ProgressLine, visible_text
 from logmq.cli.producing.conditional import condition_of, records_of
 from logmq.cli.producing.csv_table import CsvOptions, CsvTable
 from logmq.cli.producing.input_file import (
@@ -358,7 +358,7 @@ class ProduceJob:
         """Check a whole CSV file, say how it is understood, and store its rows."""
         with source.rereadable() as file:
             file.check_is_text()
-            with progress(f"checking {file.name}", file.size, enabled=not self.quiet, unit="rows") as shown:
+            with ProgressLine(f"checking {file.name}", file.size, enabled=not self.quiet, unit="rows") as shown:
                 table = CsvTable(file, options, shown)
             if table.columns:
                 self._say("columns: " + ", ".join([f"{column.name} ({column.type})" for column in table.columns]))
@@ -373,12 +373,14 @@ class ProduceJob:
             self._print_places(places)
             self._say(f"{_messages(len(places))} stored in {self.target.topic}")
             return
-        with progress(f"to {self.target.topic}", source.size, enabled=not (self.quiet or source.is_terminal)) as shown:
+        with ProgressLine(
+            f"to {self.target.topic}", source.size, enabled=not (self.quiet or source.is_terminal)
+        ) as shown:
             store = self._store_values if self.recipe.is_plain else self._store_records
             summary = store(runs, shown, is_piped=source.size is None)
         self._say(summary)
 
-    def _store_values(self, runs: Iterable[LineChunk], shown: ProgressListener, *, is_piped: bool) -> str:
+    def _store_values(self, runs: Iterable[LineChunk], shown: ProgressLine, *, is_piped: bool) -> str:
         """Store messages that are only a value, in a known partition; returns a summary."""
         count, first, last = 0, None, None
         with closing(ValueWriter(self.server, self.target, is_piped=is_piped)) as writer:
@@ -399,7 +401,7 @@ class ProduceJob:
         where = f", offsets {first} to {last}" if count > 1 else f", offset {first}" if count else ""
         return f"{_messages(count)} stored in {self.target}{where}"
 
-    def _store_records(self, runs: Iterable[LineChunk], shown: ProgressListener, *, is_piped: bool) -> str:
+    def _store_records(self, runs: Iterable[LineChunk], shown: ProgressLine, *, is_piped: bool) -> str:
         """Store messages that need more than the text protocol, such as keys or headers; returns a summary."""
         count = 0
         with RecordSender(self.server, self.target.topic, self.recipe, quiet=self.quiet, is_piped=is_piped) as sender:

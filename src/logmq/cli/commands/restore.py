@@ -9,11 +9,12 @@ from tempfile import TemporaryDirectory
 
 import click
 
-from logmq.cli.copying.backups import describe, exit_if_damaged, from_option, open_point, showing_progress, until_option
+from logmq.cli.copying.backups import describe, exit_if_damaged, from_option, open_point, until_option
 from logmq.cli.exits import ExitCode
 from logmq.cli.options.broker import ServerAddress, TopicName
 from logmq.cli.options.parameters import PATH, settings_option
 from logmq.cli.options.storage import DATA_DIR
+from logmq.cli.output.terminal import ProgressLine
 from logmq.client.address import Address
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.server.descriptors import raise_descriptor_limit
@@ -105,8 +106,8 @@ async def _restore(
     objects, found = await open_point(url, until_ms)
     size = restoring.size_of(restoring.select(found.point, topics))
     with closing(Directory(path, raise_descriptor_limit() // 2)) as directory:
-        with showing_progress("restoring", size) as progress:
-            outcome = await restoring.restore(objects, found, directory, path, topics=topics, progress=progress)
+        with ProgressLine("restoring", size, unit="bytes") as shown:
+            outcome = await restoring.restore(objects, found, directory, path, topics=topics, progress=shown.advance)
         if server is not None:
             from logmq.cli.copying.rescue import send_topics  # noqa: PLC0415 - it loads the engine and the client
 

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping
+from contextlib import suppress
 from datetime import datetime
 
 import click
 
 from logmq.cli.exits import ExitCode
-from logmq.cli.output.terminal import progress
 from logmq.config import SETTINGS, parse_duration
 from logmq.model import INTERNAL_TOPICS, TopicPartition
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.local.backup.catalog import Found, find_point, show_time
 from logmq.storage.local.backup.format import BackupError, Point, StoredLog
-from logmq.storage.local.backup.restore import Outcome, Progress, size_of
+from logmq.storage.local.backup.restore import Outcome, size_of
 from logmq.storage.local.backup.stores import giving_up
 from logmq.storage.objects.connecting import connect
 from logmq.storage.objects.contract import Objects
@@ -76,13 +75,6 @@ async def open_point(url: str, until_ms: int | None = None) -> tuple[Objects, Fo
     if found is None:
         raise BackupError(f"there is no backup at {url}; check the address, or wait for the first upload to finish")
     return objects, found
-
-
-@contextmanager
-def showing_progress(label: str, total: int) -> Iterator[Progress]:
-    """A progress bar for this number of bytes."""
-    with progress(label, total, unit="bytes") as shown:
-        yield lambda size: shown.advance(size, size)
 
 
 def describe(point: Point, logs: Mapping[TopicPartition, StoredLog]) -> str:

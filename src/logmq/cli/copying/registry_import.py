@@ -11,7 +11,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
-from logmq.cli.output.terminal import progress
+from logmq.cli.output.terminal import ProgressLine
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.errors import MigrationRefused
 from logmq.payloads.budget import UndecodablePayload
@@ -66,7 +66,7 @@ async def read_registry(source: Site) -> Contents:
     contents = Contents()
     try:
         subjects = await _get(source, "/subjects?deleted=true", list[str])
-        with progress("reading", len(subjects), unit="versions") as shown:
+        with ProgressLine("reading", len(subjects), unit="versions") as shown:
             for subject in subjects:
                 shown.advance(1, await _read_subject(source, subject, contents))
         with suppress(NotThere):
@@ -174,13 +174,13 @@ class Import:
             self._report(warning)
         for (subject, number), reason in contents.unreadable.items():
             self._refused(f"{subject}, version {number}", reason)
-        with progress("importing", len(contents.versions), unit="versions") as shown:
+        with ProgressLine("importing", len(contents.versions), unit="versions") as shown:
             for subject, number in contents.in_order():
                 if await self._copy_version(subject, number, contents):
                     self.imported[subject, number] = None
                 else:
                     self._left_out.add((subject, number))
-                shown.advance(1, 1)
+                shown.advance(1)
         for subject, number in reversed(self.imported):
             if (subject, number) in contents.deleted:
                 await self._send(f"{subject}, version {number}", "DELETE", f"{subject_path(subject)}/versions/{number}")

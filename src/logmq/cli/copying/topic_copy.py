@@ -8,7 +8,7 @@ import click
 
 from logmq.cli.options.broker import server_option, topic_argument
 from logmq.cli.options.parameters import OneOf, Position, argument, partitions_option, settings_option
-from logmq.cli.output.terminal import progress
+from logmq.cli.output.terminal import ProgressLine
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ServerError
 from logmq.client.http_link import HttpLink, RequestRefused
@@ -68,7 +68,7 @@ async def _copy(link: HttpLink, source: str, wanted: NewCopy) -> CopyProgress:
     async with aclosing(progress_reports(link, COPY_TOPIC(wanted, topic=source))) as reports:
         try:
             first = await anext(reports)
-            with progress(f"to {wanted.to}", first.total) as shown:
+            with ProgressLine(f"to {wanted.to}", first.total) as shown:
                 shown.advance(first.done, first.copied_records)
                 done = first
                 async for report in reports:
@@ -101,9 +101,9 @@ async def _convert(link: HttpLink, topic: str) -> None:
     """Convert, and show the progress on a terminal. Raises: ServerError, CannotConnect, ConnectionLost."""
     async with aclosing(progress_reports(link, CONVERT_TOPIC(topic=topic))) as reports:
         last = await anext(reports)
-        with progress(f"converting {topic}", last.total or None, unit="bytes") as shown:
-            shown.advance(last.done, last.done)
+        with ProgressLine(f"converting {topic}", last.total or None, unit="bytes") as shown:
+            shown.advance(last.done)
             async for report in reports:
                 if report.done > last.done:
-                    shown.advance(report.done - last.done, report.done - last.done)
+                    shown.advance(report.done - last.done)
                     last = report

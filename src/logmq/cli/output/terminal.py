@@ -11,8 +11,7 @@ import shutil
 import sys
 import time
 from collections.abc import Collection, Sequence
-from types import TracebackType
-from typing import TYPE_CHECKING, Protocol, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 import click
 import msgspec
@@ -123,37 +122,12 @@ _SHOW_AFTER_S = 0.5
 """Shorter work shows no progress and does not load Rich."""
 
 
-class ProgressListener(Protocol):
-    """Receives the progress of some work."""
-
-    def __enter__(self) -> ProgressListener: ...
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None: ...
-
-    def advance(self, done: int, messages: int) -> None:
-        """Report progress: `done` more of the total, and `messages` more messages."""
-        ...
-
-
-class NoProgress:
-    """Progress that is not shown."""
-
-    def __enter__(self) -> NoProgress:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        pass
-
-    def advance(self, done: int, messages: int) -> None:
-        """Do nothing."""
-
-
 class ProgressLine:
-    """A bar (if the total is known), a count and a rate, shown once the work has taken half a second."""
+    """A bar (if the total is known), a count and a rate, shown on a terminal once the work has taken half a second."""
 
-    def __init__(self, label: str, total: int | None, unit: str) -> None:
+    def __init__(self, label: str, total: int | None, *, enabled: bool = True, unit: str = "messages") -> None:
+        """`total` is in bytes or offsets, or None if it is unknown. `unit` names what is counted beside the bar."""
+        self._is_enabled = enabled and sys.stderr.isatty()
         self._label = label
         self._unit = unit
         self._total = total
@@ -169,11 +143,11 @@ class ProgressLine:
         if self._shown is not None:
             self._shown[0].stop()
 
-    def advance(self, done: int, messages: int) -> None:
-        """Update the counts, and show the line once it is due."""
+    def advance(self, done: int, messages: int | None = None) -> None:
+        """Report `done` more of the total, and more `messages` if those are counted in another unit."""
         self._done += done
-        self._messages += messages
-        if self._shown is None and time.monotonic() - self._started > _SHOW_AFTER_S:
+        self._messages += done if messages is None else messages
+        if self._is_enabled and self._shown is None and time.monotonic() - self._started > _SHOW_AFTER_S:
             self._shown = self._show()
         if self._shown is not None:
             rich, task = self._shown
@@ -198,11 +172,3 @@ class ProgressLine:
         task = rich.add_task(self._label, total=self._total, count="")
         rich.start()
         return rich, task
-
-
-def progress(label: str, total: int | None, *, enabled: bool = True, unit: str = "messages") -> ProgressListener:
-    """Progress of work on `total` (None = unknown) bytes or offsets; shown on a terminal, if `enabled`.
-
-    `unit` names what is counted beside the bar.
-    """
-    return ProgressLine(label, total, unit) if enabled and sys.stderr.isatty() else NoProgress()

@@ -21,7 +21,7 @@ from itertools import chain, islice
 from json.encoder import encode_basestring
 from typing import NamedTuple
 
-from logmq.cli.output.terminal import ProgressListener
+from logmq.cli.output.terminal import ProgressLine
 from logmq.cli.producing.csv_columns import Column, is_number
 from logmq.cli.producing.input_file import CHUNK_SIZE, NOT_UTF8, InputFile, LineChunk, TextLines, UnusableInput
 
@@ -59,7 +59,7 @@ class _Block(NamedTuple):
 class CsvTable:
     """The rows of a file that can be read more than once."""
 
-    def __init__(self, file: InputFile, options: CsvOptions, progress: ProgressListener) -> None:
+    def __init__(self, file: InputFile, options: CsvOptions, progress: ProgressLine) -> None:
         """Check the whole file. Raises: UnusableInput."""
         csv.field_size_limit(_CELL_SIZE_MAX)
         self._file = file

@@ -6,7 +6,7 @@ import click
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.options.broker import server_option
-from logmq.cli.options.parameters import OutputFormat, argument, format_option
+from logmq.cli.options.parameters import OutputFormat, argument, format_option, stacked
 from logmq.cli.output.terminal import print_list
 from logmq.client.address import Address
 from logmq.remote.calls import TextClient
@@ -47,15 +47,11 @@ _deny = click.option("--deny", is_flag=True, help="A deny rule, which overrides 
 _host = click.option(
     "--host", metavar="ADDRESS", default=WILDCARD, help="Apply the rule only to clients from this IP address."
 )
+_rule_options = stacked(_user, _operations, _resource, _deny, _host, server_option)
 
 
 @acl.command()
-@_user
-@_operations
-@_resource
-@_deny
-@_host
-@server_option
+@_rule_options
 def add(user: str, operations: str, resource: str, deny: bool, host: str, server: Address) -> None:
     """Add access rules, one for each operation. They take effect at once."""
     rules = _rules(user, operations, resource, deny, host)
@@ -66,12 +62,7 @@ def add(user: str, operations: str, resource: str, deny: bool, host: str, server
 
 
 @acl.command()
-@_user
-@_operations
-@_resource
-@_deny
-@_host
-@server_option
+@_rule_options
 def remove(user: str, operations: str, resource: str, deny: bool, host: str, server: Address) -> None:
     """Remove access rules, one for each operation. Requests that depend on them end at once."""
     rules = _rules(user, operations, resource, deny, host)

@@ -8,15 +8,15 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
+from typing import Any
 
 import click
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.options.broker import Target, TopicOrPartition, server_option
-from logmq.cli.options.parameters import PATH, CountParameter, OneOf, Quantity, Rate, parse_seconds
+from logmq.cli.options.parameters import PATH, CountParameter, OneOf, Quantity, Rate, parse_seconds, stacked
 from logmq.client.address import Address
 from logmq.config import parse_size
 from logmq.load.plan import Load, LoadPlan
@@ -38,17 +38,6 @@ class Mode(StrEnum):
     ONE = "one"
     MANY = "many"
     FOLLOW = "follow"
-
-
-@dataclass(frozen=True, slots=True)
-class _Run:
-    """The options that all three commands share."""
-
-    server: Address
-    duration_ms: int
-    warmup_ms: int
-    processes: int
-    json: Path | None
 
 
 _TIME = Quantity("time", parse_seconds, "10, 10s or 500ms")
@@ -80,6 +69,8 @@ _json = click.option(
     metavar="FILE",
     help="Also write the results to this file as JSON; - is standard output.",
 )
+_timing_options = stacked(_pipeline, _duration, _warmup)
+_run_options = stacked(_processes, _json)
 
 
 @click.group(cls=CommandGroup)
@@ -92,29 +83,15 @@ def bench() -> None:
 @_topic
 @_clients
 @click.option("--size", type=_SIZE, default="100", help="Size of each message.")
-@_pipeline
-@_duration
-@_warmup
+@_timing_options
 @_rate
-@_processes
-@_json
-def produce(
-    server: Address,
-    topic: Target,
-    clients: int,
-    size: int,
-    pipeline: int,
-    duration_ms: int,
-    warmup_ms: int,
-    rate: float,
-    processes: int,
-    json_file: Path | None,
-) -> None:
+@_run_options
+def produce(server: Address, topic: Target, clients: int, size: int, pipeline: int, rate: float, **run: Any) -> None:
     """Append messages and wait until each is acknowledged."""
     load = Load("produce", TextProduce(str(topic), size), clients, pipeline, rate)
     ahead = "one at a time; --pipeline 64 sends ahead" if pipeline == 1 else f"{pipeline} in flight per client"
     click.echo(f"{clients} {'client' if clients == 1 else 'clients'}, messages of {size} bytes, {ahead}", err=True)
-    _run_and_report(_Run(server, duration_ms, warmup_ms, processes, json_file), load)
+    _run_and_report(server, load, **run)
 
 
 @bench.command()
@@ -123,24 +100,11 @@ def produce(
 @_clients
 @click.option("--mode", type=OneOf(Mode), default="one", help="Read one message per request, many, or a stream.")
 @click.option("--batch", type=CountParameter(min=1), default=1000, help="Messages per request with --mode many.")
-@_pipeline
-@_duration
-@_warmup
+@_timing_options
 @click.option("--rate", type=Rate(), default=0, help="Requests per second across all clients; 0 is unlimited.")
-@_processes
-@_json
+@_run_options
 def consume(
-    server: Address,
-    topic: Target,
-    clients: int,
-    mode: Mode,
-    batch: int,
-    pipeline: int,
-    duration_ms: int,
-    warmup_ms: int,
-    rate: float,
-    processes: int,
-    json_file: Path | None,
+    server: Address, topic: Target, clients: int, mode: Mode, batch: int, pipeline: int, rate: float, **run: Any
 ) -> None:
     """Read a topic from its start, repeatedly.
 
@@ -148,16 +112,16 @@ def consume(
 
     With --mode follow it reads the existing messages once, without a warm-up.
     """
-    run = _Run(server, duration_ms, 0 if mode is Mode.FOLLOW else warmup_ms, processes, json_file)
     wire = _inspect_topic(server, topic)
     if mode is Mode.FOLLOW:
         messages = (wire.end - wire.start) // wire.offset_step
         follow = TextFollow(str(topic), wire.message_size)
-        _run_and_report(run, Load("follow", follow, clients, budget=messages))
+        run["warmup_ms"] = 0
+        _run_and_report(server, Load("follow", follow, clients, budget=messages), **run)
         return
     if mode is Mode.MANY:
         wire = wire.by(batch)
-    _run_and_report(run, Load("consume", wire, clients, pipeline, rate))
+    _run_and_report(server, Load("consume", wire, clients, pipeline, rate), **run)
 
 
 @bench.command()
@@ -166,24 +130,11 @@ def consume(
 @click.option("--clients", type=CountParameter(min=1), default=1, help="Number of producers.")
 @click.option("--followers", type=CountParameter(min=1), default=1, help="Number of consumers that follow the topic.")
 @click.option("--size", type=_SIZE, default="100", help=f"Size of each message, at least {STAMP_SIZE}.")
-@_pipeline
-@_duration
-@_warmup
+@_timing_options
 @_rate
-@_processes
-@_json
+@_run_options
 def mixed(
-    server: Address,
-    topic: Target,
-    clients: int,
-    followers: int,
-    size: int,
-    pipeline: int,
-    duration_ms: int,
-    warmup_ms: int,
-    rate: float,
-    processes: int,
-    json_file: Path | None,
+    server: Address, topic: Target, clients: int, followers: int, size: int, pipeline: int, rate: float, **run: Any
 ) -> None:
     """Produce and consume at the same time.
 
@@ -198,7 +149,7 @@ def mixed(
         Load("produce", TextProduce(str(topic), size, stamped=True), clients, pipeline, rate),
         Load("deliver", TextFollow(str(topic), size, "latest", stamped=True), followers),
     )
-    _run_and_report(_Run(server, duration_ms, warmup_ms, processes, json_file), *loads)
+    _run_and_report(server, *loads, **run)
 
 
 def _inspect_topic(server: Address, topic: Target) -> TextConsume:
@@ -214,16 +165,18 @@ def _inspect_topic(server: Address, topic: Target) -> TextConsume:
     return TextConsume(str(topic), len(first.payload), bounds.log_start_offset, bounds.high_watermark, step)
 
 
-def _run_and_report(run: _Run, *loads: Load) -> None:
+def _run_and_report(
+    server: Address, *loads: Load, duration_ms: int, warmup_ms: int, processes: int, json_file: Path | None
+) -> None:
     """Run the load, show and save the results, and exit with 1 if any answer was an error."""
-    plan = LoadPlan(run.server, loads, run.duration_ms / 1e3, run.warmup_ms / 1e3)
+    plan = LoadPlan(server, loads, duration_ms / 1e3, warmup_ms / 1e3)
     line = _ProgressLine(loads) if sys.stderr.isatty() else None
-    results = run_in_processes(plan, run.processes, line)
+    results = run_in_processes(plan, processes, line)
     if line is not None:
         line.clear()
-    if run.json is not None:
-        _write_json(run.json, plan, results)
-    if str(run.json) != "-":
+    if json_file is not None:
+        _write_json(json_file, plan, results)
+    if str(json_file) != "-":
         click.echo("\n".join(_table(results)))
     for remark in _remarks(loads, results):
         click.echo(remark, err=True)

@@ -25,7 +25,13 @@ from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
 from logmq.cli.options.broker import ServerAddress
 from logmq.cli.options.parameters import PATH, OutputFormat, argument, format_option
-from logmq.cli.options.storage import check_objects, cluster_option, objects_option, optional_cluster_option
+from logmq.cli.options.storage import (
+    check_objects,
+    cluster_option,
+    new_cluster_option,
+    new_objects_option,
+    objects_option,
+)
 from logmq.cli.output.terminal import print_table
 from logmq.client.address import Address
 from logmq.config.kinds import is_postgresql
@@ -201,7 +207,7 @@ def _target(cluster: str | None, server: str | None) -> str | Address:
 
 
 @cluster.command()
-@optional_cluster_option
+@new_cluster_option()
 @_server_option
 @format_option
 def status(cluster: str | None, server: str | None, output: OutputFormat) -> None:
@@ -268,13 +274,7 @@ def _lane_row(one: LaneOverview) -> tuple[str | int, ...]:
 
 @cluster.command()
 @cluster_option
-@click.option(
-    "--objects",
-    metavar="URL",
-    envvar="LOGMQ_OBJECTS",
-    show_envvar=True,
-    help="The cluster's object store; adds each lane's log count and size.",
-)
+@new_objects_option(help="The cluster's object store; adds each lane's log count and size.")
 @format_option
 def lanes(cluster: str, objects: str | None, output: OutputFormat) -> None:
     """Show the leader of each lane, and where its log ends."""
@@ -440,7 +440,7 @@ def recover(
 
 
 @cluster.command()
-@optional_cluster_option
+@new_cluster_option()
 @_server_option
 def confirm(cluster: str | None, server: str | None) -> None:
     """Resume deleting old data after a recovery.
@@ -462,13 +462,7 @@ def confirm(cluster: str | None, server: str | None) -> None:
 
 
 @cluster.command()
-@click.option(
-    "--cluster",
-    metavar="URL",
-    envvar="LOGMQ_CLUSTER",
-    show_envvar=True,
-    help="The cluster. Leave it out to check a backup, or a bucket on its own.",
-)
+@new_cluster_option(help="The cluster. Leave it out to check a backup, or a bucket on its own.")
 @objects_option
 def verify(cluster: str | None, objects: str | None) -> None:
     """Verify the checksums of all stored data.

@@ -12,6 +12,7 @@ import click
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
+from logmq.cli.options.parameters import stacked
 from logmq.cli.options.storage import check_objects, cluster_option, data_dir_option, objects_option
 from logmq.cli.output.terminal import ProgressLine, print_table
 from logmq.config import Config
@@ -28,6 +29,7 @@ _ADDRESS = ("logmq-migrate", 0)
 """The address announced to the cluster, at which this process cannot be reached."""
 
 _dry_run = click.option("--dry-run", is_flag=True, help="Show what would be copied, and change nothing in the target.")
+_options = stacked(cluster_option, objects_option, data_dir_option, _dry_run)
 
 
 @click.group(cls=CommandGroup)
@@ -36,10 +38,7 @@ def migrate() -> None:
 
 
 @migrate.command()
-@cluster_option
-@objects_option
-@data_dir_option
-@_dry_run
+@_options
 def to_cluster(cluster: str, objects: str | None, data_dir: Path, dry_run: bool) -> None:
     """Copy a data directory into an empty cluster. Stop the brokers of both first."""
     check_objects(cluster, objects)
@@ -47,10 +46,7 @@ def to_cluster(cluster: str, objects: str | None, data_dir: Path, dry_run: bool)
 
 
 @migrate.command()
-@cluster_option
-@objects_option
-@data_dir_option
-@_dry_run
+@_options
 def to_local(cluster: str, objects: str | None, data_dir: Path, dry_run: bool) -> None:
     """Copy a cluster into an empty data directory. Stop the brokers of both first."""
     check_objects(cluster, objects)

@@ -17,12 +17,13 @@ from logmq.cli.options.broker import Target, server_option, target_argument
 from logmq.cli.options.parameters import (
     CountParameter,
     MessageFormat,
-    NameAndValue,
     OneOf,
     Quantity,
     Separator,
     argument,
+    headers_option,
     parse_seconds,
+    priority_option,
 )
 from logmq.cli.output.terminal import ProgressLine, visible_text
 from logmq.cli.producing.conditional import condition_of, records_of
@@ -40,7 +41,6 @@ from logmq.cli.producing.input_file import (
 from logmq.cli.producing.new_records import Recipe, RecordSender, is_exported_record
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost, ProduceError, TimedOut
-from logmq.limits import JOB_PRIORITY_MAX
 from logmq.model import TopicPartition
 from logmq.remote.calls import over_http
 from logmq.remote.writing import ValueWriter, store_if
@@ -85,13 +85,7 @@ class DueTime(click.ParamType):
 @click.option("--key", "-k", metavar="KEY", help="Key for every message. The key determines the partition.")
 @click.option("--key-field", metavar="NAME", help="Take each key from this CSV column or JSON field.")
 @click.option("--key-separator", type=Separator(), help="Separator between the key and the value in each line.")
-@click.option(
-    "headers",
-    "--header",
-    type=NameAndValue("source=web", may_be_empty=True),
-    multiple=True,
-    help="Header for every message; can be repeated.",
-)
+@headers_option(help="Header for every message; can be repeated.")
 @click.option(
     "delay_ms",
     "--delay",
@@ -100,12 +94,7 @@ class DueTime(click.ParamType):
 )
 @click.option("due_ms", "--due", type=DueTime(), help="The same for a local time, such as 2030-01-31T09:00.")
 @click.option("--dedup-id", metavar="ID", help="Let queues skip the message if a recent one had this id.")
-@click.option(
-    "--priority",
-    type=click.IntRange(-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX),
-    metavar="NUMBER",
-    help="Let queues hand out the messages before those with a lower priority.",
-)
+@priority_option(help="Let queues hand out the messages before those with a lower priority.")
 @click.option(
     "--if-last",
     metavar="OFFSET",

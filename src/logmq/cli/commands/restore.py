@@ -12,8 +12,8 @@ import click
 from logmq.cli.copying.backups import describe, exit_if_damaged, from_option, open_point, until_option
 from logmq.cli.exits import ExitCode
 from logmq.cli.options.broker import ServerAddress, TopicName
-from logmq.cli.options.parameters import PATH, settings_option
-from logmq.cli.options.storage import DATA_DIR
+from logmq.cli.options.parameters import settings_option
+from logmq.cli.options.storage import new_data_dir_option
 from logmq.cli.output.terminal import ProgressLine
 from logmq.client.address import Address
 from logmq.runtime.clock import SYSTEM_CLOCK
@@ -26,14 +26,7 @@ from logmq.storage.local.names import UNCONFIRMED
 
 @click.command()
 @from_option
-@click.option(
-    "--data-dir",
-    type=PATH,
-    default=DATA_DIR,
-    envvar="LOGMQ_DATA_DIR",
-    show_envvar=True,
-    help="The directory to restore into. It must not have a broker's files.",
-)
+@new_data_dir_option(help="The directory to restore into. It must not have a broker's files.")
 @until_option
 @click.option("topics", "--topic", type=TopicName(), multiple=True, help="Restore only this topic; can be repeated.")
 @click.option(

@@ -9,12 +9,13 @@ import click
 from logmq.cli.app import CommandGroup
 from logmq.cli.options.broker import server_option, topic_argument
 from logmq.cli.options.parameters import (
-    NameAndValue,
     OutputFormat,
     Quantity,
     argument,
     format_option,
+    headers_option,
     parse_seconds,
+    priority_option,
     show_time,
 )
 from logmq.cli.output.terminal import print_json, print_table, visible_text
@@ -22,7 +23,6 @@ from logmq.client.address import Address
 from logmq.client.listings import listed_schedules
 from logmq.client.schedules import set_request
 from logmq.config.quantities import show_duration
-from logmq.limits import JOB_PRIORITY_MAX
 from logmq.remote.calls import call
 from logmq.wire.http.schedules import DELETE_SCHEDULE, RUN_SCHEDULE, ScheduleAnswer, check_schedule_name
 from logmq.wire.http.topics import DESCRIBE_TOPIC
@@ -67,19 +67,8 @@ def list_schedules(topic: str | None, server: Address, output: OutputFormat) -> 
     help="Send it at this interval instead, such as 30s or 10m.",
 )
 @click.option("--key", "-k", metavar="KEY", help="Key of the message. The key determines the partition.")
-@click.option(
-    "--priority",
-    type=click.IntRange(-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX),
-    metavar="NUMBER",
-    help="Let queues hand out the message before those with a lower priority.",
-)
-@click.option(
-    "headers",
-    "--header",
-    type=NameAndValue("source=web", may_be_empty=True),
-    multiple=True,
-    help="Header of the message; can be repeated.",
-)
+@priority_option(help="Let queues hand out the message before those with a lower priority.")
+@headers_option(help="Header of the message; can be repeated.")
 @server_option
 def set_schedule(
     topic: str,

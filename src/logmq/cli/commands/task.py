@@ -13,7 +13,7 @@ from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
 from logmq.cli.jobs import task_changes, task_failures, task_job, task_outboxes
 from logmq.cli.jobs.group_queues import counted_jobs, first_line, one_line
-from logmq.cli.jobs.task_applications import application_option, name_others, name_others_with_workers
+from logmq.cli.jobs.task_applications import name_others, name_others_with_workers
 from logmq.cli.jobs.task_selection import (
     SINCE_HELP,
     TASK_HELP,
@@ -21,20 +21,18 @@ from logmq.cli.jobs.task_selection import (
     call_for_records,
     filter_fields,
     filter_options,
-    queue_option,
     release_option,
+    report_options,
     since_option,
     single_option,
     state_choice,
     time_ms,
 )
-from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import (
     CountParameter,
     OutputFormat,
     Position,
     argument,
-    format_option,
 )
 from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import Cell, is_too_wide, print_json, print_list
@@ -60,10 +58,7 @@ def task() -> None:
 
 
 @task.command("list")
-@application_option
-@queue_option
-@server_option
-@format_option
+@report_options
 def list_tasks(group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
     """List the tasks with their outcomes, rates and times.
 
@@ -109,10 +104,7 @@ def _duration(duration_ms: float) -> str:
     default=None,
     help="Group all failed attempts, or only the failed jobs. The default is attempts, except in the JSON format.",
 )
-@application_option
-@queue_option
-@server_option
-@format_option
+@report_options
 def failures(
     name: str | None,
     release: str | None,
@@ -182,10 +174,7 @@ def _queues_of(server: Address, query: calls.ApplicationQuery) -> list[QueueAnsw
 @task.command()
 @click.option("--outboxes", is_flag=True, help="List the outboxes that they relay, with backlogs and refused rows.")
 @click.option("--forget-outbox", metavar="NAME", help="Stop expecting a worker for an outbox that is no longer used.")
-@application_option
-@queue_option
-@server_option
-@format_option
+@report_options
 def workers(
     outboxes: bool, forget_outbox: str | None, group: str, queue: str | None, server: Address, output: OutputFormat
 ) -> None:
@@ -248,10 +237,7 @@ def _worker_row(worker: calls.WorkerLine) -> list[Cell]:
 @click.option("--since", type=Position(), metavar="TIME", help=SINCE_HELP)
 @click.option("--until", type=Position(), metavar="TIME", help=UNTIL_HELP)
 @click.option("--limit", type=CountParameter(min=1), default=20, help="Maximum number of jobs.")
-@application_option
-@queue_option
-@server_option
-@format_option
+@report_options
 def jobs(
     words: tuple[str, ...],
     name: str | None,

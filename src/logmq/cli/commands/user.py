@@ -19,6 +19,7 @@ from logmq.cli.options.parameters import (
     ask_to_delete,
     format_option,
     show_time,
+    stacked,
     yes_option,
 )
 from logmq.cli.options.passwords import new_password
@@ -44,6 +45,7 @@ _data_dir = click.option(
 _cluster = click.option(
     "--cluster", metavar="URL", help="Manage the users of the cluster at this address, without a broker."
 )
+_place_options = stacked(server_option, _data_dir, _cluster)
 
 
 @click.group(cls=CommandGroup)
@@ -52,9 +54,7 @@ def user() -> None:
 
 
 @user.command("list")
-@server_option
-@_data_dir
-@_cluster
+@_place_options
 @format_option
 def list_users(server: Address, data_dir: Path | None, cluster: str | None, output: OutputFormat) -> None:
     """List the users."""
@@ -73,16 +73,9 @@ def list_users(server: Address, data_dir: Path | None, cluster: str | None, outp
 @_name
 @click.option("--superuser", is_flag=True, help="Give the user all permissions.")
 @_password_file
-@server_option
-@_data_dir
-@_cluster
+@_place_options
 def add(
-    name: str,
-    superuser: bool,
-    password_file: str | None,
-    server: Address,
-    data_dir: Path | None,
-    cluster: str | None,
+    name: str, superuser: bool, password_file: str | None, server: Address, data_dir: Path | None, cluster: str | None
 ) -> None:
     """Add a user. Add the first one before the broker runs, with --data-dir or --cluster."""
     storage = _storage_of(data_dir, cluster)
@@ -98,9 +91,7 @@ def add(
 @user.command()
 @_name
 @_password_file
-@server_option
-@_data_dir
-@_cluster
+@_place_options
 def rotate(name: str, password_file: str | None, server: Address, data_dir: Path | None, cluster: str | None) -> None:
     """Change a user's password. Open connections stay open, and tokens stay valid."""
     storage = _storage_of(data_dir, cluster)
@@ -116,9 +107,7 @@ def rotate(name: str, password_file: str | None, server: Address, data_dir: Path
 @user.command()
 @_name
 @yes_option
-@server_option
-@_data_dir
-@_cluster
+@_place_options
 def delete(name: str, yes: bool, server: Address, data_dir: Path | None, cluster: str | None) -> None:
     """Delete a user and its tokens, and close its connections."""
     storage = _storage_of(data_dir, cluster)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import wraps
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import click
 
+from logmq.cli.options.parameters import F
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
 from logmq.client.listings import listed_queues
@@ -20,8 +21,6 @@ from logmq.wire.http.outboxes import LIST_OUTBOXES, OutboxLine
 from logmq.wire.http.queues import FIND_JOB, QueueLine
 from logmq.wire.http.tasks import DEFAULT_GROUP
 from logmq.wire.job_records import as_uuid
-
-F = TypeVar("F", bound=Callable[..., None])
 
 _NAMED_MAX = 20
 _ADVICE = "pass --application with its name"

@@ -15,7 +15,6 @@ from logmq.cli.jobs.group_queues import counted_jobs
 from logmq.cli.jobs.task_applications import application_option, name_others
 from logmq.cli.jobs.task_selection import (
     UNTIL_HELP,
-    F,
     call_for_records,
     filter_fields,
     filter_options,
@@ -28,9 +27,11 @@ from logmq.cli.jobs.task_selection import (
 )
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import (
+    F,
     Position,
     argument,
     ask_to_delete,
+    stacked,
     yes_option,
 )
 from logmq.cli.output.details import local_time
@@ -55,6 +56,8 @@ _target_argument = argument(
 _dry_run_option = click.option("--dry-run", is_flag=True, help="Only print how many jobs match.")
 _words_option = single_option("words", "--search", metavar="WORDS", help="As the words of `logmq task jobs`.")
 _until_option = single_option("--until", type=Position(), metavar="TIME", help=UNTIL_HELP)
+_selection_options = stacked(_words_option, filter_options, since_option, _until_option)
+_change_options = stacked(_dry_run_option, application_option, queue_option, yes_option, server_option)
 
 
 def _listed(states: Sequence[str]) -> str:
@@ -71,15 +74,8 @@ def _states_option(accepted: object, default: Sequence[str]) -> Callable[[F], F]
 @_target_argument
 @_states_option(calls.RetriedState, calls.RETRIED_BY_DEFAULT)
 @group_queues.fresh_option
-@_words_option
-@filter_options
-@since_option
-@_until_option
-@_dry_run_option
-@application_option
-@queue_option
-@yes_option
-@server_option
+@_selection_options
+@_change_options
 def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
     """Run failed jobs again, by task, filter or uuid.
 
@@ -106,16 +102,9 @@ def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
 @click.command()
 @_target_argument
 @_states_option(calls.CancelledState, calls.CANCELLED_BY_DEFAULT)
-@_words_option
-@filter_options
-@since_option
-@_until_option
+@_selection_options
 @click.option("--refused", is_flag=True, help="Drop the rows of the outbox that the broker refuses, 100 at a time.")
-@_dry_run_option
-@application_option
-@queue_option
-@yes_option
-@server_option
+@_change_options
 def cancel(server: Address, yes: bool, refused: bool, **options: Any) -> None:
     """Drop jobs that have yet to run, by task, filter or uuid.
 
@@ -228,9 +217,7 @@ def _change_one(server: Address, change: _Change, job: str) -> int:
 
     topic, id = locate_job(server, change.group, change.queue, job)
     if isinstance(change, calls.TaskToRetry):
-        return call_for_records(
-            server, RETRY_JOBS(JobsToRetry([id], fresh=change.fresh), group=change.group, topic=topic)
-        ).count
-    return call_for_records(
-        server, CANCEL_JOBS(JobsToCancel([id], running=True), group=change.group, topic=topic)
-    ).count
+        request = RETRY_JOBS(JobsToRetry([id], fresh=change.fresh), group=change.group, topic=topic)
+    else:
+        request = CANCEL_JOBS(JobsToCancel([id], running=True), group=change.group, topic=topic)
+    return call_for_records(server, request).count

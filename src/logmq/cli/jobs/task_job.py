@@ -12,17 +12,14 @@ import msgspec
 from logmq.api.task_queue.merging import Original, merged_into
 from logmq.cli.jobs import group_queues
 from logmq.cli.jobs.group_queues import one_line
-from logmq.cli.jobs.task_applications import application_option
 from logmq.cli.jobs.task_selection import (
     is_job_id,
     locate_job,
-    queue_option,
+    report_options,
 )
-from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import (
     OutputFormat,
     argument,
-    format_option,
 )
 from logmq.cli.output.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
@@ -49,10 +46,7 @@ _uuid_argument = argument("uuid", metavar="UUID", help="The job's uuid, or its i
 
 @click.command()
 @_uuid_argument
-@application_option
-@queue_option
-@server_option
-@format_option
+@report_options
 def job(uuid: str, group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
     """Show a job's state, result and error, and its attempts.
 
@@ -125,10 +119,7 @@ def _parent_row(group: str, parent: ParentAnswer) -> list[Cell]:
 @click.command()
 @_uuid_argument
 @group_queues.wait_timeout_option
-@application_option
-@queue_option
-@server_option
-@format_option
+@report_options
 def wait(
     uuid: str, timeout_ms: int | None, group: str, queue: str | None, server: Address, output: OutputFormat
 ) -> None:

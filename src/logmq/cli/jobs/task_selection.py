@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Any, TypeVar
 
@@ -10,8 +10,12 @@ import click
 
 from logmq.cli.jobs import task_outboxes
 from logmq.cli.jobs.group_queues import StateChoice
+from logmq.cli.jobs.task_applications import application_option
+from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import (
     Position,
+    format_option,
+    stacked,
 )
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
@@ -27,11 +31,13 @@ from logmq.wire.job_state import as_task_word
 from logmq.wire.jobs import JobId
 
 A = TypeVar("A")
-F = TypeVar("F", bound=Callable[..., None])
 
 TASK_HELP = "Only the jobs of the task with this full name."
 SINCE_HELP = "Only from this time on, such as 15m or 'today 8:00'."
 UNTIL_HELP = "Only before this time."
+_RETRYING_HELP = "Only the unfinished jobs whose last attempt has failed, or only the others."
+_FAILURE_HELP = "Only the jobs in this group of `logmq task failures`. Repeatable."
+_ARGUMENT_HELP = "Only the jobs with exactly this argument, such as user_id=37. The value is JSON, or else a string."
 
 
 def _only_value(context: click.Context, option: click.Parameter, values: Sequence[str]) -> str | None:
@@ -46,23 +52,16 @@ single_option = partial(click.option, multiple=True, callback=_only_value)
 queue_option = click.option("--queue", metavar="NAME", help="Only this queue, such as default.")
 release_option = single_option("--release", metavar="NAME", help="Only the jobs that have ended in this release.")
 since_option = single_option("--since", type=Position(), metavar="TIME", help=SINCE_HELP)
-
-
-def filter_options(command: F) -> F:
-    """Add the filters that searches and changes share, apart from the times."""
-    failure_help = "Only the jobs in this group of `logmq task failures`. Repeatable."
-    argument_help = "Only the jobs with exactly this argument, such as user_id=37. The value is JSON, or else a string."
-    retrying_help = "Only the unfinished jobs whose last attempt has failed, or only the others."
-    options = [
-        release_option,
-        click.option("--retrying/--not-retrying", default=None, help=retrying_help),
-        click.option("failures", "--failure", metavar="ID", multiple=True, help=failure_help),
-        single_option("--schedule", metavar="NAME", help="Only the jobs that this schedule has sent."),
-        single_option("--argument", metavar="NAME=VALUE", help=argument_help),
-    ]
-    for option in reversed(options):
-        command = option(command)
-    return command
+filter_options = stacked(
+    release_option,
+    click.option("--retrying/--not-retrying", default=None, help=_RETRYING_HELP),
+    click.option("failures", "--failure", metavar="ID", multiple=True, help=_FAILURE_HELP),
+    single_option("--schedule", metavar="NAME", help="Only the jobs that this schedule has sent."),
+    single_option("--argument", metavar="NAME=VALUE", help=_ARGUMENT_HELP),
+)
+"""The filters that searches and changes share, apart from the times."""
+report_options = stacked(application_option, queue_option, server_option, format_option)
+"""The options of every subcommand that only reports."""
 
 
 def filter_fields(

@@ -1,7 +1,6 @@
 """Option types, and the options that several commands share.
 
-This module imports neither the client nor the settings. Options that need those are in broker_options.py and
-storage_options.py.
+This module imports neither the client nor the settings. Options that need those are in broker.py and storage.py.
 """
 
 from __future__ import annotations
@@ -14,6 +13,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from enum import StrEnum
+from functools import partial, reduce
 from inspect import signature
 from math import inf
 from pathlib import Path
@@ -22,6 +22,7 @@ from typing import Any, TypeVar
 import click
 
 from logmq.cli.exits import ExitCode
+from logmq.limits import JOB_PRIORITY_MAX
 
 # -- formats -----------------------------------------------------------------------------------------------------------
 
@@ -70,6 +71,11 @@ def argument(*names: str, **attributes: Any) -> Callable[[F], F]:
     if "help" not in signature(click.Argument).parameters:
         attributes.pop("help", None)
     return click.argument(*names, **attributes)
+
+
+def stacked(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
+    """One decorator that adds several options and arguments to a command, in this order."""
+    return lambda command: reduce(lambda decorated, add: add(decorated), reversed(decorators), command)
 
 
 class OneOf(click.Choice):
@@ -145,6 +151,12 @@ def unescaped(escape: bytes) -> bytes:
 
 
 format_option = click.option("output", "--format", type=OneOf(OutputFormat), default="text", help="Output format.")
+priority_option = partial(
+    click.option, "--priority", type=click.IntRange(-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX), metavar="NUMBER"
+)
+headers_option = partial(
+    click.option, "headers", "--header", type=NameAndValue("source=web", may_be_empty=True), multiple=True
+)
 yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 
 

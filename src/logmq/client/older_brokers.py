@@ -8,8 +8,8 @@ The text protocol has no place for an announcement, so `Connection.send` has a c
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from uuid import UUID
 
 from logmq.client.errors import ServerError, too_old
@@ -28,7 +28,7 @@ _NO_UUID = str(UUID(int=0))
 
 
 async def probe_job_conditions(caller: Caller) -> bool:
-    """They came in the same release as lookups by uuid. Create a queue of tasks first. Raises: as `caller`."""
+    """Whether jobs can have conditions, which came with lookups by uuid. Create a queue of tasks first."""
     try:
         await caller.call(FIND_JOB(group=DEFAULT_GROUP, job=_NO_UUID))
     except (UnknownJob, UnknownGroup, NotAuthorized):
@@ -41,7 +41,7 @@ async def probe_job_conditions(caller: Caller) -> bool:
 
 
 async def probe_job_results(caller: Caller, group: str, topic: str) -> bool:
-    """They came in the same release as reports of progress. Raises: as `caller`."""
+    """Whether jobs can have results, which came with reports of progress. Raises: as `caller`."""
     try:
         await caller.call(REPORT_PROGRESS(Progress(receipts=[]), group=group, topic=topic))
     except ServerError as error:
@@ -52,7 +52,7 @@ async def probe_job_results(caller: Caller, group: str, topic: str) -> bool:
 
 
 async def probe_decoded_records(caller: Caller, topic: str) -> bool:
-    """Raises: as `caller`."""
+    """Whether the broker can decode records. Raises: as `caller`."""
     try:
         await caller.call(READ_RECORDS(ReadQuery(offset="latest", decode=True), topic=topic))
     except RequestRefused as error:
@@ -66,19 +66,19 @@ async def probe_decoded_records(caller: Caller, topic: str) -> bool:
 
 
 @contextmanager
-def refused_as_too_old(action: str) -> Iterator[None]:
-    """For a request with valid arguments, which only a broker that does not know one of its fields finds invalid."""
+def refused_as_too_old(action: str, codes: Collection[str] = ("INVALID_INPUT",)) -> Iterator[None]:
+    """Report these refusals of a valid request as a broker that is too old for `action`."""
     try:
         yield
     except ServerError as error:
-        if error.code == "INVALID_INPUT":
+        if error.code in codes:
             raise too_old(action) from error
         raise
 
 
 @contextmanager
 def needing_bookmarks() -> Iterator[None]:
-    """For a request that may ask for a fresh start."""
+    """Report a broker that refuses a fresh start of a job as too old."""
     try:
         yield
     except RequestRefused as error:
@@ -87,31 +87,19 @@ def needing_bookmarks() -> Iterator[None]:
         raise
 
 
-@contextmanager
-def needing_records() -> Iterator[None]:
-    """For a request whose path an older broker lacks."""
-    try:
-        yield
-    except ServerError as error:
-        if error.code == "NOT_FOUND":
-            raise too_old("look at jobs by their tasks") from error
-        raise
+def needing_records() -> AbstractContextManager[None]:
+    """Report a broker that lacks the paths for tasks as too old."""
+    return refused_as_too_old("look at jobs by their tasks", ["NOT_FOUND"])
 
 
-@contextmanager
-def needing_outboxes() -> Iterator[None]:
-    """For a request about outboxes, which brokers up to 0.7.0 do not know."""
-    try:
-        yield
-    except ServerError as error:
-        if error.code == "NOT_FOUND":
-            raise too_old("look at outboxes") from error
-        raise
+def needing_outboxes() -> AbstractContextManager[None]:
+    """Report a broker that lacks the paths for outboxes, as those up to 0.7.0 do, as too old."""
+    return refused_as_too_old("look at outboxes", ["NOT_FOUND"])
 
 
 @contextmanager
 def needing_uuids(ids: Sequence[str]) -> Iterator[None]:
-    """For a request about these jobs. An older broker takes a uuid for a malformed id, and lacks the path for one."""
+    """Report a broker as too old if it takes one of these uuids for a malformed id, or lacks the path for it."""
     try:
         yield
     except ServerError as error:

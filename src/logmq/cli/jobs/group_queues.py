@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from math import inf
 from typing import Any
 
@@ -507,12 +507,8 @@ def cancel(
     if states and not yes:
         ask_to_delete(f"all {' and '.join(map(as_task_word, states))} jobs of group {name} in {topic}")
 
-    request = CANCEL_JOBS(chosen, group=name, topic=topic)
-    if running:
-        with refused_as_too_old("cancel a running job"):
-            count = call(server, request).count
-    else:
-        count = call(server, request).count
+    with refused_as_too_old("cancel a running job") if running else nullcontext():
+        count = call(server, CANCEL_JOBS(chosen, group=name, topic=topic)).count
     click.echo(f"{counted_jobs(count)} cancelled", err=True)
 
 

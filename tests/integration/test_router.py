@@ -143,7 +143,7 @@ def test_messages_of_any_size_reach_a_group(mq):
 def test_a_blocking_caller_has_a_tunnel_of_its_own(mq):
     def has_sent_directly():
         mq.topic("direct").send(bytes(300_000))
-        links = mq._runner().session._direct.links._links.values()
+        links = mq._runner().session._sender.links._links.values()
         return any(link._sent_count > 3 and link.is_usable() for link in links)
 
     until(has_sent_directly)

@@ -278,7 +278,7 @@ def test_a_refusal_after_a_lost_answer_leaves_the_outcome_unknown(broker: Broker
 
 def test_a_silent_connection_costs_only_one_attempt(broker: Broker, log: logmq.Client, name: str) -> None:
     """The event loop does not wait again on its own connection, which a firewall may have dropped too."""
-    (link,) = warmed_up(log, name)._runner().session._direct.links._links.values()
+    (link,) = warmed_up(log, name)._runner().session._sender.links._links.values()
     with socket.create_server(("127.0.0.1", 0)) as silent:
         link = DirectLink(link.twin, link._watchdog, link._loop)
         link._peer = silent.getsockname()

@@ -119,7 +119,7 @@ class SessionThread:
             self.call_soon(begin)
             self._wait(done)
         except BaseException:
-            self.session._direct.links.pause()  # or the next send could overtake this call
+            self.session._sender.links.pause()  # or the next send could overtake this call
             try:
                 self.call_soon(lambda: tasks[0].cancel() if tasks else work.close())
             except ClientClosed:
@@ -135,12 +135,12 @@ class SessionThread:
         """Send one message, on this thread if possible; returns its place once it is durable."""
         attempt = DirectAttempt(topic, message)
         try:
-            if (receipt := self.session._direct.send(attempt)) is None and attempt.failure is not None:
+            if (receipt := self.session._sender.send(attempt)) is None and attempt.failure is not None:
                 receipt = self._resume(attempt)
         except BaseException:
             if attempt.partition is not None:
                 with suppress(ClientClosed):
-                    self.call_soon(partial(self.session._direct.abandon, attempt))
+                    self.call_soon(partial(self.session._sender.abandon, attempt))
             raise
         if receipt is None:
             return self.call(self.session.send(topic, message))
@@ -197,7 +197,7 @@ class SessionThread:
         if waits_for_flush and self._is_closing and is_gevent_hub():
             return
         if waits_for_flush and not self._is_closing:
-            self.session._direct.wait_for_other_thread()
+            self.session._sender.wait_for_other_thread()
 
         with self._closer if waits_for_flush else nullcontext():
             if self._is_closing:

@@ -78,10 +78,10 @@ class ClientSession:
         self._opening = Tasks()
         """Feeds that look up their start. Sends wait for them, so "latest" is before whatever is sent afterwards."""
         self._new_sender = partial(Sender, self._cluster, self._routes, self._opening, codec)
-        self._sender = self._direct = DirectSender(self._cluster, self._routes, self._opening, codec)
-        self.direct_lookup = DirectLookup(self._cluster, self._direct.links)
-        self.direct_watch = DirectWatch(self._cluster, self._direct.links)
-        self.job_lookups = JobLookups(self._cluster, self._direct.links)
+        self._sender = DirectSender(self._cluster, self._routes, self._opening, codec)
+        self.direct_lookup = DirectLookup(self._cluster, self._sender.links)
+        self.direct_watch = DirectWatch(self._cluster, self._sender.links)
+        self.job_lookups = JobLookups(self._cluster, self._sender.links)
         self.key_watches = KeyWatches(self._cluster, self._look_up)
         self._awaited: set[AwaitedSend] = set()
         """Single messages whose senders still wait. Closing does not wait for those that were interrupted."""
@@ -141,7 +141,7 @@ class ClientSession:
 
     async def resume(self, attempt: DirectAttempt) -> Receipt:
         """Continue after a direct attempt has failed; returns the message's place once it is durable."""
-        self._direct.forget(attempt)
+        self._sender.forget(attempt)
         self._sender.take_over(attempt)
         if attempt.awaited is None:
             raise ClientClosed
@@ -280,7 +280,7 @@ class ClientSession:
             if self.workers is not None:
                 await self.workers.close(is_hurried=not flush)
             await self.transactions.running.cancel()
-            self._direct.links.close(lets_finish=flush)
+            self._sender.links.close(lets_finish=flush)
             await self._sender.close()
             for feed in self._feeds:
                 if isinstance(feed, GroupFeed):

@@ -25,7 +25,7 @@ from tests.support.waiting import attempts, eventually
 from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import StartupError
-from logmq.storage.cluster.monitoring import etcd_space
+from logmq.storage.cluster.services import etcd_space
 from logmq.storage.cluster.services.etcd import EtcdKV
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, until_answered
 from logmq.storage.cluster.status import status_of

@@ -28,13 +28,13 @@ from logmq.storage.cluster.metadata.identity import ForeignObjects, claim
 from logmq.storage.cluster.metadata.leadership import Leadership
 from logmq.storage.cluster.metadata.meta import ClusterMeta
 from logmq.storage.cluster.metadata.view import announcement
-from logmq.storage.cluster.monitoring.database_watch import watch_size, watch_split
-from logmq.storage.cluster.monitoring.etcd_space import watch_space
 from logmq.storage.cluster.monitoring.reports import publish_problems, publish_rates
 from logmq.storage.cluster.recovery.database_rollback import LastSeen, RollbackGuard, open_guard
 from logmq.storage.cluster.recovery.restoring import bring_up_to_date
 from logmq.storage.cluster.services.connecting import connect_kv, connect_objects, shown_address
 from logmq.storage.cluster.services.counting import CountedObjects
+from logmq.storage.cluster.services.database_watch import watch_size, watch_split
+from logmq.storage.cluster.services.etcd_space import watch_space
 from logmq.storage.cluster.services.lease import renew
 from logmq.storage.cluster.services.own_address import own_address
 from logmq.storage.cluster.services.refusals import WatchedObjects

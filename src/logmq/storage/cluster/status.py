@@ -13,10 +13,10 @@ from logmq.errors import StartupError, Unavailable
 from logmq.storage.cluster.formats import COUNTERS, STALLED
 from logmq.storage.cluster.inspection import confirm, connected, no_such_cluster, orphaned_lanes
 from logmq.storage.cluster.metadata.doubts import read_doubts
-from logmq.storage.cluster.monitoring.etcd_space import space_problem, space_warning
 from logmq.storage.cluster.monitoring.overview import overview
 from logmq.storage.cluster.monitoring.reports import LOAD_KINDS, read_problems, request_rates
 from logmq.storage.cluster.recovery.database_rollback import open_guard
+from logmq.storage.cluster.services.etcd_space import space_problem, space_warning
 from logmq.storage.cluster.services.services import DatabaseKV, KVStore
 from logmq.wire.cluster_status import ClusterStatus, DatabaseStatus, EtcdStatus, Overview
 

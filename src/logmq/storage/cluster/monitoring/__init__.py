@@ -3,6 +3,4 @@
 overview.py         brokers and lanes, for the console and for tools
 events.py           the brokers that joined, left or died, and failovers
 reports.py          publishes each broker's problems, and its requests to the object store
-etcd_space.py       watches how full etcd is
-database_watch.py   watches PostgreSQL's size, and for a second server that accepts writes
 """

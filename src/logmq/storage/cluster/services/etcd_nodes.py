@@ -37,7 +37,7 @@ from logmq.limits import MIB
 from logmq.runtime.background import Tasks, shielded
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import SILENCE_S, Wait, Watchdog
-from logmq.storage.cluster.services.etcd_advice import FULL
+from logmq.storage.cluster.services.etcd_space import FULL
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, answered_within
 
 _log = logger(__name__)

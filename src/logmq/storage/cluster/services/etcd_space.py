@@ -10,7 +10,6 @@ from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.limits import MIB
-from logmq.storage.cluster.services.etcd_advice import COMPACTION_FLAGS, FULL
 from logmq.storage.cluster.services.services import ServiceTimeout
 from logmq.wire.cluster_status import EtcdStatus
 
@@ -19,6 +18,11 @@ if TYPE_CHECKING:
 
 _log = logger("logmq.storage.cluster.etcd_space")
 
+_COMPACTION_FLAGS = "--auto-compaction-mode=revision --auto-compaction-retention=1000"
+FULL = (
+    "etcd is full: compact it, defragment it, disarm its alarm (etcdctl alarm disarm), and run it with"
+    f" {_COMPACTION_FLAGS}"
+)
 _INTERVAL_S = 1.0
 _REMINDER_S = 600.0
 _WARNING_SHARE = 0.25
@@ -31,7 +35,7 @@ def space_warning(status: EtcdStatus) -> str | None:
         return None
     return (
         f"etcd is filling up ({status.used_bytes / MIB:,.0f} of {status.quota_bytes / MIB:,.0f} MiB), and nothing is"
-        f" acknowledged once it is full: run it with {COMPACTION_FLAGS}"
+        f" acknowledged once it is full: run it with {_COMPACTION_FLAGS}"
     )
 
 

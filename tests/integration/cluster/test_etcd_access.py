@@ -23,7 +23,7 @@ from tests.support.ports import refusing_address
 from tests.support.waiting import attempts, eventually
 
 from logmq.diagnostics.metrics import ClusterMetrics
-from logmq.diagnostics.problems import ProblemKind, Problems
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import StartupError
 from logmq.storage.cluster.services import etcd_space
 from logmq.storage.cluster.services.etcd import EtcdKV
@@ -340,8 +340,9 @@ async def test_status_warns_long_before_etcd_is_full(etcd: Etcd, monkeypatch: py
     assert "--auto-compaction-mode" in warning
     assert warning in status.problems
 
-    kv, problems = await EtcdKV.connect(address), Problems()
-    watching = asyncio.create_task(etcd_space.watch_space(kv, ClusterMetrics(), problems))
+    kv = await EtcdKV.connect(address)
+    problems = kv.problems
+    watching = asyncio.create_task(kv.monitor(ClusterMetrics()))
     await eventually(lambda: problems.count(ProblemKind.ETCD_SPACE))
     monkeypatch.undo()
     await eventually(lambda: not problems.count(ProblemKind.ETCD_SPACE))

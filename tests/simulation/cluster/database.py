@@ -15,9 +15,11 @@ from tests.simulation.cluster.world import Faults, Link, LinkPresence, World
 from tests.simulation.parties import Party, current_party
 
 from logmq.diagnostics.problems import ProblemKind
+from logmq.storage.cluster.services.database_watch import watch_database
 from logmq.storage.cluster.services.lease import DATABASE_RENEWALS
 from logmq.storage.cluster.services.postgresql.pool import KeptConnections, Pool, Purpose
-from logmq.storage.cluster.services.services import Run, ServiceRefused, ServiceTimeout
+from logmq.storage.cluster.services.services import Run, ServiceRefused, ServiceTimeout, StoreStatus
+from logmq.wire.cluster_status import DatabaseStatus
 
 _PURPOSE = ContextVar("purpose", default=Purpose.READ)
 
@@ -137,6 +139,11 @@ class DatabaseLink(Link):
 
     def on_break(self, callback: Callable[[], None]) -> None:
         self._on_break = callback
+
+    async def describe(self) -> StoreStatus:
+        return StoreStatus(database=DatabaseStatus(await self.size()))
+
+    monitor = watch_database
 
     async def split_problem(self) -> None:
         return None

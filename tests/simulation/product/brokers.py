@@ -26,6 +26,7 @@ from tests.support.brokers import store_on
 from logmq.broker.broker import BrokerCore
 from logmq.config import Config, SyncMode
 from logmq.config.kinds import is_postgresql
+from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.errors import LogMQError
 from logmq.peers.introduction import Introduction
 from logmq.security.security import Security
@@ -35,7 +36,9 @@ from logmq.server.peering import make_peering
 from logmq.server.reception import Reception
 from logmq.storage.cluster import engine as cluster_engine
 from logmq.storage.cluster.recovery.database_rollback import LastSeen
+from logmq.storage.cluster.services.etcd_space import watch_space
 from logmq.storage.cluster.services.postgresql.pool import KeptConnections
+from logmq.storage.cluster.services.services import StoreStatus
 from logmq.storage.engine import Engine
 from logmq.storage.life import Life, Phase
 from logmq.storage.local.engine import LocalEngine
@@ -316,6 +319,12 @@ class _Etcd(Link):
 
     async def status(self) -> EtcdStatus:
         return EtcdStatus()
+
+    async def describe(self) -> StoreStatus:
+        return StoreStatus(etcd=await self.status())
+
+    async def monitor(self, metrics: ClusterMetrics) -> None:
+        await watch_space(self.status, metrics, self.problems)
 
     async def close(self) -> None:
         pass

@@ -6,7 +6,7 @@ What it does as a member from then on is in membership/member.py.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -33,13 +33,10 @@ from logmq.storage.cluster.recovery.database_rollback import LastSeen, RollbackG
 from logmq.storage.cluster.recovery.restoring import bring_up_to_date
 from logmq.storage.cluster.services.connecting import connect_kv, connect_objects, shown_address
 from logmq.storage.cluster.services.counting import CountedObjects
-from logmq.storage.cluster.services.database_watch import watch_size, watch_split
-from logmq.storage.cluster.services.etcd_space import watch_space
 from logmq.storage.cluster.services.lease import renew
 from logmq.storage.cluster.services.own_address import own_address
 from logmq.storage.cluster.services.refusals import WatchedObjects
 from logmq.storage.cluster.services.services import (
-    DatabaseKV,
     KVStore,
     Objects,
     Presence,
@@ -158,10 +155,10 @@ class ClusterEngine:
                 await until_answered(partial(claim, kv, objects))
                 await member.open()
         dropped = {log_id for topic, _ in member.meta.drops() for log_id in topic.log_ids}
-        for work in (member.run(), until_answered(partial(member.store.report_missing, dropped))):
+        for work in (member.run(), until_answered(partial(member.store.report_missing, dropped)), kv.monitor(metrics)):
             stack.callback(asyncio.create_task(work).cancel)
-        for work in _measurements(kv, member.store):
-            stack.callback(asyncio.create_task(work).cancel)
+        if requests:
+            stack.callback(asyncio.create_task(publish_rates(leadership, requests)).cancel)
         return cls(member, objects, config)
 
     @property
@@ -305,18 +302,6 @@ class _Joining:
 
     def _announcement(self, node: Node) -> bytes:
         return announcement(node, __version__, self._machine, self._network)
-
-
-def _measurements(kv: EtcdKV | DatabaseKV, store: ClusterStore) -> Iterator[Coroutine[None, None, None]]:
-    """The background work that watches the services, and how much of them this broker uses."""
-    metrics = store.cluster_metrics
-    if metrics.object_requests:
-        yield publish_rates(store.leadership, metrics.object_requests)
-    if isinstance(kv, DatabaseKV):
-        yield watch_size(kv, metrics)
-        yield watch_split(kv, store.metrics.problems)
-    else:
-        yield watch_space(kv, metrics, store.metrics.problems)
 
 
 def _end_membership(store: ClusterStore) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING
 
 from logmq.config import Config
 from logmq.config.kinds import is_postgresql
@@ -33,7 +32,6 @@ from logmq.storage.cluster.recovery import backup, restoring
 from logmq.storage.cluster.recovery.database_rollback import open_guard
 from logmq.storage.cluster.services.connecting import connect_kv, connect_objects, shown_address
 from logmq.storage.cluster.services.services import (
-    DatabaseKV,
     KVStore,
     ObjectMissing,
     Objects,
@@ -45,9 +43,6 @@ from logmq.storage.cluster.services.services import (
 from logmq.storage.objects.connecting import connect
 from logmq.storage.objects.retrying import CommandObjects, RequestAbandoned
 from logmq.wire.cluster_status import LaneOverview, Overview
-
-if TYPE_CHECKING:
-    from logmq.storage.cluster.services.etcd import EtcdKV
 
 _log = logger(__name__)
 
@@ -62,7 +57,7 @@ _NEEDS_UNKNOWN = (
 
 
 @asynccontextmanager
-async def connected(cluster: str, *, creates: bool = False) -> AsyncIterator[EtcdKV | DatabaseKV]:
+async def connected(cluster: str, *, creates: bool = False) -> AsyncIterator[KVStore]:
     """The KV store. Raises: StartupError: it does not answer, or the objects are not this cluster's."""
     kv = await connect_kv(cluster, creates=creates)
     try:

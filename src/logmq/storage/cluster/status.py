@@ -17,8 +17,8 @@ from logmq.storage.cluster.monitoring.overview import overview
 from logmq.storage.cluster.monitoring.reports import LOAD_KINDS, read_problems, request_rates
 from logmq.storage.cluster.recovery.database_rollback import open_guard
 from logmq.storage.cluster.services.etcd_space import space_problem, space_warning
-from logmq.storage.cluster.services.services import DatabaseKV, KVStore
-from logmq.wire.cluster_status import ClusterStatus, DatabaseStatus, EtcdStatus, Overview
+from logmq.storage.cluster.services.services import KVStore
+from logmq.wire.cluster_status import ClusterStatus, EtcdStatus, Overview
 
 T = TypeVar("T")
 
@@ -53,14 +53,7 @@ async def status_of(cluster: str) -> ClusterStatus:
         incarnations = {broker.incarnation for broker in found.brokers}
         guard = await open_guard(kv)
         requests = await request_rates(kv, incarnations) if guard.has_bucket else UNSET
-        etcd: EtcdStatus | UnsetType = UNSET
-        database: DatabaseStatus | UnsetType = UNSET
-        split = None
-        if isinstance(kv, DatabaseKV):
-            split = await kv.split_problem()
-            database = DatabaseStatus(await kv.size())
-        else:
-            etcd = await kv.status()
+        etcd, database, split = await kv.describe()
         exists = bool(found.lanes) or await kv.get(COUNTERS) is not None
         problems = await problems_of(kv, found, etcd)
         if split:

@@ -15,7 +15,12 @@ _INTERVAL_S = 15.0
 _SUBJECT = "split"
 
 
-async def watch_split(kv: DatabaseKV, problems: Problems) -> None:
+async def watch_database(kv: DatabaseKV, metrics: ClusterMetrics) -> None:
+    """Do the work of `KVStore.monitor` for a database."""
+    await asyncio.gather(_watch_size(kv, metrics), _watch_split(kv, kv.problems))
+
+
+async def _watch_split(kv: DatabaseKV, problems: Problems) -> None:
     """Report a problem while two servers accept writes, until cancelled."""
     reported = None
     while True:
@@ -29,7 +34,7 @@ async def watch_split(kv: DatabaseKV, problems: Problems) -> None:
         await asyncio.sleep(_INTERVAL_S)
 
 
-async def watch_size(kv: DatabaseKV, metrics: ClusterMetrics) -> None:
+async def _watch_size(kv: DatabaseKV, metrics: ClusterMetrics) -> None:
     """Keep the size in `metrics` up to date, until cancelled. PostgreSQL does not say how much space is left."""
     while True:
         metrics.database_bytes = await until_answered(kv.size, RETRY_MAX_S)

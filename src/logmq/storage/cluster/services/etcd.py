@@ -14,13 +14,15 @@ from etcd3aio._protobuf import Compare  # a comparison of a key's revision has n
 from etcd3aio.kv import KVService, prefix_range_end
 from etcd3aio.maintenance import AlarmType
 
+from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.errors import StartupError
 from logmq.limits import MIB
 from logmq.storage.cluster.services.etcd_nodes import TIMEOUT_S, EtcdAddress, EtcdNode, Nodes, TooLarge
 from logmq.storage.cluster.services.etcd_presence import EtcdPresence
+from logmq.storage.cluster.services.etcd_space import watch_space
 from logmq.storage.cluster.services.lease import RENEWALS
-from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, StoredValue
+from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout, StoredValue, StoreStatus
 from logmq.wire.cluster_status import EtcdStatus
 
 _START_TIMEOUT_S = 8.0
@@ -35,7 +37,7 @@ _WATCH_S = 10.0
 
 
 class EtcdKV:
-    """Created by `connect`."""
+    """A `KVStore` on etcd. Created by `connect`."""
 
     can_hold_objects = False
     renewals = RENEWALS
@@ -177,6 +179,14 @@ class EtcdKV:
         """See `KVStore.announce`."""
         self._announced.add(key)
         return await EtcdPresence.create(self._nodes, self._prefix + key, value, ttl_s)
+
+    async def describe(self) -> StoreStatus:
+        """See `KVStore.describe`."""
+        return StoreStatus(etcd=await self.status())
+
+    async def monitor(self, metrics: ClusterMetrics) -> None:
+        """See `KVStore.monitor`."""
+        await watch_space(self.status, metrics, self.problems)
 
     async def status(self) -> EtcdStatus:
         """How full the node in use is. Raises: ServiceTimeout."""

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.metrics import ClusterMetrics
@@ -12,9 +12,6 @@ from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.limits import MIB
 from logmq.storage.cluster.services.services import ServiceTimeout
 from logmq.wire.cluster_status import EtcdStatus
-
-if TYPE_CHECKING:
-    from logmq.storage.cluster.services.etcd import EtcdKV
 
 _log = logger("logmq.storage.cluster.etcd_space")
 
@@ -44,13 +41,13 @@ def space_problem(status: EtcdStatus) -> str | None:
     return FULL if status.is_full else space_warning(status)
 
 
-async def watch_space(kv: EtcdKV, metrics: ClusterMetrics, problems: Problems) -> None:
+async def watch_space(read: Callable[[], Awaitable[EtcdStatus]], metrics: ClusterMetrics, problems: Problems) -> None:
     """Keep etcd's figures in `metrics` up to date, and report when it fills up, until cancelled."""
     loop = asyncio.get_running_loop()
     warning_due_s = loop.time()
     while True:
         with suppress(ServiceTimeout):  # the member's poll reports it
-            status = await kv.status()
+            status = await read()
             if status.is_full and not metrics.etcd_is_full:
                 _log.error(FULL)
             if loop.time() >= warning_due_s and (warning := space_warning(status)):

@@ -11,8 +11,12 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
 
+from msgspec import UNSET, UnsetType
+
+from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.storage.objects.contract import ObjectMissing, Objects, ScannableObjects, ServiceRefused, ServiceTimeout
+from logmq.wire.cluster_status import DatabaseStatus, EtcdStatus
 
 # The part of this contract that backups use, too.
 __all__ = ["ObjectMissing", "Objects", "ScannableObjects", "ServiceRefused", "ServiceTimeout"]
@@ -42,6 +46,14 @@ class StoredValue(NamedTuple):
 
     value: bytes
     revision: int
+
+
+class StoreStatus(NamedTuple):
+    """A KV store's part of the cluster's status."""
+
+    etcd: EtcdStatus | UnsetType = UNSET
+    database: DatabaseStatus | UnsetType = UNSET
+    split_problem: str | None = None
 
 
 class Presence(Protocol):
@@ -77,6 +89,14 @@ class KVStore(Protocol):
 
     def on_break(self, callback: Callable[[], None]) -> None:
         """Replace the function to call if the store may have gone back in time, as only a database can."""
+        ...
+
+    async def describe(self) -> StoreStatus:
+        """How full the store is, and whether two of its servers accept writes. Raises: ServiceTimeout."""
+        ...
+
+    async def monitor(self, metrics: ClusterMetrics) -> None:
+        """Keep the store's size in `metrics` and its `problems` up to date, until cancelled."""
         ...
 
     async def get(self, key: str) -> StoredValue | None:

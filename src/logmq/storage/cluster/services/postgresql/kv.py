@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
+from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.runtime.clock import monotonic
+from logmq.storage.cluster.services.database_watch import watch_database
 from logmq.storage.cluster.services.lease import DATABASE_RENEWALS
 from logmq.storage.cluster.services.postgresql.connection import Connection
 from logmq.storage.cluster.services.postgresql.database import Database
@@ -15,8 +17,9 @@ from logmq.storage.cluster.services.postgresql.pool import KeptConnections, Purp
 from logmq.storage.cluster.services.postgresql.schema import is_next_timeline
 from logmq.storage.cluster.services.postgresql.watches import Snapshot, Watches
 from logmq.storage.cluster.services.refusals import DATABASE_FULL
-from logmq.storage.cluster.services.services import Run, ServiceRefused, ServiceTimeout, StoredValue
+from logmq.storage.cluster.services.services import Run, ServiceRefused, ServiceTimeout, StoredValue, StoreStatus
 from logmq.storage.objects.contract import StoreFull
+from logmq.wire.cluster_status import DatabaseStatus
 
 _FULL_S = 300.0
 """For how long the database counts as full if the refused change is not tried again."""
@@ -35,7 +38,7 @@ _WAS_STANDBY = "select where pg_last_wal_receive_lsn() is not null"
 
 
 class PostgresKV:
-    """Created by `connect`."""
+    """A `DatabaseKV` on PostgreSQL. Created by `connect`."""
 
     can_hold_objects = True
     renewals = DATABASE_RENEWALS
@@ -213,6 +216,14 @@ class PostgresKV:
     def on_break(self, callback: Callable[[], None]) -> None:
         """See `KVStore.on_break`."""
         self.database.on_break = callback
+
+    async def describe(self) -> StoreStatus:
+        """See `KVStore.describe`."""
+        return StoreStatus(split_problem=await self.split_problem(), database=DatabaseStatus(await self.size()))
+
+    async def monitor(self, metrics: ClusterMetrics) -> None:
+        """See `KVStore.monitor`."""
+        await watch_database(self, metrics)
 
     async def split_problem(self) -> str | None:
         """See `DatabaseKV.split_problem`."""

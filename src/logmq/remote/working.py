@@ -29,14 +29,7 @@ from logmq.client.errors import ServerError, too_old
 from logmq.client.features import keeps_results
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.probe import probe
-from logmq.errors import (
-    InvalidJobRequest,
-    JobFinished,
-    LogMQError,
-    TopicExists,
-    UnknownTopic,
-    WrongJobState,
-)
+from logmq.errors import InvalidJobRequest, JobFinished, LogMQError, TopicExists, UnknownTopic, WrongJobState
 from logmq.limits import JOB_RESULT_SIZE_MAX
 from logmq.remote.ports import is_http_only
 from logmq.remote.reading import from_http

@@ -28,12 +28,7 @@ from logmq.cli.jobs.task_selection import (
     state_choice,
     time_ms,
 )
-from logmq.cli.options.parameters import (
-    CountParameter,
-    OutputFormat,
-    Position,
-    argument,
-)
+from logmq.cli.options.parameters import CountParameter, OutputFormat, Position, argument
 from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import Cell, is_too_wide, print_json, print_list
 from logmq.client.address import Address
@@ -42,10 +37,7 @@ from logmq.errors import UnknownGroup
 from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
 from logmq.wire.http import tasks as calls
-from logmq.wire.http.queues import (
-    LIST_QUEUES_OF_GROUP,
-    QueueAnswer,
-)
+from logmq.wire.http.queues import LIST_QUEUES_OF_GROUP, QueueAnswer
 
 _ARGUMENTS_SIZE = 60
 _MAIN_COLUMNS = {"TASK", "DONE", "RETRIED", "FAILED", "PER MINUTE", "DURATION"}

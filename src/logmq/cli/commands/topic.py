@@ -25,9 +25,7 @@ from logmq.errors import LogMQError
 from logmq.model import Format, asks_for_compression, plain_compression_warning
 from logmq.remote import admin
 from logmq.remote.calls import over_http
-from logmq.wire.http.topics import (
-    EMPTY_TOPIC,
-)
+from logmq.wire.http.topics import EMPTY_TOPIC
 
 
 @click.group(cls=CommandGroup)

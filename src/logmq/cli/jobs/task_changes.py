@@ -26,26 +26,14 @@ from logmq.cli.jobs.task_selection import (
     state_choice,
 )
 from logmq.cli.options.broker import server_option
-from logmq.cli.options.parameters import (
-    F,
-    Position,
-    argument,
-    ask_to_delete,
-    stacked,
-    yes_option,
-)
+from logmq.cli.options.parameters import F, Position, argument, ask_to_delete, stacked, yes_option
 from logmq.cli.output.details import local_time
 from logmq.client.address import Address
 from logmq.client.http_link import RequestRefused
 from logmq.client.older_brokers import needing_bookmarks
 from logmq.values.escaping import visible_line
 from logmq.wire.http import tasks as calls
-from logmq.wire.http.queues import (
-    CANCEL_JOBS,
-    RETRY_JOBS,
-    JobsToCancel,
-    JobsToRetry,
-)
+from logmq.wire.http.queues import CANCEL_JOBS, RETRY_JOBS, JobsToCancel, JobsToRetry
 from logmq.wire.job_records import as_uuid
 
 _Change: TypeAlias = calls.TaskToRetry | calls.TaskToCancel

@@ -12,15 +12,8 @@ import msgspec
 from logmq.api.task_queue.merging import Original, merged_into
 from logmq.cli.jobs import group_queues
 from logmq.cli.jobs.group_queues import one_line
-from logmq.cli.jobs.task_selection import (
-    is_job_id,
-    locate_job,
-    report_options,
-)
-from logmq.cli.options.parameters import (
-    OutputFormat,
-    argument,
-)
+from logmq.cli.jobs.task_selection import is_job_id, locate_job, report_options
+from logmq.cli.options.parameters import OutputFormat, argument
 from logmq.cli.output.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
 from logmq.client.http_link import HttpLink
@@ -30,15 +23,7 @@ from logmq.remote.calls import call, over_http
 from logmq.runtime.clock import monotonic
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.decoding import decode_answer
-from logmq.wire.http.queues import (
-    DESCRIBE_JOB,
-    FIND_JOB,
-    LIST_PARENTS,
-    JobAnswer,
-    JobQuery,
-    ParentAnswer,
-    ParentsQuery,
-)
+from logmq.wire.http.queues import DESCRIBE_JOB, FIND_JOB, LIST_PARENTS, JobAnswer, JobQuery, ParentAnswer, ParentsQuery
 
 _PARENTS_SHOWN = 10
 _uuid_argument = argument("uuid", metavar="UUID", help="The job's uuid, or its id together with --queue.")

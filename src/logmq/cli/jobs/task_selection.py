@@ -12,21 +12,14 @@ from logmq.cli.jobs import task_outboxes
 from logmq.cli.jobs.group_queues import StateChoice
 from logmq.cli.jobs.task_applications import application_option
 from logmq.cli.options.broker import server_option
-from logmq.cli.options.parameters import (
-    Position,
-    format_option,
-    stacked,
-)
+from logmq.cli.options.parameters import Position, format_option, stacked
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
 from logmq.client.older_brokers import needing_records
 from logmq.errors import InvalidJobId, UnknownGroup, UnknownJob
 from logmq.remote.calls import Requests, call
 from logmq.wire.http import tasks as calls
-from logmq.wire.http.queues import (
-    FIND_JOB,
-    LIST_QUEUES_OF_GROUP,
-)
+from logmq.wire.http.queues import FIND_JOB, LIST_QUEUES_OF_GROUP
 from logmq.wire.job_state import as_task_word
 from logmq.wire.jobs import JobId
 

@@ -56,7 +56,7 @@ def _read_head(git: Path) -> str:
 
 
 def _ask_git(git: Path) -> str:
-    """For repositories that store their branches in another way, such as reftable."""
+    """Ask git for the commit, in repositories that store their branches in another way, such as reftable."""
     import subprocess  # noqa: PLC0415 - hardly any start needs it
 
     command = ["git", f"--git-dir={git}", "rev-parse", "--verify", "HEAD"]

@@ -69,7 +69,7 @@ class _Repetition:
         self._task.add_done_callback(self._overtake)
 
     def cancel(self) -> bool:
-        """Returns whether it was under way."""
+        """Cancel the second request, and return whether it was under way."""
         return self._task is not None and self._task.cancel()
 
     def _overtake(self, task: asyncio.Task[bytes]) -> None:

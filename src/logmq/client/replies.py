@@ -13,7 +13,7 @@ r"""Answers of the text protocol: bytes in, values out, no I/O.
     PONG\n                           PING
     ERR UNKNOWN_TOPIC why\n          in place of any of them
 
-Lines of TOPIC, SETTING, PARTITION and OFFSET with a partition may grow more words at their end; those are passed over.
+Lines of TOPIC, SETTING, PARTITION and OFFSET with a partition may grow more words at their end; those are skipped.
 """
 
 from __future__ import annotations

@@ -125,7 +125,7 @@ class ClusterMetrics:
         self.object_requests = {"put": 0, "get": 0, "list": 0} if object_requests is None else object_requests
         """Empty if the objects are in a database."""
         self.database_bytes = database_bytes
-        """None on etcd."""
+        """The size of the cluster in its database; None on etcd."""
         self.etcd_used_bytes = 0
         self.etcd_quota_bytes = 0
         self.etcd_is_full = False
@@ -139,7 +139,7 @@ class RequestMetrics:
     def __init__(self) -> None:
         self.count = 0
         self.errors: dict[str, int] = {}
-        """By the protocol's error code. A request for several partitions can have several."""
+        """The number of errors by the protocol's error code. A request for several partitions can have several."""
         self.seconds = Histogram(REQUEST_BUCKETS_S)
         """Empty for the text protocol, whose requests arrive by the thousand in one chunk and are not timed."""
 
@@ -161,12 +161,12 @@ class ProtocolMetrics(dict[str, RequestMetrics]):
 
     @property
     def count(self) -> int:
-        """All requests."""
+        """The number of requests of all kinds."""
         return sum([requests.count for requests in self.values()])
 
     @property
     def error_count(self) -> int:
-        """All errors."""
+        """The number of errors of all kinds."""
         return sum([sum(requests.errors.values()) for requests in self.values()])
 
 
@@ -179,7 +179,7 @@ class ConnectionMetrics:
         self.open: dict[str, Sized] = {}
         """Open connections by protocol: the owners' own collections."""
         self.accepted = dict.fromkeys(("text", "kafka", "http"), 0)
-        """By protocol, counted once it is known."""
+        """The accepted connections by protocol, counted once that is known."""
         self.refused = 0
         """Refused because of connections_max."""
         self.refused_by_address = 0
@@ -256,7 +256,7 @@ class LoginMetrics:
         self.failures = dict.fromkeys(self.logins, 0)
         """Wrong passwords, unknown users, invalid tokens."""
         self.refused = 0
-        """Not checked, because too many had failed or were waiting."""
+        """Logins that were not checked, because too many had failed or were waiting."""
 
     def succeeded(self, method: str) -> None:
         """Count a successful login."""
@@ -278,11 +278,11 @@ class Metrics:
         self.connections = ConnectionMetrics()
         self.tls = tls or TlsMetrics()
         self.text = ProtocolMetrics()
-        """By command."""
+        """The text protocol's requests, by command."""
         self.kafka = ProtocolMetrics()
-        """By API."""
+        """Kafka's requests, by API."""
         self.http = ProtocolMetrics()
-        """By method and route."""
+        """HTTP requests, by method and route."""
 
     def protocols(self) -> dict[str, ProtocolMetrics]:
         """Requests by the name of the protocol."""

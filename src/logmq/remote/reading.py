@@ -77,7 +77,7 @@ class Detail(Enum):
 
     VALUES = auto()
     RECORDS = auto()
-    """Also keys, headers and timestamps."""
+    """Whole records, with keys, headers and timestamps."""
     DECODED = auto()
     """Whole records, with keys and values that the broker has decoded."""
 

@@ -68,7 +68,7 @@ async def retried(action: str, timeout_s: float, attempt: Callable[[], Awaitable
 
 
 async def connect_to_serving(server: str | Address, timeout_s: float = CONNECT_TIMEOUT_S) -> Connection:
-    """As `connect`, but try again while the broker stands by or waits for its cluster."""
+    """Open a text connection, and try again while the broker stands by or waits for its cluster."""
     deadline_s = monotonic() + timeout_s
     while True:
         try:
@@ -80,7 +80,7 @@ async def connect_to_serving(server: str | Address, timeout_s: float = CONNECT_T
 
 
 async def _pinged(server: str | Address, timeout_s: float) -> Connection:
-    """If the command's own request were the first, UNAVAILABLE would not say whether it can be repeated."""
+    """Connect and send a PING, since UNAVAILABLE would not say whether a command's own request can be repeated."""
     connection = await connect(server, timeout_s=timeout_s)
     try:
         await connection.ping()

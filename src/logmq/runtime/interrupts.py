@@ -29,7 +29,7 @@ def run(work: Coroutine[Any, Any, T]) -> T:
 
 
 def run_until_terminated(work: Coroutine[Any, Any, None]) -> None:
-    """As `run`, but SIGTERM cancels the work too. The signal then ends the process, after ten seconds at the latest."""
+    """Run `work`, which Ctrl-C or SIGTERM cancels. SIGTERM then ends the process, after ten seconds at the latest."""
     if sys.platform == "win32" or signal.getsignal(signal.SIGTERM) is not signal.SIG_DFL:
         run(work)
         return

@@ -50,7 +50,7 @@ _WAITING_FOR_DATABASE = (
 """A database may well be reached, and yet lack its standby or the schema."""
 
 Admit = Callable[[WireProtocol | None, str], asyncio.Protocol]
-"""As `Connections.new`."""
+"""Creates the protocol for a new connection, as `Connections.new` does."""
 
 
 def service_names(config: Config) -> list[str]:
@@ -77,13 +77,13 @@ class Fallback:
         life.on_change = self._review_all
 
     def new(self, only: WireProtocol | None, address: str) -> asyncio.Protocol:
-        """As `Connections.new`."""
+        """Create the protocol for a new connection."""
         visitor = _Visitor(only, address, self._review, lambda gone: self._visitors.pop(gone, None))
         self._visitors[visitor] = None
         return visitor
 
     def refuse(self, _address: str) -> RefusingProtocol | None:
-        """As `Connections.refuse`."""
+        """A protocol that refuses a new connection if there are too many; otherwise None."""
         is_full = len(self._visitors) + len(self._refused) >= self._config.connections_max
         return self._closing(at_once=True) if is_full else None
 

@@ -68,7 +68,7 @@ class Server:
         self._rejoins = rejoins
         self._memory = Memory()
         self._cluster_sockets: list[socket.socket] = []
-        """They stay open from one run to the next, so that no health check is refused."""
+        """A cluster broker's listening sockets. They stay open between runs, so that no health check is refused."""
         self._entrance: Entrance | None = None
         self._stopping = asyncio.Event()
         self._exit_code = EXIT_OK
@@ -144,7 +144,7 @@ class Server:
         return timeout_s
 
     async def _try_to_start(self, stack: AsyncExitStack) -> _Running | None:
-        """As `_start`. If a service of the cluster fails, the next run makes another attempt."""
+        """Start the broker. If a service of the cluster fails, the next run makes another attempt."""
         try:
             return await self._start(stack)
         except LogMQError as error:

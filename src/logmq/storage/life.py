@@ -21,18 +21,18 @@ class Phase(Enum):
     """What the process is doing."""
 
     JOINING = auto()
-    """It opens its storage. Clients wait."""
+    """The broker opens its storage. Clients wait."""
     STANDING_BY = auto()
     """The members of its cluster have not reached it. It joins when they do, or when they are gone."""
     SERVING = auto()
     EVICTED = auto()
-    """It has lost its membership, and discards all that it had in memory."""
+    """The broker has lost its membership, and discards all that it had in memory."""
     WAITING = auto()
-    """It is no member, and cannot use the cluster's services."""
+    """The broker is not a member, and cannot use the cluster's services."""
     LEAVING = auto()
-    """It was asked to stop."""
+    """The broker was asked to stop."""
     FAILED = auto()
-    """Its disk has failed."""
+    """The broker's disk has failed."""
 
     @property
     def status(self) -> Status:

@@ -1,4 +1,4 @@
-"""What a layer does when the one below it has passed over stored records (decision 3).
+"""What a layer does when the one below it has skipped stored records (decision 3).
 
 That is a bug in LogMQ, not damage: the records are still there. So the read fails with an error that makes every caller
 try again at the same offset, and none move on.

@@ -27,7 +27,7 @@ _log = logger("logmq.jobs")
 
 PARALLEL_STEPS_ADVICE = "run parallel steps in an asyncio.TaskGroup or a pool's `with` block, so that they end together"
 _SAVES_AT_ONCE = 200
-"""In one request. Together they are smaller than the largest result."""
+"""The most bookmarks in one request. Together they are smaller than the largest result."""
 
 
 class StoppedAtBookmark(BaseException):

@@ -100,7 +100,7 @@ class JobLinks:
         hedge_s: float,
         fallback: Callable[[], Coroutine[Any, Any, JobsResponse | None]],
     ) -> JobsResponse:
-        """As `ask`, but after `hedge_s` without an answer, the request is also sent on a new connection.
+        """Send a request and return its response. After `hedge_s` without one, also send it on a new connection.
 
         The first outcome counts. The other attempts go on, since the broker may keep locks for their connections.
         `fallback` tries another way if an attempt fails, or the second is silent too. It returns None if it cannot.

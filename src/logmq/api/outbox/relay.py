@@ -83,7 +83,7 @@ _ERROR_PAUSE_S = 1.0
 _WAIT_S = 5.0
 """How long a worker waits for its relay when it starts and when it stops."""
 _FLUSH_S = 15.0
-"""The same before its `timeout` ends it."""
+"""How long a worker waits for its relay before its `timeout` ends it."""
 _FLUSH_CHECK_S = 0.002
 _BLOCKED_S = 5.0
 """A statement that takes longer is reported."""
@@ -220,7 +220,7 @@ class Relay(ABC):
         self._now_ms = log._time_source()
         self._has_asked_for_limit = False
         self._senders: dict[tuple[SessionThread, str], Sender] = {}
-        """By topic. Each has got its fencing tokens before the current claim was made or renewed."""
+        """The sender for each topic, which got its fencing tokens before the current claim was made or renewed."""
         self._last_claim: _Claim | None = None
         self._waits_for_own_claim = False
         """Whether the rows of a failed batch are still claimed. Until the next try, its error stands."""
@@ -441,7 +441,7 @@ class Relay(ABC):
         return sender
 
     def _learn_request_limit(self, rows: list[Row]) -> None:
-        """Without it, a request that is too large looks like an outage. A try may have failed because it changed."""
+        """Ask for the broker's request limit at first and after a failure, since exceeding it looks like an outage."""
         if not self._has_asked_for_limit or any(row.try_count > 1 for row in rows):
             runner = self._log._runner()
             runner.call(runner.session.look_up_request_limit())

@@ -50,7 +50,7 @@ from logmq.wire.kafka_reader import MalformedMessage
 from logmq.wire.refusal_causes import RefusalCause
 
 _BATCH_SIZE_MAX = 768 * KIB
-"""With what the batch adds to each record, this stays below the default `max.message.bytes`."""
+"""The most bytes of records in a batch, which then stays below the default `max.message.bytes`."""
 _INLINE_SIZE_MAX = 64 * KIB
 """Batches with more bytes than this are compressed in later turns of the event loop."""
 _REQUEST_SIZE_MAX = 8 * MIB
@@ -195,7 +195,7 @@ class Sender:
         self._timer = self._loop.call_later(delay_s, self._on_timer, self._loop.time() + delay_s)
 
     def _on_timer(self, due_s: float) -> None:
-        """If the program has kept the loop from running, the messages first get the time for one attempt."""
+        """Expire late messages. If the program has blocked the loop, they first get the time for one attempt."""
         if self._loop.time() > due_s + _STALL_S:
             self._timer = self._loop.call_later(ATTEMPT_MIN_S, self._expire)
         else:

@@ -129,7 +129,7 @@ class TopicHandle(Generic[T]):
 
         - `group` stores how far the handler has come. Each group gets every message, and has one handler for a topic.
         - `name` is shown in logs and given to `Middleware`. The default is the function's module and name.
-        - `types` is a class, or a union or list of classes. The other types of the topic's union are passed over.
+        - `types` is a class, or a union or list of classes. The other types of the topic's union are skipped.
         - `never_skip=True` lets no key go past an event that fails or cannot be decoded. The event is tried again at
           least once a minute, until it succeeds or is cancelled. It replaces `max_attempts` and `retry_on`.
         - `batch_size` calls the function with a list of up to so many values or messages, at most 1,000. If that fails,

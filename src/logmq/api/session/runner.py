@@ -44,7 +44,7 @@ class Signal(Protocol):
         """End the wait."""
 
     def wait(self, timeout_s: float) -> bool:
-        """Returns False if it has not been set in time."""
+        """Block until the signal is set. Returns False after the timeout."""
 
 
 class _ThreadSignal:
@@ -79,7 +79,7 @@ class SessionThread:
     ) -> None:
         self._closed = closed
         self.other_sessions = ClientSessions(new_session, closed)
-        """For the calls that a blocking client makes on the program's own event loops."""
+        """The sessions for the calls that a blocking client makes on the program's own event loops."""
         self._process = os.getpid()
         self._is_closing = self._has_ended = False
         self._closer = threading.RLock()

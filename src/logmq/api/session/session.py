@@ -208,7 +208,7 @@ class ClientSession:
     def buffer_of(
         self, sender: Sender, codec: ValueCodec, call_soon: Callable[[Callable[[], None]], object]
     ) -> SendBuffer:
-        """As `buffer`, for one of the `fenced_senders`. Closing the session does not wait for its messages."""
+        """A new buffer for one of the `fenced_senders`. Closing the session does not wait for its messages."""
         sender.request_limit = self.request_limit
         return SendBuffer(codec, sender, set(), call_soon)
 
@@ -234,7 +234,7 @@ class ClientSession:
         return HistoryFeed(self._cluster, plan, self._opening, self._feeds, read, read_boundaries, after)
 
     def followed_key_feed(self, plan: ReadPlan, key: bytes, after: LastIs | None) -> RecordFeed:
-        """As `history_feed`, but it waits for new messages at the end."""
+        """A new feed with the messages of one key, which waits for new ones at the end."""
         from logmq.api.reading.followed_key import FollowedKeyFeed  # noqa: PLC0415 - most programs only send and read
 
         return FollowedKeyFeed(self._cluster, plan, self._opening, self._feeds, self.key_watches, key, after)
@@ -242,7 +242,7 @@ class ClientSession:
     def job_output_feed(
         self, plan: ReadPlan, find_job: Callable[[Admin], Awaitable[Sighting]], after: LastIs | None
     ) -> RecordFeed:
-        """As `followed_key_feed`, for the uuid of a job and until that has ended."""
+        """A new feed with the messages whose key is a job's uuid, until that job has ended."""
         from logmq.api.reading.job_output import JobOutputFeed  # noqa: PLC0415 - most programs only send and read
 
         find = partial(find_job, self.admin)

@@ -40,7 +40,7 @@ class _Place(Struct, gc=False):
 
 
 class WaitingLine:
-    """Not thread-safe."""
+    """The jobs that a worker holds but has not started. Not thread-safe."""
 
     def __init__(self) -> None:
         self.blocked = Section()

@@ -103,7 +103,7 @@ class SlotStatus(Protocol):
     clean_up_s: float
     """How long a job may take to end after its time limit, before it is abandoned."""
     release_s: float
-    """The same after the grace period. Threads and coroutines get 0, processes a moment, commands no limit."""
+    """How long a job may outlast the grace period. Threads and coroutines get 0, processes a moment, commands inf."""
 
     def free_count(self, unused_count: int) -> int:
         """How many of the slots without a job could start one now."""
@@ -391,7 +391,7 @@ class Machine:
             self._restart_stuck_timeout(now_s)
 
     def _free_slot(self, attempt: Attempt, now_s: float) -> float:
-        """Returns for how long the job has had it."""
+        """Free a job's slot, and return how long the job has had it."""
         if attempt is self._suspect:
             self._end_isolation()
         if self.line.requested.attempts and now_s > (attempt.renewed_until_s or inf):
@@ -435,7 +435,7 @@ class Machine:
         self.deadlines.set(attempt, deadline_s)
 
     def _time_out(self, attempt: Attempt, now_s: float) -> None:
-        """This comes twice if the slot gives its job time to clean up, and the job does not end."""
+        """Handle a job's time limit. Called again if the job gets time to clean up, and still does not end."""
         run = self._running[attempt]
         failure = f"exceeded the time limit of {run.time_limit_s:g} s"
         if not run.has_timed_out:
@@ -555,7 +555,7 @@ class Machine:
             self._refresh_blocked(now_s)
 
     def _refresh_blocked(self, now_s: float) -> None:
-        """As `_refresh_waiting`. It also leads to `advance`, which finds out what the renewals have said."""
+        """Keep renewing the locks of blocked jobs. It also leads to `advance`, which reads the renewals' results."""
         if self.line.blocked.attempts and self._refresh_blocked not in self.deadlines:
             self.deadlines.set(self._refresh_blocked, now_s + RENEWAL_CHECK_S)
             for attempt in self.line.blocked.attempts:

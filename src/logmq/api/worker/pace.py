@@ -34,7 +34,7 @@ class Pace:
         self.window_s = _WINDOW_MIN_S
         self._round_trips_s: deque[float] = deque(maxlen=_SAMPLE_COUNT)
         self._durations_s: dict[tuple[str, str], float] = {}
-        """By group and kind. The one that has run last comes last."""
+        """How long jobs take, by group and kind. The kind that has run last comes last."""
         self._quick_duration_s = inf
         self._recent_count = 0.0
         """About how many quick jobs have ended in the window before `_counted_s`."""
@@ -77,7 +77,7 @@ class Pace:
         return max(_SIZE_MIN, round(_GROWTH * self.window_s * self._recent_size / _SIZE_PERIOD_S))
 
     def is_quick(self, group: str, kind: str) -> bool:
-        """False for a kind that has not run yet."""
+        """Whether jobs of this kind are short enough to prefetch; False if none has run yet."""
         return self._durations_s.get((group, kind), inf) <= self.window_s
 
     def quick_kinds(self, group: str) -> frozenset[str]:

@@ -27,7 +27,7 @@ _REFILL_SHARE = 0.25
 
 
 class FixedPrefetch:
-    """It adds a number to the credit, which may be 0, so it makes no offers and needs no news. Not thread-safe."""
+    """Prefetches a fixed number of jobs, which may be 0, by adding it to the credit. Not thread-safe."""
 
     def __init__(self, line: WaitingLine, count: int) -> None:
         self._line = line
@@ -89,7 +89,7 @@ class FixedPrefetch:
 
 
 class AutoPrefetch(FixedPrefetch):
-    """It learns from all jobs, also from those that were not prefetched."""
+    """Prefetches short jobs. It learns their durations from all jobs, also those that were not prefetched."""
 
     def __init__(self, line: WaitingLine, slot_count: int) -> None:
         super().__init__(line, 0)
@@ -97,20 +97,20 @@ class AutoPrefetch(FixedPrefetch):
         self._waiting = line.prefetched
         self._slot_count = slot_count
         self._window = 0
-        """That of the last offer."""
+        """The prefetch window of the last offer to the broker."""
         self._received_size = 0
-        """Since then."""
+        """The bytes received since the last offer to the broker."""
         self._moving_counts = Counter[str]()
         """By group, the prefetched jobs among `_quick_runs`."""
 
         self._kinds: dict[Attempt, str] = {}
-        """Those of all running jobs."""
+        """The kind of each running job."""
         self._quick_runs: OrderedDict[Attempt, float] = OrderedDict()
         """The running jobs that are expected to end in a moment, each with the time at which it no longer is."""
 
         self._unfinished: dict[_JobKey, Attempt] = {}
         self._succeeded: OrderedDict[_JobKey, None] = OrderedDict()
-        """These two have the jobs with keys. A follower may arrive after the end of the job before it."""
+        """The recent jobs with keys that have succeeded, since a follower may arrive after the job before it ends."""
         self._followers: dict[Attempt, Attempt] = {}
 
     # -- asking ------------------------------------------------------------------------------------------------------
@@ -182,7 +182,7 @@ class AutoPrefetch(FixedPrefetch):
         return followers
 
     def _forget(self, attempt: Attempt) -> Attempt | None:
-        """Returns its follower, if one is waiting."""
+        """Stop tracking a job, and return its follower if one is waiting."""
         key = _key_of(attempt, attempt.record.offset)
         if self._unfinished.get(key) is attempt:
             del self._unfinished[key]
@@ -200,7 +200,7 @@ class AutoPrefetch(FixedPrefetch):
             self._moving_counts[attempt.group] += attempt.is_prefetched
 
     def note_ended(self, attempt: Attempt, duration_s: float, now_s: float, *, is_abandoned: bool) -> list[Attempt]:
-        """Its follower may start if it has succeeded, and goes back otherwise."""
+        """Note a job's end. Its follower may start if it has succeeded, and goes back otherwise."""
         has_succeeded = not is_abandoned and attempt.has_succeeded
         self._pace.note_run(attempt.group, self._kinds.pop(attempt), duration_s, now_s, has_succeeded=has_succeeded)
         self._end_quick_run(attempt)

@@ -1,4 +1,4 @@
-"""Reads a chunk, and checks that the store has not passed over any record before it (decision 3).
+"""Reads a chunk, and checks that the store has not skipped any record before it (decision 3).
 
 A chunk that contains the requested offset costs one comparison. Any other is accepted only with evidence:
 

@@ -34,7 +34,7 @@ def _transactional_id_of(row: bytes) -> str | None:
 
 
 class _GroupOfQueue:
-    """Only the first row of a queue names its group. The others have the queue's number."""
+    """Finds the group of a queue's rows. Only the first row names it, and the others have the queue's number."""
 
     def __init__(self) -> None:
         self._groups: dict[int, str] = {}

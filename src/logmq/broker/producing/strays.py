@@ -1,6 +1,6 @@
 """Finds where many keys last are in a partition, with one scan of whatever its index does not cover.
 
-Records that cannot be read are passed over. Damage must not stop producers, and readers report it.
+Records that cannot be read are skipped. Damage must not stop producers, and readers report it.
 """
 
 from __future__ import annotations

@@ -234,7 +234,7 @@ def status(cluster: str | None, server: str | None, output: OutputFormat) -> Non
 
 
 def _show_usage(found: ClusterStatus) -> None:
-    """On standard error, like the summaries of other commands: scripts read the tables line by line."""
+    """Print standbys, requests and sizes on standard error, since scripts read the tables line by line."""
     click.echo(err=True)
     for standby in found.standbys:
         click.echo(f"the broker at {standby.address} stands by: {standby.reason}", err=True)

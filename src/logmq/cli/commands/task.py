@@ -268,7 +268,7 @@ def jobs(
 
 
 def _print_found(job: calls.FoundJob) -> None:
-    """For a narrow terminal, where a table would fold the uuid so that it could not be copied."""
+    """Print a job for a narrow terminal, where a table would fold the uuid so that it could not be copied."""
     click.secho(f"{job.uuid or job.id}  {job.state}  {local_time(job.time_ms)}  {job.queue}", bold=True)
     details = [f"{job.task or ''}({job.arguments or ''})", job.error and first_line(job.error)]
     for line in filter(None, [*details, job.waits_for and f"waits for {job.waits_for}"]):

@@ -147,7 +147,7 @@ class _CommandDriver(Driver[CommandSlots]):
 
 
 async def _run(options: WorkOptions, source: Source, attempts: JobAttempts) -> ExitCode:
-    """Raises: LogMQError, BrokenPipeError."""
+    """Run jobs until the worker is stopped, and return the exit code. Raises: LogMQError, BrokenPipeError."""
     driver = _CommandDriver(options, [source], partial(CommandSlots, attempts, options))
     signals = Signals()
 

@@ -71,7 +71,7 @@ def _value(value: bytes | None) -> str:
 
 
 def _json_fields(text: str) -> str:
-    """Raises: ValueError, RecursionError: the text is not JSON."""
+    """A JSON value as the further fields of a line. Raises: ValueError, RecursionError: the text is not JSON."""
     if not text.startswith("{"):
         _ANY.decode(text)
         return f',"_value":{_on_one_line(text)}'

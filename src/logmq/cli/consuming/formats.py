@@ -45,12 +45,12 @@ def raw(_: int, messages: Messages) -> bytes:
 
 
 def text(_: int, messages: Messages) -> bytes:
-    """Like `raw`, with control characters escaped."""
+    """Each value and a newline, with control characters escaped."""
     return visible(raw(_, messages))
 
 
 def keyed(separator: str, render: Render) -> Render:
-    """Like `render` (`raw` or `text`), with the key and a separator before each value."""
+    """A format with the key and a separator before each value. `render` is `raw` or `text`."""
     between = os.fsencode(separator)
 
     def render_keyed(partition: int, messages: Messages) -> bytes:

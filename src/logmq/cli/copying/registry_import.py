@@ -35,7 +35,7 @@ class Contents:
     deleted: set[Place] = field(default_factory=set)
     """The versions that are softly deleted. Old records may still have their ids."""
     configs: dict[str, dict[str, Any]] = field(default_factory=dict)
-    """By path."""
+    """The settings of the registry and of its subjects, by their paths."""
     unreadable: dict[Place, str] = field(default_factory=dict)
     """The versions that it lists but does not serve, with the reasons."""
     max_id: int = 0
@@ -133,7 +133,7 @@ async def _read_aliases(source: Site, contents: Contents) -> None:
 
 @contextmanager
 def _optional(what: str, contents: Contents) -> Iterator[None]:
-    """For calls that not all registries have."""
+    """Tolerate the failure of calls that not all registries have."""
     try:
         with suppress(NotThere):
             yield

@@ -127,7 +127,7 @@ def print_queues(queues: Sequence[QueueAnswer]) -> None:
 
 
 def stall_warning(stalled: StalledTask, queue: str) -> str:
-    """In words, that the jobs of a task get nowhere."""
+    """The warning for a task whose jobs make no progress."""
     example = f"job {stalled.example} of {queue} has come back {stalled.returns:,} times without a new bookmark"
     return f"{stalled.task} has {counted_jobs(stalled.jobs)} without progress: {example}"
 
@@ -355,7 +355,7 @@ def print_end(
 
 
 def _has_workers(server: Address, group: str, topic: str) -> bool:
-    """True if that cannot be found out."""
+    """Whether any worker serves a queue; True if that cannot be found out."""
     with suppress(LogMQError):
         return bool(call(server, DESCRIBE_QUEUE(group=group, topic=topic)).workers)
     return True

@@ -65,7 +65,7 @@ def _print_group(group: FailureGroup) -> None:
 
 
 def _print_fact(label: str, text: str) -> None:
-    """It takes at most two lines."""
+    """Print a text with its label, on at most two lines."""
     text = one_line(text, 2 * _WIDTH)
     lines = textwrap.wrap(text, _WIDTH - _LABEL_WIDTH, max_lines=2, placeholder="...", break_on_hyphens=False)
     click.echo(f"  {label}".ljust(_LABEL_WIDTH) + ("\n" + " " * _LABEL_WIDTH).join(lines))

@@ -46,7 +46,7 @@ class ServerAddress(click.ParamType):
 
 
 def _parse_servers(text: str) -> list[Address]:
-    """Raises: ValueError."""
+    """Parse one address, or several with commas between them. Raises: ValueError."""
     addresses = parse_several(text) if "," in text else [parse_address(text)]
     if any(one.tls != addresses[0].tls for one in addresses):
         raise ValueError("all addresses must have the same TLS options")
@@ -54,7 +54,7 @@ def _parse_servers(text: str) -> list[Address]:
 
 
 async def _first_to_answer(addresses: Sequence[Address]) -> Address:
-    """If none does, the command tries the first, and reports what is wrong with it."""
+    """The first address that answers, or else the first of all, so that the command reports what is wrong."""
     for address in addresses:
         with suppress(OSError, LogMQError):
             await asyncio.wait_for(probe(address), PROBE_TIMEOUT_S)

@@ -40,7 +40,7 @@ def visible(data: bytes) -> bytes:
 # -- tables ------------------------------------------------------------------------------------------------------------
 
 Cell: TypeAlias = str | int | None
-"""None means unknown, and is shown as `-`."""
+"""A value in a table. None means unknown, and is shown as `-`."""
 Rows: TypeAlias = Collection[Sequence[Cell]]
 
 

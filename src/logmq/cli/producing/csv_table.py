@@ -26,7 +26,7 @@ from logmq.cli.producing.csv_columns import Column, is_number
 from logmq.cli.producing.input_file import CHUNK_SIZE, NOT_UTF8, InputFile, LineChunk, TextLines, UnusableInput
 
 _DELIMITERS = "\t;|,"
-"""If several fit equally well, the first wins: cells contain the later ones more often."""
+"""The delimiters to try. If several fit equally well, the first wins: cells contain the later ones more often."""
 _SAMPLE_LINE_COUNT = 200
 """Lines in which the delimiter and the header are looked for."""
 _CELL_SIZE_MAX = 64 * 1024 * 1024

@@ -60,11 +60,11 @@ class TextLines:
     """
 
     def __init__(self, encoding: str = AUTO, *, cr_ends_lines: bool = False) -> None:
-        """Raises: LookupError: there is no such encoding."""
+        """Read lines in this encoding. Raises: LookupError: there is no such encoding."""
         self._cutter = LineCutter()
         self._stream = None if encoding == BYTES else Utf8Stream(None if encoding == AUTO else encoding)
         self._cr_ends_lines: bool | None = cr_ends_lines or None
-        """None until it is known."""
+        """Whether a carriage return alone ends a line; None until that is known."""
         self._held = b""
         """The start of the text until then; later a CR that an LF may follow."""
         self._count = 0
@@ -222,7 +222,7 @@ class InputFile:
         return LineChunk(len(data), range(1, len(lines) + 1), lines)
 
     def _read_all(self) -> bytes:
-        """Raises: UnusableInput."""
+        """Read the input to its end. Raises: UnusableInput: it is too large."""
         with open(self._descriptor, "rb", closefd=False) as file:
             data = file.read(WHOLE_SIZE_MAX + 1)
         if len(data) > WHOLE_SIZE_MAX:
@@ -233,7 +233,7 @@ class InputFile:
         return data
 
     def _as_utf8(self, data: bytes) -> bytes:
-        """Raises: UnusableInput."""
+        """Convert the whole input to UTF-8, unless it is to stay bytes. Raises: UnusableInput."""
         if self.encoding == BYTES:
             return data
         try:

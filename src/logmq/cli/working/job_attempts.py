@@ -26,7 +26,7 @@ ResultFormat: TypeAlias = Literal["text", "json"]
 REJECT_CODE = 65
 """EX_DATAERR of sysexits.h: the input is wrong, so another attempt would not help."""
 _NOT_RUNNABLE_CODES = (126, 127)
-"""With these, shells and `env` report a program that is not executable or does not exist."""
+"""The exit codes with which shells and `env` report a program that is not executable or does not exist."""
 
 
 class JobAttempts:
@@ -131,7 +131,7 @@ class _UnusableOutput(Exception):
 
 
 def _set_result(job: AsyncJob[Any], json: msgspec.Raw) -> None:
-    """Raises: _UnusableOutput."""
+    """Make a command's output the result of its job. Raises: _UnusableOutput."""
     try:
         job.set_result(json)
     except (TypeError, RecursionError, MessageTooLarge) as error:

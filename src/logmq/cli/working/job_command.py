@@ -44,7 +44,7 @@ class Result(NamedTuple):
     was_stopped: bool
     error_output: str
     output: bytes
-    """Its standard output, if that is kept. It ends soon after the limit for results."""
+    """The command's standard output, if that is kept. It ends soon after the limit for results."""
 
     def __str__(self) -> str:
         if self.code >= 0:

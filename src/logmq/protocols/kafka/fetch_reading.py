@@ -62,7 +62,7 @@ class ReadOptions(Struct, frozen=True):
     version: int
     committed_only: bool
     may_wait: bool
-    """If not, WouldWait is raised instead."""
+    """Whether the read may wait. If not, it raises WouldWait instead."""
     wait_for_memory: Callable[[], Awaitable[None]] | None = None
     """Called before the first records are read, so a request that finds none never waits."""
     wants_first_bytes: bool = False
@@ -75,7 +75,7 @@ class Reading(Struct):
     fetched: list[Fetched] = []
     size: int = 0
     has_records: bool = False
-    """False also if there are only empty batches."""
+    """Whether any record was read. Empty batches do not count."""
     is_final: bool = False
     """Whether waiting gains nothing, since there is an error, or more than fits into the response."""
 

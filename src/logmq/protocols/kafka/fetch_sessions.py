@@ -105,7 +105,7 @@ class FetchSession:
         self._store = context.broker.led
         self._entries: dict[tuple[str | bytes, int], _Entry] = {}
         self._due: dict[_Entry, None] = {}
-        """In the order in which they are read. One that has got records goes to the end, so that none starves."""
+        """The partitions to read, in order. One that has got records goes to the end, so that none starves."""
         self._read: list[_Entry] = []
         self._changed: set[_Entry] = set()
         """The entries of the current read, and those that have changed since it began."""

@@ -78,7 +78,7 @@ class JobStream(Demand):
         super().__init__(start.take)
         self.group = start.group
         self._wanted = replace(start.take, unanswered=[], unanswered_ranges=[])
-        """For all takes after the first."""
+        """The request for all takes after the first."""
         self._limit_locks = locks.limit
         self._kept_locks = locks if start.keeps_locks else None
         self._keep_ms = start.keep_ms
@@ -148,7 +148,7 @@ class JobStream(Demand):
         return True
 
     def _is_unresponsive(self) -> bool:
-        """It may be frozen, or run a job that holds the GIL. Further jobs should go to other workers."""
+        """Whether the worker seems frozen, or runs a job that holds the GIL. Further jobs should go to others."""
         return self._loop.time() > self._follow_up_due_s
 
     def receive(self, taken: Taken) -> None:
@@ -199,7 +199,7 @@ class JobStream(Demand):
             raise
 
     async def _take_ready(self) -> list[Taken]:
-        """Raises: as `take`."""
+        """Take the jobs that are ready for the worker. Raises: as `take`."""
         context = self._context
         if (bucket := context.session.rates.fetch) is not None:
             await bucket.paid()

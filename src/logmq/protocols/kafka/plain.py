@@ -154,7 +154,7 @@ async def continuation(broker: BrokerCore, partition: TopicPartition, offset: in
 
 
 async def continuation_after_conversion(broker: BrokerCore, partition: TopicPartition, offset: int) -> int:
-    """The same for a converted topic. The result suits readers that see a message at its first byte or at its last.
+    """Where a group continues in a converted topic, whether it sees a message at its first byte or at its last.
 
     A client that wanted to continue with a certain message, as Kafka Streams does, has committed its last byte.
     """

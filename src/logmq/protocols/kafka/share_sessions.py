@@ -45,14 +45,14 @@ class ShareSession:
         self.epoch = OPENING_EPOCH
         """The epoch that the next request must have."""
         self.partitions: dict[bytes, list[int]] = {}
-        """By topic id."""
+        """The session's partitions, by topic id."""
         self.plain_offsets: dict[TopicPartition, dict[int, int]] = {}
         """For the jobs from plain topics: the queue's offset by the one that the consumer knows, oldest first."""
         self.tokens: dict[tuple[bytes, int], int] = {}
         """By topic id and partition, the token of the latest lock that the consumer got here."""
         self.size = 0
         self.is_open = True
-        """False once it has been closed or replaced."""
+        """Whether the session has been neither closed nor replaced."""
 
     def topic(self, id: bytes) -> TopicMetadata | None:
         """The topic with this id; None if there is none."""
@@ -157,7 +157,7 @@ class ShareSessions:
             await _release(session, Outcome.RETRY)
 
     def _lose(self, session: ShareSession, by_broker: bool) -> None:
-        """As `close`. But if the broker has ended the connection, as it does when it stops, no attempt counts."""
+        """End a session whose connection is lost. If the broker has closed that, as at a stop, no attempt counts."""
         self._remove(session)
         session.context.broker.queues.workers.return_in_background(
             _release(session, Outcome.RETURN if by_broker else Outcome.RETRY)

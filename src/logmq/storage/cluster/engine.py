@@ -207,7 +207,7 @@ async def open_meta(config: Config, stack: AsyncExitStack) -> ClusterMeta:
 
 
 async def _connect(url: str, last_seen: LastSeen | None, *, creates: bool) -> EtcdKV | PostgresKV:
-    """Raises: StartupError, which may be ServiceAbsent."""
+    """Connect to the KV store. Raises: StartupError, which may be ServiceAbsent."""
     try:
         if last_seen is None:
             return await connect_kv(url, creates=creates)
@@ -224,7 +224,7 @@ def _is_absence(error: BaseException | None) -> bool:
 
 @contextmanager
 def _failing_the_start(what: str) -> Iterator[None]:
-    """Raises: StartupError, for whatever goes wrong with the services."""
+    """Turn whatever goes wrong with the services into a StartupError."""
     try:
         yield
     except StartupError:

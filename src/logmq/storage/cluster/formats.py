@@ -77,7 +77,7 @@ OLDEST_FORMAT = 2
 LANE_COUNT = 64
 """The number of lanes over which partitions are spread by their log ids; fixed for the life of a cluster."""
 FIRST_LANE = 0
-"""Its leader does the work that only one broker of the cluster should do."""
+"""The lane whose leader does the work that only one broker of the cluster should do."""
 
 _MAGICS = (b"LMQ1", b"LMQ2")
 _CHECKPOINT_MAGICS = (b"LMC1", b"LMC2", b"LMC3")
@@ -144,7 +144,7 @@ class Extent(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def earliest_ms(self) -> int:
-        """As `Page.earliest_ms`."""
+        """The timestamp, under the name that a `Page` has for its earliest one."""
         return self.timestamp_ms
 
 
@@ -271,7 +271,7 @@ class Section(msgspec.Struct, array_like=True):
     metadata_version: int = 0
     """A version of the metadata that the catalog had before this was written; 0 in objects of older versions."""
     labels: dict[int, LogLabel] = {}
-    """For the logs in `pieces` that had none, by log id."""
+    """Labels for the logs in `pieces` that had none, by log id."""
 
 
 class LogSnapshot(msgspec.Struct, frozen=True, array_like=True):
@@ -287,11 +287,11 @@ class LogSnapshot(msgspec.Struct, frozen=True, array_like=True):
     decisions: dict[int, int] = {}
     """See `Producers.decisions`; empty in objects of older versions."""
     compacted: Compacted | None = None
-    """None if it was never compacted, and in objects of older versions, which ignore the field."""
+    """The state of the log's compaction; None if it has had none, and in objects of older versions."""
     paged: PagedIndex | None = None
     """The index of the records before `extents`; always None in format 2."""
     label: LogLabel | None = None
-    """None in objects of older versions, and then until the log's next records."""
+    """The log's label; None in objects of older versions, and then until the log's next records."""
 
 
 class LaneSnapshot(msgspec.Struct, frozen=True, array_like=True):

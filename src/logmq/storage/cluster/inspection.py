@@ -70,7 +70,7 @@ async def connected(cluster: str, *, creates: bool = False) -> AsyncIterator[KVS
 
 @asynccontextmanager
 async def _with_objects(cluster: str, objects_url: str | None) -> AsyncIterator[tuple[KVStore, ScannableObjects]]:
-    """As `connected`, with the objects, to which nothing is written."""
+    """Connect to the KV store, and to the objects for reading."""
     objects = None
     if objects_url is not None and not is_postgresql(cluster):  # a database may be a copy, so it is asked first
         objects = await _connect(objects_url, to_read=True)
@@ -82,13 +82,13 @@ async def _with_objects(cluster: str, objects_url: str | None) -> AsyncIterator[
 
 
 async def _objects_of(kv: KVStore, url: str | None, *, to_read: bool = False) -> ScannableObjects:
-    """As `_connect`; without an address, the objects in the database."""
+    """The object store at an address; without one, the objects in the database."""
     return CommandObjects(await connect_objects(kv, url, to_read=to_read), url or kv.name)
 
 
 @contextmanager
 def _explained() -> Iterator[None]:
-    """Raises: StartupError, for whatever goes wrong with the services."""
+    """Turn whatever goes wrong with the services into a StartupError."""
     try:
         yield
     except (ForeignObjects, ServiceTimeout) as error:

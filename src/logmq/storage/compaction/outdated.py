@@ -57,7 +57,7 @@ def _no_transactions(header: BatchHeader) -> bool:
 
 
 def check_adjoining(end: int, start: int) -> None:
-    """Raise CorruptBatch if records were passed over: rewriting the log without them would remove them for good."""
+    """Raise CorruptBatch if records were skipped: rewriting the log without them would remove them for good."""
     if start != end:
         raise CorruptBatch(f"the records that were read end at offset {end} instead of {start}")
 

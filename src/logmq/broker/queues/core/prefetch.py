@@ -42,7 +42,7 @@ class PrefetchRules:
         self._queue = queue
         self._has_tasks = is_task_queue(queue.state.group, queue.state.topic)
         self._slow_kinds: dict[int, dict[int, str]] = {}
-        """By partition and offset, for the jobs that were last found to be too slow. This saves reading them again."""
+        """The kinds of the jobs last found to be too slow, by partition and offset. This saves reading them again."""
         self._clock = queue.context.clock
         self._settled_s = -inf
         """By when the jobs that are prefetched now have started or are back, unless their workers are frozen."""

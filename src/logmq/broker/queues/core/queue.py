@@ -90,7 +90,7 @@ _LOCK_WEIGHT = 10
 """Ending a lock takes as long as retrying this many of its jobs."""
 _SUSPECT_ATTEMPTS = 2
 _LASTING_PROBLEMS = frozenset({"damage", "dead letters", "lost letters", "results", "conditions"})
-"""These end when their cause is removed. The others tell of something that has happened, and stay until a restart."""
+"""The problems that end when their cause is removed. The others report an event, and stay until a restart."""
 _RESULTS_SAMPLED = 8
 """Large results alternate with the records of other jobs, so the very last one says too little."""
 _RESULT_RETRY_MS = 1_000
@@ -101,7 +101,7 @@ _ACK_OVERHEAD = KIB
 
 
 def _result_size_max(context: QueueContext) -> int:
-    """For the Python API. A request that is too large would close its connection, however often it is sent."""
+    """The largest result that the Python API may send. A larger request would close its connection every time."""
     return min(JOB_RESULT_SIZE_MAX, max(1, context.config.kafka_request_size_max_bytes - _ACK_OVERHEAD))
 
 
@@ -140,7 +140,7 @@ class QueueGate(Protocol):
         ...
 
     async def catch_up(self, queue: Queue) -> None:
-        """As `settle`, for a tool: it also looks whether missing parents have arrived."""
+        """Bring a queue's gated jobs up to date for a tool, and look whether missing parents have arrived."""
         ...
 
     def waits_for(self, queue: Queue, id: JobId) -> str:
@@ -148,7 +148,7 @@ class QueueGate(Protocol):
         ...
 
     async def explain(self, queue: Queue, id: JobId) -> str:
-        """The same with the uuid of the job that holds its key, which takes a read; empty if there is no such uuid."""
+        """What a gated job waits for, with the uuid of its key's holder, which takes a read; empty without one."""
         ...
 
     def early_jobs(self, queue: Queue) -> list[DueList]:
@@ -163,7 +163,7 @@ class Queue:
         """Locks that were loaded start again, except those of Kafka clients, whose sessions have ended."""
         self.state = state
         self.log = log
-        """Only to wait until changes are stored. They are made with `apply`."""
+        """The state log, only for waiting until changes are stored. They are made with `apply`."""
         self.owner = StateOwner(log)
         self.apply = self.owner.apply
         self.context = context
@@ -547,7 +547,7 @@ class Queue:
         return ""
 
     def backpressure_problems(self) -> list[str]:
-        """For reports: that the queue waits for its results to be moved, if it does."""
+        """A message for reports if the queue waits for its results to be moved."""
         if self.state.unmoved_size <= JOB_RESULTS_UNMOVED_SIZE:
             return []
         return [f"no jobs are handed out while {self.state.unmoved_size} bytes of results wait to be stored"]
@@ -775,7 +775,7 @@ class Queue:
         return lock
 
     def lock_batch(self, index: int, request: TakeRequest, batching: Batching) -> Lock | None:
-        """As `lock_jobs`, for one slot: a batch if one is due, or a job that cannot be in any."""
+        """Lock jobs for one slot: a batch if one is due, or a job that cannot be in any."""
         jobs = self.state.partitions[index]
         if not jobs.ready.count or self.batches.wait_s(index, batching):
             return None

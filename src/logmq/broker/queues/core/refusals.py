@@ -37,10 +37,10 @@ class Refusals:
 
     def __init__(self, clock: Clock) -> None:
         self.is_in_use = False
-        """False only if it remembers nothing."""
+        """Whether any refusal may still be remembered."""
         self._clock = clock
         self._expiries_ms: dict[tuple[int, Refusal], int] = {}
-        """For each partition apart, so that the first job of each is offered again."""
+        """When each refusal expires, by partition, so that the first job of each is offered again."""
         self._shapes: dict[str, str] = {}
         """The shapes that are refused as a whole, with the reasons."""
         self._jobs: OrderedDict[JobId, _RefusedJob] = OrderedDict()

@@ -55,7 +55,7 @@ class Exclusion:
         self._sources: dict[int, Source] = {}
         self._freed: list[int] = []
         self._admitted = defaultdict[Source, list[Entry]](list)
-        """These two are empty between the calls that apply changes."""
+        """The newly admitted jobs of each source. Like `_freed`, it is empty between the calls that apply changes."""
 
     def close(self) -> None:
         """Let go of the jobs."""

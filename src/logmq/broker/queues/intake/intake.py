@@ -32,12 +32,12 @@ from logmq.storage.engine import PlannedRead
 from logmq.storage.prefetching import Prefetcher
 
 BATCH_READS = 32
-"""So many chunks have about as much as one delivery carries."""
+"""The most chunks to read for a batch, which is about as much as one delivery carries."""
 READ_FAILURES = (Unavailable, PartitionUnreadable)
-"""These may concern a single partition for a long time, which must not hold up the jobs of the others."""
+"""Errors that may concern one partition for a long time, and must not hold up the jobs of the others."""
 
 _READ_AHEAD_MIN = 1_000
-"""For each partition, however many there are."""
+"""The smallest read-ahead of a partition, however many partitions there are."""
 _IDLE_AFTER_S = 1.0
 _IDLE_PAUSE_S = 0.05
 """While no worker waits, a queue reads new messages this often, rather than after every commit."""
@@ -253,7 +253,7 @@ class Intake:
             self._catch_up_count -= 1
 
     def _should_give_way(self) -> bool:
-        """Only with priorities does catching up read the partitions that `_read` then leaves out."""
+        """Whether `_read` should leave its partitions to a catch-up, which reads them only if there are priorities."""
         return self._catch_up_count > 0 and self._state.has_priorities
 
     async def _catch_up_chunk(self, index: int, end: int, count: int) -> bool:
@@ -500,7 +500,7 @@ class Intake:
             await self._queue.gate.settle(self._queue)
 
     async def _read_each(self, indexes: list[int]) -> LogMQError | None:
-        """Returns the last failure."""
+        """Read these partitions in turn, and return the last failure."""
         failure = None
         prefetcher = Prefetcher(self._logs.records, indexes, self._planned)
         for number, index in enumerate(indexes):

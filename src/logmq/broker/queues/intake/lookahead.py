@@ -26,7 +26,7 @@ from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import READ_SIZE
 
 _GAPS_MAX = 50
-"""In a partition. A row that changes one gap stores them all, so the shortest are read if there are more."""
+"""The most gaps in a partition. A row that changes one stores them all, so the shortest are read if there are more."""
 
 
 class Lookahead:

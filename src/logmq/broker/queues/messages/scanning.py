@@ -44,7 +44,7 @@ _RUN_COUNT = 200
 _RANKED_PER_ITEM = 10
 """Entering so many messages of a `RankedRun` takes as long as one `Message`."""
 _KEYS_PER_ITEM = 4
-"""The same for a `Run` with keys."""
+"""Entering so many messages of a `Run` with keys takes as long as one `Message`."""
 _ZONES_PER_CHUNK = 8
 """A chunk whose batches differ more often becomes a single zone."""
 _SAME_AGE_MS = 100
@@ -104,9 +104,9 @@ class Message(NamedTuple):
     error: str = ""
     conditions: Conditions = NO_CONDITIONS
     relative_headers: Headers = ()
-    """Its headers, if they have durations that count from an arrival whose time is not stored."""
+    """The message's headers, if they have durations that count from an arrival whose time is not stored."""
     identity: JobIdentity | None = None
-    """For a job with a key and no parents, unless it is a tick. It saves the gate from reading the message again."""
+    """The identity of a job with a key and no parents, unless it is a tick. It saves the gate another read."""
 
     def arrived_at(self, arrived_ms: int) -> Message:
         """The same message, with durations that count from this time and not from the producer's timestamp."""
@@ -182,7 +182,7 @@ def _searchable_body(window: Window, position: int, header: BatchHeader) -> byte
 
 
 def _zones_by_batch(window: Window, start: int) -> list[Zone]:
-    """It may run on any thread."""
+    """The zones of a window from `start` on, found batch by batch. Thread-safe."""
     zones: list[Zone] = []
     for position, header in window.headers:
         if header.attributes & CONTROL or header.next_offset <= start:
@@ -221,7 +221,7 @@ def _takes_long(window: Window, needs_keys: bool) -> bool:
 
 
 def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]:
-    """It may run on any thread."""
+    """Find the jobs among the unread messages of a window. Thread-safe."""
     cursor, end = unread
     if window.is_plain:
         if offsets := [offset for offset in window.offsets if cursor <= offset < end]:

@@ -87,7 +87,7 @@ class Finished(_Change, frozen=True, tag=7):
     offsets: list[int]
     result: JobResult | None = None
     records: list[JobResult] = []
-    """They may be about other jobs. In a stored row they have no values, which some earlier releases would drop."""
+    """Job records, perhaps of other jobs. In a stored row they have no values, which some earlier releases drop."""
     outcome: str = ""
     """How they have ended, as a record would say it. Empty if they are merely forgotten."""
 
@@ -171,7 +171,7 @@ class MessagesRead(Untagged, frozen=True):
     gated: list[int] = []
     """The delayed jobs that wait at the gate."""
     priorities: bytes = b""
-    """They come before or with the jobs that they belong to."""
+    """The packed priorities of jobs, which are stored before or with those jobs."""
     conditional: bytes = b""
     deadlines: bytes = b""
     dedup_ids: dict[bytes, int] = {}
@@ -224,7 +224,7 @@ class ResultsMoved(QueueNote, frozen=True):
     duplicates_start: int | None = None
     """For `QueueState.duplicates_start`; None in the rows of earlier releases."""
     summary: SummaryUpdate | None = None
-    """None with `keys` means that an earlier release has moved them without counting them."""
+    """The update to the results' summary. None with `keys`: an earlier release has moved them without counting."""
 
     @classmethod
     def updating(cls, queue: int, summary: SummaryUpdate) -> ResultsMoved:

@@ -56,7 +56,7 @@ class PartitionState(JobFacts):
         self.anchors: list[Anchor] = []
         """An early one, and the latest."""
         self.ready: Jobs = JobList()
-        """With the time since which each has been ready."""
+        """The ready jobs, with the time since which each has been ready."""
         self.blocked = JobList()
         """Ready, but behind another job with the same key."""
         self.unreadable = JobList()

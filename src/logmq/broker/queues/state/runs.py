@@ -82,7 +82,7 @@ class Bookmark(Struct, frozen=True, array_like=True, gc=False):
     json: bytes
     token: int
     sequence: int
-    """These two are from its `Ack`."""
+    """The sequence number of the `Ack` that saved the bookmark, from which `token` comes too."""
     changed_by: int
     """The token of the last run that saved another value than it found."""
     task: str = ""

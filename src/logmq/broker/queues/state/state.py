@@ -82,12 +82,12 @@ class QueueState:
         self.snooze_reasons: OrderedDict[JobId, str] = OrderedDict()
         """Why they were put off, for the jobs that were snoozed most recently and have not started since."""
         self.unmoved_results: dict[bytes, JobResult] = {}
-        """By key, oldest first."""
+        """The results that have yet to move to the results topic, by key, oldest first."""
         self.unmoved_size = 0
         self.duplicates_start = 0
         """An offset in the results topic before which no record of a duplicate has to be kept."""
         self.blocks: dict[int, list[Block]] = {}
-        """By log, in ascending order."""
+        """The blocks in each log, in ascending order."""
         self.summary = Summary()
 
     def result_key(self, id: JobId) -> bytes:

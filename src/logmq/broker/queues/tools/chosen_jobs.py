@@ -31,7 +31,7 @@ class ChosenJobs:
 
     def __init__(self, served: ServedQueue, states: Collection[JobState], step_count: int, *, is_retry: bool) -> None:
         self.cancelled_with_parents_count = 0
-        """Those that were cancelled before their step, as when a producer's clock makes a child seem older."""
+        """How many jobs were cancelled before their step, as when a producer's clock makes a child seem older."""
         self._served = served
         self._states = states
         self._step_count = step_count

@@ -202,7 +202,7 @@ async def _take_elsewhere(group: str, request: TakeRequest, context: KafkaContex
 
 
 async def _cancellations(group: str, query: CancellationQuery, context: KafkaContext) -> Cancellations:
-    """Raises: NotAuthorized, and as `WorkerOperations.cancellations`."""
+    """Wait for cancellations of a worker's jobs. Raises: NotAuthorized, and as `WorkerOperations.cancellations`."""
     check_worker(query.worker)
     require_work(context.session.access, group, ())
     found = await context.broker.queues.workers.cancellations(group, query.worker, query.version, query.wait_ms)

@@ -93,7 +93,7 @@ class Partitions:
         return lane.logs.get(spec.log_id) or LaneLog()
 
     def log_to_read(self, spec: LogSpec, offset: int) -> LaneLog:
-        """As `log`. It also raises PartitionUnreadable if it is not known whether there are records at `offset`."""
+        """A log to read at `offset`. Raises: as `log`; PartitionUnreadable: it is unknown if records are there."""
         log = self.log(spec)
         salvaged = self.salvaged.get(lane_of(spec.log_id))
         if salvaged is not None and offset >= log.next_offset and spec.log_id not in salvaged.known_ends:

@@ -356,7 +356,7 @@ class Pipeline:
             await self._leadership.prove(relied_on)
 
     async def _commit_jointly(self, batch: CommitBatch, heads: Mapping[int, Head], relied_on: set[int]) -> None:
-        """If that fails, the two separate steps take care of retries and reports. Raises: Fenced."""
+        """Try to store an object and its heads in one transaction. The separate steps retry. Raises: Fenced."""
         assert self.joint is not None
         data = b"".join(batch.parts())
         began = self._clock.monotonic()

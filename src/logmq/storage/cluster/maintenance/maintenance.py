@@ -75,7 +75,7 @@ class ClusterMaintenance:
         """The monotonic time of the last checkpoint of all lanes, or of the start if there was none."""
         self.checkpoint_size = 0
         self.segment_size: int | None = None
-        """For a store that needs smaller segments than usual."""
+        """The size of segments, for a store that needs smaller ones than usual."""
         self.object_count = 0
         """Objects that this broker's lanes needed at its last checkpoint."""
         self.writer = ObjectWriter(leadership.incarnation, pipeline.uploads.put, gate)
@@ -287,14 +287,14 @@ class ClusterMaintenance:
             problems.report(kind, f"garbage collection is suspended: {error}")
 
     async def _try_to_collect(self) -> bool:
-        """Returns False if it is not known what is garbage. Raises: ServiceTimeout, ForeignObjects."""
+        """Collect garbage. Returns False if it is not known what is garbage. Raises: ServiceTimeout, ForeignObjects."""
         causes = await garbage.causes(self._leadership.kv)
         if causes != self._collected and await self.collector.collect():
             self._collected = causes
         return causes == self._collected or self.collector.has_more
 
     async def _note_suspension(self) -> None:
-        """Raises: ServiceTimeout."""
+        """Report a problem once garbage collection has been suspended for too long. Raises: ServiceTimeout."""
         now_s = self._clock.monotonic()
         if self._suspended_s is None:
             self._suspended_s = now_s

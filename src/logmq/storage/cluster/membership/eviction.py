@@ -39,11 +39,11 @@ _predecessor_log = logger("logmq.storage.cluster.succession")
 REPLY_S = 0.4
 """How long a suspect has to reply, if the KV store answers at once."""
 _SLOWNESS_FACTOR = 3
-"""It also gets this multiple of the time that the accusation took. Its reply takes more requests, which may queue."""
+"""A suspect also gets this multiple of the time that its accusation took, since its reply takes more requests."""
 _CLEARED_S = 10.0
 """How long a suspect that has replied is not accused again by the same broker."""
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-"""On Linux: a new one each time that the machine is started."""
+"""The file in which Linux has a new id each time that the machine is started."""
 _NETWORK = Path("/proc/self/ns/net")
 
 

@@ -273,7 +273,7 @@ class ClusterMember:
         await self._tidy(view)
 
     async def _read_view(self) -> ClusterView:
-        """It also ends the membership if the KV store no longer supports it. Raises: ServiceTimeout."""
+        """Read the cluster's state, and end the membership if that no longer supports it. Raises: ServiceTimeout."""
         written = self._leadership.revisions()
         view = await look(self._leadership.kv)
         if any(lane not in view.heads or view.heads[lane].revision < revision for lane, revision in written.items()):

@@ -40,7 +40,7 @@ _log = logger("logmq.storage.cluster.outage")
 TEST_S = 2.0
 """How long a test of the store may take, with all its attempts."""
 _DATABASE_TEST_LEASES = 2
-"""The same for objects in the database, where the write and the read may each be as slow as the lease allows."""
+"""How many leases a test of objects in the database may take: one for the write, and one for the read."""
 _RETRY_S = 0.25
 _DELETE_TIMEOUT_S = 0.5
 _NO_ANSWER = "no answer in time"

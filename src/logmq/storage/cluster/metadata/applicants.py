@@ -32,7 +32,7 @@ class Applicants:
 
     by_name: Mapping[str, Announcement]
     verdicts: Mapping[str, str]
-    """By their keys."""
+    """The members' verdicts on the applicants, by their keys in the KV store."""
     turn: StoredValue
 
     @property
@@ -54,7 +54,7 @@ class Applicants:
         return [other for other, place in places.items() if other != name and place == places[name]]
 
     def is_turn_free_for(self, name: str) -> bool:
-        """False while another applicant has been admitted, and may not have announced itself yet."""
+        """Whether it is this applicant's turn: not while another is admitted, and may not have announced itself."""
         return self.admitted == name or self.admitted not in self.by_name
 
     def obstacle(self, name: str, brokers: Mapping[str, Announcement]) -> Obstacle | None:
@@ -87,7 +87,7 @@ class Obstacle:
 
 
 async def read_applicants(kv: KVStore) -> Applicants:
-    """Raises: ServiceTimeout."""
+    """Read the brokers that wait to join, and the verdicts on them. Raises: ServiceTimeout."""
     stored = await kv.under(JOINING)
     return Applicants(
         {key.removeprefix(APPLICANTS): announced(one) for key, one in stored.items() if key.startswith(APPLICANTS)},

@@ -105,7 +105,7 @@ class Listing:
 
 
 async def list_catalogs(objects: Objects) -> Listing:
-    """Raises: ServiceTimeout."""
+    """List the catalogs in an object store. Raises: ServiceTimeout."""
     names = sorted(await objects.names(CATALOG))
     return Listing(
         [name for name in names if _IN_GENERATION.fullmatch(name)],
@@ -152,7 +152,7 @@ def location_of(url: str | None) -> str:
 
 
 def decode_latest(stored: StoredValue | None) -> Latest | None:
-    """None if no broker has written a catalog yet."""
+    """Decode the pointer to the latest catalog; None if no broker has written one yet."""
     return None if stored is None else msgspec.json.decode(stored.value, type=Latest)
 
 
@@ -193,7 +193,7 @@ async def encode_catalog(catalog: Catalog) -> bytes:
 
 
 async def read_catalog(objects: Objects, name: str) -> Catalog:
-    """Raises: MalformedObject, ObjectMissing, ServiceTimeout."""
+    """Download and decode a catalog. Raises: MalformedObject, ObjectMissing, ServiceTimeout."""
     data = b"".join(await read_whole(objects, name))
     try:
         return msgspec.json.decode(zlib.decompress(data, _GZIP), type=Catalog)

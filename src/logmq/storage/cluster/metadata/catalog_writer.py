@@ -111,7 +111,7 @@ class CatalogWriter:
                 pass
 
     async def wait_until_saved(self) -> None:
-        """As `save`, but gives the author of a change the time to do it. Usually it returns without a request."""
+        """Wait for the author of a change to save the catalog, or else save it. Usually this takes no request."""
         version = self.seen_version
         loop = asyncio.get_running_loop()
         deadline = loop.time() + _AUTHOR_TIME_S

@@ -76,7 +76,7 @@ def with_doubts(values: Mapping[str, str], doubts: Sequence[str]) -> dict[str, s
 
 
 async def read_doubts(kv: KVStore) -> Doubts | None:
-    """None if no recovery awaits confirmation. Raises: ServiceTimeout."""
+    """The doubts of a recovery that awaits confirmation, if there is one. Raises: ServiceTimeout."""
     stored = await kv.get(DOUBTS)
     if stored is None:
         return None
@@ -119,7 +119,7 @@ class Confirmation:
 
     def __init__(self, kv: KVStore, problems: Problems, clock: Clock, resume_after_ms: int | None) -> None:
         self.is_awaited = True
-        """True until the KV store has shown that deletion is not suspended."""
+        """Whether deletion may be suspended: True until the KV store has shown that it is not."""
         self._kv = kv
         self._problems = problems
         self._clock = clock

@@ -63,15 +63,15 @@ _DROP_POLL_S = 0.05
 _TIME_MAX_S = 30.0
 """The time limit for a read or change, including the wait for its turn; clients get an error before they give up."""
 _START_TIME_MAX_S = 6.0
-"""The same at the start of a broker, which somebody may be watching."""
+"""The time limit for a read or change at the start of a broker, which somebody may be watching."""
 _SAVE_TIME_MAX_S = 10.0
 """The time limit for saving a change in the object store. Other changes of topics wait behind it."""
 
 Fields = dict[str, Any]
 Change = Callable[[Fields, str | None], str | None]
-"""From the counters, which it may increase, and a key's value to its new value; None stands for no key."""
+"""Gets the counters, which it may increase, and a key's value, and returns the new one. None stands for no key."""
 TopicChange = Callable[[Fields, Fields | None], Fields | None]
-"""The same with the fields of a topic."""
+"""Gets the counters, which it may increase, and a topic's fields, and returns the new ones. None means no topic."""
 _NO_ENTRIES: Mapping[str, str | None] = {}
 T = TypeVar("T")
 
@@ -631,7 +631,7 @@ def _known(name: str, fields: Fields | None) -> Fields:
 
 
 def _undropped(name: str, fields: Fields | None) -> Fields:
-    """As `_known`, for a change that would be lost in a topic that is being dropped."""
+    """The fields of a topic that exists and is not being dropped, in which a change would be lost."""
     return _known(name, None if fields is None or fields.get("dropping") else fields)
 
 

@@ -38,7 +38,7 @@ class Announcement:
     """The newest stored format that it knows, see upgrade.py."""
     features: frozenset[MemberFeature] = frozenset()
     network: str = ""
-    """Its network namespace on that machine; empty if unknown."""
+    """The broker's network namespace on its machine; empty if unknown."""
 
     @property
     def address(self) -> str:

@@ -224,7 +224,7 @@ async def _check_history(target: Objects, earlier: Sequence[str], catalog: Catal
 
 
 async def _backups_in(target: Objects) -> list[str]:
-    """Raises: StartupError: a cluster uses the target, as it does once the backup there has been restored."""
+    """The backups in a target. Raises: StartupError: a cluster uses it, as after a restore of the backup there."""
     listing = await list_catalogs(target)
     if listing.in_generations:
         raise StartupError("the target is the object store of a cluster, not a backup: choose another path")

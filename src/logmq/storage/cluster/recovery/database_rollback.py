@@ -79,7 +79,7 @@ class Record(msgspec.Struct, frozen=True):
 
     # Earlier releases drop these fields when they write the record.
     users: list[str] = []
-    """With which names brokers have logged in. Some poolers choose the server by that alone."""
+    """The names with which brokers have logged in. Some poolers choose the server by that alone."""
     is_mere_doubt: bool = False
     """Whether `loss` is only that nobody could vouch for a promoted standby."""
 
@@ -146,7 +146,7 @@ class RollbackGuard:
         """Refuse a copy that would take over the bucket of its original. Raises: StartupError."""
 
     async def accept_address(self, config: Config, clock: Clock) -> None:
-        """As `check_address`, for a broker."""
+        """Refuse to start a broker on a store that may be a copy. Raises: StartupError."""
 
     async def settle(self, incarnation: str, objects: Objects, config: Config, clock: Clock) -> None:
         """Return when this broker may announce itself."""
@@ -172,7 +172,7 @@ class DatabaseGuard(RollbackGuard):
         self._record = Record(_new_identity(), kv.run.name, kv.run.timeline)
         self._revision = 0
         self._waited_s = 0.0
-        """For other brokers. Time in which the database did not answer is not held against them."""
+        """How long it has waited for other brokers, without the time in which the database did not answer."""
 
     @classmethod
     async def open(cls, kv: DatabaseKV, last_seen: LastSeen | None = None) -> DatabaseGuard:
@@ -237,7 +237,7 @@ class DatabaseGuard(RollbackGuard):
         )
 
     def check_objects(self, url: str | None) -> None:
-        """Raises: StartupError: the cluster has a bucket and none is given, or the reverse."""
+        """Refuse a bucket that the cluster does not have, or the lack of one. Raises: StartupError."""
         if self._revision and self.has_bucket != (url is not None):
             raise self._wrong_objects()
 
@@ -249,7 +249,7 @@ class DatabaseGuard(RollbackGuard):
     # -- a broker that joins -----------------------------------------------------------------------------------------
 
     async def accept_address(self, config: Config, clock: Clock) -> None:
-        """As `check_address`, unless the settings name this cluster. Ordering: before the bucket is contacted.
+        """Refuse a possible copy, unless the settings name this cluster. Ordering: before the bucket is contacted.
 
         A copy may have inherited the settings. Nothing tells it from a replacement, so it must be harmless as either.
         """
@@ -375,7 +375,7 @@ class DatabaseGuard(RollbackGuard):
             restoring.log_outcome(kv, recovered)
 
     def check_copy(self, config: Config) -> None:
-        """Raises: StartupError: a copy would take over the bucket of its original."""
+        """Refuse a copy that would take over the bucket of its original. Raises: StartupError."""
         if self.has_bucket and location_of(config.objects) in {"", self._record.objects}:
             raise StartupError(
                 f"a copy needs objects of its own: copy {self._record.objects} to another path, and give that in"

@@ -85,11 +85,11 @@ _LEASE_ROUNDING_S = 3.0
 """etcd rounds the time that a lease has left, and removes expired ones a little late."""
 _SKIPPED_NUMBERS = {"log_id": LANE_COUNT * 1_000, "producer_id": 1_000_000, "node_id": 1_000}
 _SKIPPED_TERMS = 1_000
-"""These numbers are passed over, as some may have been given out without leaving a trace."""
+"""How many terms a recovery skips. Like ids, some may have been given out without leaving a trace."""
 _CLOCK_SKEW_MS = 60_000
 """By how much the clocks of brokers may differ when a database goes back in time."""
 _TRANSACTION_BYTES_MAX = MIB
-"""By default, etcd refuses requests above 1.5 MiB."""
+"""The most bytes in one transaction. By default, etcd refuses requests above 1.5 MiB."""
 _GAPS_NAMED_MAX = 5
 _CHANGES = "changes of topics, settings, users and access rules"
 
@@ -171,7 +171,7 @@ async def rebuild(
     accepts_loss: bool,
     asks_first: bool = True,
 ) -> Recovered:
-    """As `recover`, with the lock held. Without `asks_first`, brokers that still use the objects are just fenced."""
+    """Rebuild the KV store, with the lock held. Without `asks_first`, brokers that still use the objects are fenced."""
     location = location_of(config.objects)
 
     # Until the claim, brokers can join an etcd that is not outdated. So each wait is followed by another look.

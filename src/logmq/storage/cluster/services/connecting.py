@@ -74,7 +74,7 @@ def shown_address(url: str) -> str:
 
 
 def require_etcd() -> None:
-    """Raises: StartupError: the packages for a cluster on etcd are missing."""
+    """Check that the packages for a cluster on etcd are installed. Raises: StartupError."""
     _require("cluster", "etcd3aio", "obstore")
 
 

@@ -50,7 +50,7 @@ class EtcdKV:
         self._nodes = nodes
         self._prefix = prefix
         self._announced: set[str] = set()
-        """These keys count with the revision of their creation, since moving them to a new lease rewrites them."""
+        """The announced keys. They count with the revision of their creation, since a new lease rewrites them."""
 
     @classmethod
     async def connect(cls, url: str) -> EtcdKV:

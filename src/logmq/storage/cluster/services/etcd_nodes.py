@@ -90,7 +90,7 @@ class EtcdAddress:
     name: str
     login: tuple[str, str] | None
     tls_files: Mapping[str, Path]
-    """By the names of gRPC's arguments; empty without TLS."""
+    """The certificates and the key, by the names of gRPC's arguments; empty without TLS."""
 
     @classmethod
     def parse(cls, url: str) -> EtcdAddress:
@@ -163,7 +163,7 @@ class Nodes:
     """All nodes, one of which is used at a time."""
 
     def __init__(self, address: EtcdAddress) -> None:
-        """Raises: StartupError: a certificate cannot be read."""
+        """Prepare to call the nodes at this address. Raises: StartupError: a certificate cannot be read."""
         try:
             tls = _read_all(address.tls_files)
         except OSError as error:
@@ -176,7 +176,7 @@ class Nodes:
         self._retiring = Tasks()
         self._watchdog = Watchdog(self._probe, lambda _: self._replace_all())
         self._silences: dict[EtcdNode, Wait] = {}
-        """For each node that has not answered since a call timed out."""
+        """The wait for each node that has not answered since a call timed out."""
         self._watches: set[asyncio.Timeout] = set()
 
     async def ask(self, call: Callable[[EtcdNode], Awaitable[T]], number: int | None = None) -> T:

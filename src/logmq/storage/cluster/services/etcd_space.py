@@ -23,7 +23,7 @@ FULL = (
 _INTERVAL_S = 1.0
 _REMINDER_S = 600.0
 _WARNING_SHARE = 0.25
-"""With auto-compaction, a busy cluster uses a few percent of the default quota."""
+"""The share of etcd's quota at which to warn. With auto-compaction, a busy cluster uses a few percent."""
 
 
 def space_warning(status: EtcdStatus) -> str | None:

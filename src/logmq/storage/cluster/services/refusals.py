@@ -21,7 +21,7 @@ DATABASE_FULL = "full"
 _FORGET_S = 300.0
 """A refusal that is not repeated for this long is over: the request is no longer needed, or is another broker's."""
 _FORGET_FULL_S = 10.0
-"""The same for a full database. Writes that wait are repeated much sooner, and a refused probe never is."""
+"""How long a full database's refusal counts. Writes that wait are repeated sooner, and a refused probe never is."""
 
 
 class _Refusal(NamedTuple):

@@ -195,7 +195,7 @@ class KVWithObjects(Protocol):
     async def commit_with_object(
         self, expected: Mapping[str, int], puts: Mapping[str, bytes], name: str, data: bytes
     ) -> int | None:
-        """As `KVStore.commit`, and writes an object in the same transaction, which saves a round trip and a sync."""
+        """Commit changes and write an object in the same transaction, which saves a round trip and a sync."""
         ...
 
 
@@ -240,7 +240,7 @@ async def follow(kv: KVStore, prefix: str, react: Callable[[], Awaitable[object]
 
 
 async def answered_within(timeout_s: float, ask: Callable[[], Awaitable[T]]) -> T:
-    """As `until_answered`, for a caller that can give up. Raises: the last ServiceTimeout, or ServiceRefused."""
+    """Repeat a request until it is answered or the time is up. Raises: the last ServiceTimeout, or ServiceRefused."""
     loop = asyncio.get_running_loop()
     until = loop.time() + timeout_s
     while True:

@@ -117,13 +117,13 @@ class StoredLog(Struct, frozen=True, array_like=True):
     log_id: int
     format: Format
     ends: LogCheckpoint
-    """Its start, its end and its undecided transactions."""
+    """The log's start, its end and its undecided transactions."""
     segments: dict[int, StoredSegment | None]
-    """By base offset."""
+    """The log's segments, by base offset."""
     producers: dict[int, tuple[int, tuple[Remembered, ...]] | None]
     """The epoch and the last batches, by producer id."""
     aborted: dict[int, AbortEntry | None]
-    """By the offset of the marker."""
+    """The log's aborted transactions, by the offset of the marker."""
     revision: int
     """The number of the last point that did more to its segments than extend the last one, or changed `aborted`."""
     base_revision: int | None = None
@@ -167,7 +167,7 @@ class StoredLog(Struct, frozen=True, array_like=True):
         )
 
     def followed_by(self, change: StoredLog) -> StoredLog:
-        """This with the next changes. If a revision between them is lost, it stays as it is, which is consistent."""
+        """The log with its next changes. If a revision between them is lost, it stays as it is, which is consistent."""
         if change.base_revision is None:
             return change
         if self.revision < change.base_revision:
@@ -189,7 +189,7 @@ class StoredLog(Struct, frozen=True, array_like=True):
         return self.ends._replace(producers=producers, transactions=transactions)
 
     def stored_segments(self) -> list[StoredSegment]:
-        """Its segments, in order."""
+        """The log's segments, in order."""
         return [segment for _, segment in sorted(self.segments.items()) if segment is not None]
 
     def streams(self) -> set[int]:
@@ -279,7 +279,7 @@ class Header(Struct, frozen=True, omit_defaults=True):
     points: list[Point] = []
     pieces: list[Piece] = []
     summaries: list[PackSummary] = []
-    """Only in the note of a sweep."""
+    """The summaries of packs, which only the note of a sweep has."""
 
 
 class _FirstPoint(Point, frozen=True):

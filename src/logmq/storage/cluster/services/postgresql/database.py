@@ -36,7 +36,7 @@ _NO_FSYNC = (
 
 
 class Database:
-    """Created by `connect`."""
+    """The connections to a cluster's PostgreSQL. Created by `connect`."""
 
     def __init__(self, address: PostgresAddress, kept: KeptConnections[Connection] | None, *, creates: bool) -> None:
         self.address = address

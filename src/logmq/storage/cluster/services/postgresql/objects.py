@@ -14,11 +14,11 @@ from logmq.storage.objects.contract import ObjectMissing, TakeNames
 _PAGE = 1_000
 """Names that one statement lists or deletes."""
 _DELETED_SIZE_MAX = 32 * MIB
-"""By one statement. All of a large topic would outlast any timeout."""
+"""The most bytes that one statement deletes. All of a large topic would outlast any timeout."""
 _SMALL_SIZE = 64 * KIB
 """Reads up to this size are combined. A takeover makes one for each commit since the checkpoint."""
 _VALUE_SIZE_MAX = GIB - 1
-"""PostgreSQL's limit."""
+"""PostgreSQL's limit on the size of a value."""
 _FIRST_CHARACTER, _LAST_CHARACTER = "\x01", "\x7f"
 """Names are ASCII, and PostgreSQL's text has no zero."""
 

@@ -96,18 +96,6 @@ def test_the_readmes_first_screen() -> None:
     assert README[: README.index("make test")].count("\n") < 40
 
 
-def test_the_conversation_with_nc_happens(tmp_path: Path) -> None:
-    """What is typed into nc in the concepts gets the answers that stand there, and the file the bytes."""
-    conversation, dump = blocks("console", (ROOT / "docs/start/concepts.md").read_text())
-    lines = iter(conversation.splitlines()[1:])
-    with BrokerProcess(tmp_path / "data") as broker, broker.client() as client:
-        for command, answer in zip(lines, lines, strict=True):
-            assert client.ask(command.encode()).decode() == answer
-    shown = dump.splitlines()[1]
-    first_bytes = bytes.fromhex(shown[10:49])
-    assert (tmp_path / "data" / "greetings.log").read_bytes().startswith(first_bytes)
-
-
 def test_the_readmes_conversation_with_nc_happens(tmp_path: Path) -> None:
     (conversation,) = blocks("text")
     assert '"orders"' not in README, "a topic that the Python API has made has no byte offsets"

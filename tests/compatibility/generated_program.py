@@ -15,6 +15,7 @@ import re
 import sys
 from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
+from functools import cached_property
 from random import Random
 from urllib.request import urlopen
 
@@ -95,15 +96,6 @@ class Program:
         def fail(order: Order) -> None:
             raise ValueError(echo(order).customer)
 
-        def resume(order: Order) -> int:
-            job = logmq.current_job()
-            done = job.bookmark(int, 0)
-            if done < 2:
-                job.save_bookmark(done + 1)
-                raise ValueError(order.customer)
-            return done
-
-        self.resumable = mq.task(resume, name="resume", queue="long", resumable=True, max_attempts=2, backoff=0)
         self.tasks = [
             mq.task(echo, name="echo"),
             mq.task(echo, name="unique", unique=True),
@@ -112,6 +104,20 @@ class Program:
         self.jobs = [self.tasks[0].using(queue=queue).enqueue(Order("first")) for queue in QUEUES]
         mq.create_topic("orders", partitions=3)
         mq.create_topic("prices", settings={"cleanup.policy": "compact"})
+
+    @cached_property
+    def resumable(self):
+        """Defined on first use, since older releases refuse the option."""
+
+        def resume(order: Order) -> int:
+            job = logmq.current_job()
+            done = job.bookmark(int, 0)
+            if done < 2:
+                job.save_bookmark(done + 1)
+                raise ValueError(order.customer)
+            return done
+
+        return self.mq.task(resume, name="resume", queue="long", resumable=True, max_attempts=2, backoff=0)
 
     def topic(self, random):
         return self.mq.topic(random.choice(TOPICS), Order)

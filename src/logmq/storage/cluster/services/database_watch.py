@@ -16,8 +16,10 @@ _SUBJECT = "split"
 
 
 async def watch_database(kv: DatabaseKV, metrics: ClusterMetrics) -> None:
-    """Do the work of `KVStore.monitor` for a database."""
-    await asyncio.gather(_watch_size(kv, metrics), _watch_split(kv, kv.problems))
+    """Keep a database's size and problems up to date, until cancelled."""
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(_watch_size(kv, metrics))
+        tasks.create_task(_watch_split(kv, kv.problems))
 
 
 async def _watch_split(kv: DatabaseKV, problems: Problems) -> None:

@@ -362,9 +362,8 @@ class ProduceJob:
             self._print_places(places)
             self._say(f"{_messages(len(places))} stored in {self.target.topic}")
             return
-        with ProgressLine(
-            f"to {self.target.topic}", source.size, enabled=not (self.quiet or source.is_terminal)
-        ) as shown:
+        has_bar = not (self.quiet or source.is_terminal)
+        with ProgressLine(f"to {self.target.topic}", source.size, enabled=has_bar) as shown:
             store = self._store_values if self.recipe.is_plain else self._store_records
             summary = store(runs, shown, is_piped=source.size is None)
         self._say(summary)
@@ -404,13 +403,11 @@ class ProduceJob:
         return f"{_messages(count)} stored in {self.target.topic}"
 
     def _store_if(self, runs: Iterable[LineChunk], condition: ProduceQuery) -> list[Placed]:
-        topic, recipe = self.target.topic, self.recipe
-        records = records_of(runs, recipe)
+        records = records_of(runs, self.recipe)
         if not records:
             return []
-        return over_http(
-            self.server, lambda link: store_if(link, topic, recipe.partition, recipe.key, records, condition)
-        )
+        place = self.target.topic, self.recipe.partition, self.recipe.key
+        return over_http(self.server, lambda link: store_if(link, *place, records, condition))
 
     def _print_places(self, places: list[Placed]) -> None:
         if self.prints_offsets and places:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from enum import StrEnum
-from functools import partial, reduce
+from functools import partial
 from inspect import signature
 from math import inf
 from pathlib import Path
@@ -75,7 +75,13 @@ def argument(*names: str, **attributes: Any) -> Callable[[F], F]:
 
 def stacked(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
     """One decorator that adds several options and arguments to a command, in this order."""
-    return lambda command: reduce(lambda decorated, add: add(decorated), reversed(decorators), command)
+
+    def decorate(command: F) -> F:
+        for decorator in reversed(decorators):
+            command = decorator(command)
+        return command
+
+    return decorate
 
 
 class OneOf(click.Choice):

@@ -24,7 +24,7 @@ class NewJob(Protocol):
 
     @property
     def headers(self) -> Sequence[tuple[str, bytes | None]]:
-        """Those of its job."""
+        """The headers of its job."""
 
 
 def require_features(runner: SessionThread, jobs: Sequence[NewJob]) -> None:

@@ -35,4 +35,4 @@ class OutboxInfo:
     """Why it lacks a relay, if one is running but fails."""
     refused: int
     refused_rows: list[RefusedRow]
-    """Those of the oldest 100 whose topics you may read."""
+    """The refused rows among the oldest 100 whose topics you may read."""

@@ -57,7 +57,7 @@ class Generations:
         self.hashes = [*[one.key_hash for one in self.boundaries], topic.key_layout.key_hash or sampled_hash]
         """That of each generation, if it is known."""
         self.partition_counts = sorted({*[one.count_before for one in self.growths], *map(len, self.ends)})
-        """Those that the topic has had."""
+        """The numbers of partitions that the topic has had."""
 
     @property
     def have_keys_moved(self) -> bool:
@@ -86,7 +86,7 @@ class Generations:
         return self.of(*place) == len(self.boundaries)
 
     def rivals(self, place: Place, lasts: Iterable[tuple[int, int]]) -> tuple[Place, ...]:
-        """Those of a key's last records that only timestamps order against the one at `place`."""
+        """The last records of a key that only timestamps order against the one at `place`."""
         generation = self.of(*place)
         others = [Place(index, offset) for index, offset in lasts if index != place.partition]
         return tuple([other for other in others if generation > 0 and self.of(*other) == generation])

@@ -44,7 +44,7 @@ class _Outbox:
         self._wanted_s: dict[str, float] = {}
         """By id, when a client has last asked to cancel a row."""
         self._cancelled: set[str] = set()
-        """Those of these rows that a relay has deleted."""
+        """The cancelled rows that a relay has deleted."""
 
     def note(self, report: RelayReport, now_s: float) -> list[RefusedRow]:
         """Take in a report, and return the rows that its relay should delete."""
@@ -124,7 +124,7 @@ class Outboxes:
         return RelayOrders(cancelled, adopted, known)
 
     async def _lacking_relays(self, groups: set[str], name: str) -> set[str]:
-        """Those of the groups that have no relay for this outbox. If a coordinator is away, a later report tells."""
+        """The groups that have no relay for this outbox. If a coordinator is away, a later report tells."""
         lacking = {group for group in groups if name not in self._names.get(group, ())}
         with suppress(LogMQError, TimeoutError):
             async with asyncio.timeout(_REFRESH_TIME_MAX_S):

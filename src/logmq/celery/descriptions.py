@@ -57,7 +57,7 @@ class _Sending(NamedTuple):
     amqp: AMQP
     message: Any
     first_parts: list[object] | None
-    """Those of the body before the receivers of `before_task_publish` have run, if there are any."""
+    """The parts of the body before the receivers of `before_task_publish` have run, if there are any."""
 
     def is_replaced(self, name: str) -> bool:
         """Whether the application has given a description, or changed the body after Celery has described it."""

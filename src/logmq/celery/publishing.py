@@ -37,7 +37,7 @@ _Route = tuple[logmq.Topic[bytes], str | None]
 
 _occasion: ContextVar[bytes | None] = ContextVar("logmq.celery.occasion", default=None)
 _sends: ContextVar[dict[tuple[str, str], RepeatableSend] | None] = ContextVar("logmq.celery.sends", default=None)
-"""Those of the current `sending_once`, by topic and task id."""
+"""The sends of the current `sending_once`, by topic and task id."""
 
 
 def deduplicating(occasion: bytes) -> AbstractContextManager[None]:

@@ -35,7 +35,7 @@ class Call(Struct):
     waited_s: float | None = 0
     """For how long it has been put off by workers whose code does not fit it. None if its sender's did not either."""
     names: Any = None
-    """Those of the parameters that `args` were passed for. Only searches use them."""
+    """The names of the parameters that `args` were passed for. Only searches use them."""
 
 
 class Failure(Struct):

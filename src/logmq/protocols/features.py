@@ -8,7 +8,7 @@ from logmq.wire.features import Feature
 
 
 def features_of(membership: Membership) -> tuple[Feature, ...]:
-    """Those that all running brokers have."""
+    """The features that all running brokers have."""
     is_present = {
         Feature.DECODED_RECORDS: True,  # the broker that is asked does the decoding
         Feature.JOB_RESULTS: MemberFeature.KEEPS_RESULTS in membership.features,

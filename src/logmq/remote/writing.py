@@ -263,6 +263,7 @@ async def store_if(
     """Store records together if the condition in `query` holds, whose `if_last` lacks the key's partition.
 
     The condition is a parameter and not a header, because an older broker rejects an unknown parameter.
+    Raises: ServerError, CannotConnect, ConnectionLost.
     """
     if query.if_last not in {None, NO_RECORD}:
         if partition is None:

@@ -71,7 +71,7 @@ class Saturation:
             problems.report(ProblemKind.SATURATED, message)
 
     def _groups(self) -> str:
-        """Those that this broker coordinates, beginning with the most jobs since the last check."""
+        """The groups that this broker coordinates, beginning with the most jobs since the last check."""
         broker = self._broker
         counts = broker.queues.taken_counts_here() if len(broker.queue_registry) else Counter()
         recent = Counter() if self._taken_counts is None else counts - self._taken_counts

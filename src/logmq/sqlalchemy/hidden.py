@@ -28,7 +28,7 @@ def _note_connection(_: object, connection: sa.Connection, row: Any) -> None:
 
 
 class HiddenRows:
-    """Those of one outbox. Thread-safe."""
+    """The hidden rows of one outbox. Thread-safe."""
 
     def __init__(self, engine: sa.Engine) -> None:
         self._engine = engine

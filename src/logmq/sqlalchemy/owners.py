@@ -16,7 +16,7 @@ from logmq.api.outbox.messages import OWNER
 from logmq.wire.http.outboxes import ForeignRows
 
 DIALECTS = frozenset({"mariadb", "mysql", "postgresql", "sqlite"})
-"""Those that are known to have `substr` and `length` for bytes. In any other, applications share all rows."""
+"""The dialects that are known to have `substr` and `length` for bytes. In any other, applications share all rows."""
 
 _OWNER_SIZE = 64
 _MARK = OWNER.encode() + bytes([0xC4, _OWNER_SIZE])

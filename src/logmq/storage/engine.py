@@ -746,7 +746,7 @@ class Membership(Protocol):
 
     @property
     def features(self) -> frozenset[MemberFeature]:
-        """Those that all running brokers have."""
+        """The features that all running brokers have."""
         ...
 
     @property

@@ -22,7 +22,7 @@ _SETTINGS = {"key.hash": "overrides", "purpose": "later_overrides"}
 
 
 def other_overrides(overrides: Mapping[str, SettingValue]) -> dict[str, SettingValue]:
-    """Those of a topic's own settings that are not among its key facts."""
+    """A topic's own settings that are not among its key facts."""
     return {name: value for name, value in overrides.items() if name not in _SETTINGS}
 
 

@@ -24,9 +24,9 @@ class Waiters:
     def __init__(self) -> None:
         self._by_partition: dict[TopicPartition, dict[asyncio.Future[bool], int]] = {}
         self.partitions = self._by_partition.keys()
-        """Those that somebody waits for, as a live view."""
+        """The partitions that somebody waits for, as a live view."""
         self._uncommitted: set[asyncio.Future[bool]] = set()
-        """Those that count records of undecided transactions."""
+        """The waiters that count records of undecided transactions."""
         self._watchers: dict[TopicPartition, dict[Watcher, None]] = {}
 
     def __bool__(self) -> bool:

@@ -94,7 +94,7 @@ class JobsRequest(Struct, frozen=True, array_like=True):
     """For how long at most the broker does so for the locks that this request takes: the time limit of the jobs."""
     limit: int = 0
     is_urgent: bool = False
-    """These two are for StreamJobs without `take`. Acknowledgements that are not urgent may wait to share a commit."""
+    """Whether acknowledgements must not wait to share a commit. Like `limit`, for StreamJobs without `take`."""
     follow_up_ms: int = 0
     """For StreamJobs with `take`: how soon a request follows each delivery that leaves credit. 0 promises nothing."""
     time_limits: Annotated[list[TimeLimit], Meta(max_length=JOBS_TAKEN_MAX)] = []
@@ -105,7 +105,7 @@ class JobsRequest(Struct, frozen=True, array_like=True):
     """For TakeJobs without `take` and `cancellations`. An older broker ignores it."""
     prefetch: Prefetch | None = None
     prefetch_from: int = 0
-    """These two are for StreamJobs without `take`. The count of the first begins at the second, which is a `limit`."""
+    """The `limit` at which the count of `prefetch` begins. Both are for StreamJobs without `take`."""
     problem: WorkerProblem = ""
     """For StreamJobs without `take`: why the worker can run no job at all. It holds until the next request."""
 

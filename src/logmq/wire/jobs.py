@@ -404,7 +404,7 @@ class Run(Struct, frozen=True, array_like=True, gc=False):
     """`retried` means that Celery has sent a new job for the task."""
     started_ms: _Natural
     finished_ms: _Natural
-    """These two are on the worker's monotonic clock."""
+    """When the attempt ended. Like `started_ms`, it is on the worker's monotonic clock."""
     error: str = ""
 
 
@@ -463,7 +463,7 @@ class JobReport(Struct, frozen=True, array_like=True):
     is_cancelled: bool = False
     result: bytes | None = None
     progress: bytes | None = None
-    """These two are JSON. Lists leave out results."""
+    """The job's progress as JSON. `result` is JSON too, and is left out of lists."""
     snooze_reason: str = ""
     """Why a worker has put it off, until it starts again."""
     ended: JobRecord | None = None
@@ -477,7 +477,7 @@ class JobReport(Struct, frozen=True, array_like=True):
     bookmark: bytes | None = None
     snoozes: int = 0
     interruptions: int = 0
-    """These two count the runs that have used no attempt. Once the job has ended, they are in its record."""
+    """Interrupted runs, which like `snoozes` use no attempt. Once the job has ended, both are in its record."""
 
     @property
     def has_ended(self) -> bool:
@@ -559,7 +559,7 @@ class TaskCounters(Struct, array_like=True):
     running_max_s: float = 0.0
     waiting_max_s: float = 0.0
     snooze_count: int = 0
-    """Those of the `retried` attempts that have not failed."""
+    """How many of the `retried` attempts have not failed."""
 
 
 _OUTCOMES = {

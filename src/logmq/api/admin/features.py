@@ -30,7 +30,7 @@ class BrokerFeatures:
         return not wanted or (link is not None and wanted <= link.features)
 
     async def lacking(self, wanted: Set[Feature]) -> Set[Feature]:
-        """Those of these features that the brokers lack at the moment. Raises: LogMQError."""
+        """The given features that the brokers lack at the moment. Raises: LogMQError."""
         if self.are_known(wanted):
             return frozenset()
 

@@ -49,7 +49,7 @@ class MissingSettings:
 
     def __init__(self) -> None:
         self._left_alone: set[tuple[str, int]] = set()
-        """Those topics, with the epochs in which that happened."""
+        """The topics that were left alone, with the epochs in which that happened."""
 
     async def add(self, admin: Admin, topic: TopicInfo, wanted: KeptTopic, skipped: Collection[str] = ()) -> TopicInfo:
         """Return the topic with the settings, unless they might delete its records."""

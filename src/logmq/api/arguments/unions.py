@@ -15,7 +15,7 @@ from logmq.diagnostics.log_relay import logger
 _log = logger("logmq.client")
 
 _CLASS_MARKERS = ("__struct_fields__", "model_fields", "__attrs_attrs__", "__total__")
-"""Those of msgspec, pydantic, attrs and `TypedDict`."""
+"""The marker attributes of msgspec, pydantic, attrs and `TypedDict`."""
 
 
 def members_of(kind: Any) -> list[Any]:

@@ -97,7 +97,7 @@ class KafkaLink(asyncio.Protocol):
         self.has_answered = False
         """Whether the broker has answered any request, if only by refusing the connection."""
         self.features: frozenset[str] = frozenset()
-        """Those that the broker is known to have. Empty until somebody needs one, see `admin/features.py`."""
+        """The features that the broker is known to have. Empty until somebody needs one, see `admin/features.py`."""
         self.deliveries: Receiver | None = None
         """Gets what a stream of jobs sends unasked, and hears of the end of the connection."""
         watchdog.add_sibling(self)

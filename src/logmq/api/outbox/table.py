@@ -78,7 +78,7 @@ class Table(Protocol):
         """Give this claim another end, on those of the rows that have it. Returns their number."""
 
     def rows(self, ids: Sequence[int], claimed_until_ms: int) -> list[Row]:
-        """Those of the rows that have this claim, in order."""
+        """The rows that have this claim, in order."""
 
     def postpone(self, ids: Sequence[int], claimed_until_ms: int, retry_ms: int, *, forget_tries: bool) -> None:
         """Hide those of the rows that still have this claim until `retry_ms`."""

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from weakref import WeakSet
 
 test_brokers: WeakSet[object] = WeakSet()
-"""Those that have been started and not closed."""
+"""The test brokers that have been started and not closed."""
 
 
 class HiddenJob(NamedTuple):

@@ -102,7 +102,7 @@ class PartitionCursor:
         """Before this offset the reader gets lists of one message, to find the one that fails its transaction."""
         self.committed = -1
         self.transactions: set[object] = set()
-        """Those that are going to commit an offset of it."""
+        """The transactions that are going to commit an offset of this partition."""
         self.is_stopped = False
         self.is_quiet = False
         """Whether a fetch for its leader has found nothing new since it last had news."""
@@ -114,7 +114,7 @@ class _LeaderFetch(NamedTuple):
     fetcher: Fetcher
     cursors: Mapping[int, PartitionCursor]
     active: set[PartitionCursor]
-    """Those of the cursors that are not quiet."""
+    """The cursors that are not quiet."""
 
 
 class RecordFeed:

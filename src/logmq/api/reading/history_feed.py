@@ -114,7 +114,7 @@ class HistoryFeed(RecordFeed):
         )
 
     async def _partitions_with_key(self, starts: Mapping[int, int]) -> list[int]:
-        """Those that have the key from these offsets on. If there is only one to choose from, it is not checked."""
+        """The partitions that have the key from these offsets on. A single candidate is not checked."""
         if len(starts) == 1:
             return list(starts)
         partitions = []

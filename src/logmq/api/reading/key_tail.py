@@ -37,7 +37,7 @@ class KeyTail:
             del self._reports[key]
 
     def ids(self) -> Iterable[int]:
-        """Those that have been added."""
+        """The ids that have been added."""
         return [id for reports in self._reports.values() for id in reports]
 
     async def run(self) -> None:

@@ -17,7 +17,7 @@ from logmq.wire.fencing import GET_FENCING_TOKENS, TokensRequest, TokensResponse
 
 
 class FencedSenders:
-    """Those of one session. Not thread-safe."""
+    """The fenced senders of one session. Not thread-safe."""
 
     def __init__(self, cluster: ClusterClient, new_sender: Callable[[], Sender]) -> None:
         self._cluster = cluster

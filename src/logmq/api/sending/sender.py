@@ -50,7 +50,7 @@ from logmq.wire.kafka_reader import MalformedMessage
 from logmq.wire.refusal_causes import RefusalCause
 
 _BATCH_SIZE_MAX = 768 * KIB
-"""The most bytes of records in a batch, which then stays below the default `max.message.bytes`."""
+"""Batches are filled up to this size, to stay below the default `max.message.bytes`. A larger message goes alone."""
 _INLINE_SIZE_MAX = 64 * KIB
 """Batches with more bytes than this are compressed in later turns of the event loop."""
 _REQUEST_SIZE_MAX = 8 * MIB

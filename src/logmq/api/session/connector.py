@@ -13,7 +13,7 @@ from logmq.values.arguments import Duration
 
 
 class ClientArguments(NamedTuple):
-    """Those of a client's constructor."""
+    """The arguments of a client's constructor."""
 
     server: str | Sequence[str] | Address | None
     user: str | None

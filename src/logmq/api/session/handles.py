@@ -81,7 +81,7 @@ class SendManyOptions(TypedDict, Generic[T], total=False):
 
 
 def check_with_receipt(with_receipt: bool, if_last: Last, if_end: int | None) -> None:
-    """Raises: TypeError, ValueError."""
+    """Check that `with_receipt` comes with a condition. Raises: TypeError, ValueError."""
     if checked(with_receipt, bool, "with_receipt") and if_last is ANY and if_end is None:
         raise ValueError("with_receipt needs if_last or if_end, since other messages may go to several partitions")
 
@@ -93,7 +93,7 @@ class TopicHandle(Generic[T]):
     """Whether a backend uses it for its own state, such as results and heartbeats. That traffic is not traced."""
     _client: object = None
     _add_handler: Callable[..., None]
-    """These two are set by the client whose handle it is."""
+    """Registers a handler. The handle's client sets it, and `_client` too."""
 
     def __init__(self, name: str, kind: object, now_ms: Callable[[], int]) -> None:
         self._codec = ValueCodec(name, kind, now_ms)

@@ -22,7 +22,7 @@ class Contents:
 
     def __init__(self) -> None:
         self.records: dict[bytes, Record[Any]] = {}
-        """Those of the keys that have a value."""
+        """The records of the keys that have a value."""
         self._tombstones: dict[bytes, Record[Any]] = {}
         """Kept for a while, since an older value of their key may still arrive from another partition."""
         self._older_tombstones: dict[bytes, Record[Any]] = {}

@@ -52,9 +52,9 @@ class _Application(msgspec.Struct, frozen=True):
     """What the workers of a queue store about their application, as JSON. A new field needs a default."""
 
     tasks: list[str] = []
-    """Those of this queue. A worker that has none of them belongs to another application."""
+    """The tasks of this queue. A worker that has none of them belongs to another application."""
     schedules: list[Place] = []
-    """Those in other queues, including the abandoned ones that still exist."""
+    """The schedules in other queues, including the abandoned ones that still exist."""
     namesakes: list[Place] | None = None
     """Release 0.2.0 lacks this field, and has stored them among the `schedules`."""
 
@@ -107,7 +107,7 @@ class AbandonedSchedules(QueueDeclarations):
                     self._keys.add_deletions(name, 1)
 
     def _existing(self) -> set[str]:
-        """Those that are still to be deleted."""
+        """The schedules that are still to be deleted."""
         old = self._topic.name
         names = self._names & _schedule_names(self._log, old)
         moved = names & self._moves.keys()
@@ -156,7 +156,7 @@ class _Findings(NamedTuple):
 
     abandoned: set[Place]
     moves: dict[Place, _Move]
-    """Those to delete because their tasks seem to have moved."""
+    """The schedules to delete because their tasks seem to have moved."""
     suspects: set[Place]
     """The namesakes that have just been found, or whose queues have no workers."""
 

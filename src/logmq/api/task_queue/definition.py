@@ -52,7 +52,7 @@ class _Sending(NamedTuple):
     """The application's. Middleware may change them, so enqueueing.py adds them to a message."""
 
     def headers(self) -> list[tuple[str, bytes | None]]:
-        """Those that the broker acts on."""
+        """The headers that the broker acts on."""
         pairs = with_job_headers(None, self.delay, self.due, self.dedup_id, self.priority)
         return header_bytes(pairs) if pairs else []
 

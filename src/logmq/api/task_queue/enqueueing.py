@@ -186,7 +186,7 @@ class _Bulk:
             self._indexes_by_topic[message.topic].append(index)
         self.topics = [TopicHandle[bytes](name, bytes, log._time_source()) for name in self._indexes_by_topic]
         self._ids: dict[int, str | None] = {}
-        """Those of the stored messages, by index. None if the broker has not told the offset."""
+        """The job ids of the stored messages, by index. None if the broker has not told the offset."""
 
     async def prepare(self, session: ClientSession) -> None:
         """Set up the queues, and check that the broker supports the jobs' conditions."""

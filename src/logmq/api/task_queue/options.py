@@ -111,7 +111,7 @@ class TaskOptions(NamedTuple):
     is_strict: bool
     has_own_name: bool
     topics: frozenset[str]
-    """Those of `queue` and of `other_queues`."""
+    """The topics of `queue` and of `other_queues`."""
     retry_on: tuple[type[Exception], ...]
     provided: frozenset[str]
     """The parameters whose default is `PROVIDED`."""

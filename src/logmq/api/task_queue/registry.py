@@ -69,7 +69,7 @@ class Registry(Generic[T]):
         self.is_configured = False
         """Whether the client's `configure` has been called."""
         self.served_topics: set[str] = set()
-        """Those that a worker in this process was told to serve."""
+        """The topics that a worker in this process was told to serve."""
         self.outboxes: list[Callable[[WorkerClient], Sequence[Relay]]] = []
         """For each, the function that makes a relay for each of its databases."""
         self.outbox_lookups: list[Callable[[str], Unrelayed | None]] = []
@@ -103,7 +103,7 @@ class Registry(Generic[T]):
         return list(self.by_name.values())
 
     def declared_topics(self) -> set[str]:
-        """Those that the decorators name, which a worker serves by default."""
+        """The topics that the decorators name, which a worker serves by default."""
         return {topic for task in self.tasks() for topic in task._options.topics}
 
     def declarations(self, log: WorkerClient, topics: Sequence[str]) -> list[QueueSchedules]:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class ScheduledCalls:
-    """Those of one application. The coroutines run on the loop of `session`."""
+    """The scheduled calls of one application. The coroutines run on the loop of `session`."""
 
     def __init__(self, log: TaskClient, session: ClientSession) -> None:
         self._log = log
@@ -62,7 +62,7 @@ class ScheduledCalls:
         return info
 
     async def all(self, prefix: str) -> list[ScheduleInfo]:
-        """Those whose names have this prefix."""
+        """The schedules whose names have this prefix."""
         checked(prefix, str, "prefix")
         found = [one for topic in await self._topics() for one in await self._admin(topic).all()]
         wanted = [one for one in found if one.name.startswith(prefix) and not one.name.startswith(SCHEDULE_PREFIX)]

@@ -69,7 +69,7 @@ class TaskSignature:
         self._parameters_for = lru_cache(_SHAPES_MAX)(self._match)
         self._reported_changes: set[str] = set()
         self._reported_drops: set[str] = set()
-        """These two are the parameters that have been warned of."""
+        """The dropped parameters that have been warned of."""
 
         self._types = {one.name: self._type_of(one.name) for one in parameters}
         self._may_have_secrets = any(one.may_have_secrets for one in self._types.values())

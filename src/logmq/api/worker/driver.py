@@ -59,7 +59,7 @@ class Driver(Generic[S]):
         self._context = copy_context()
         """That of the caller of `work`. A callback may run in the context of whichever job has caused it."""
         self._posted_events: deque[Callable[[float], None]] = deque()
-        """Those from other threads and from signal handlers. Each takes the time."""
+        """The events from other threads and from signal handlers. Each takes the time."""
         self._is_busy = True
         """Whether a step is under way, or `run` has yet to be called. Events then only add to the commands."""
         self._is_step_due = False

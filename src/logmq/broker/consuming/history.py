@@ -68,7 +68,7 @@ class KeyHistory:
         return HistoryPage(found, None)
 
     async def _records(self, partition: TopicPartition, offset: int, count: int) -> AsyncGenerator[BatchRecord, None]:
-        """Those from `offset` up to the end that the partition has now. The caller needs at most `count`.
+        """The records from `offset` up to the end that the partition has now. The caller needs at most `count`.
 
         Compaction may meanwhile remove the newest one in favour of a later one. So there is a second pass, over what
         has arrived during the first. The topic's policy does not tell: a compaction that has begun outlasts it.

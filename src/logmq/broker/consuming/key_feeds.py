@@ -95,7 +95,7 @@ class KeyFeed:
         self._generations = Generations(topic, logs.epochs)
         self.name = topic.name
         self.waiters = KeyedWaiters[bytes, Run | None]()
-        """Those that wait for a value, and so accept no pause."""
+        """The waiters that wait for a value, and so accept no pause."""
         self.followers = KeyedWaiters[bytes, Run | None]()
         self.has_begun = asyncio.Event()
         """Once it is set, the feed has all records that a lookup does not find yet, or it has ended."""

@@ -50,7 +50,7 @@ class _Sample:
     """Where some keys of a topic are."""
 
     partition_counts: list[int]
-    """Those that the topic has had: records from before it grew say nothing against the hash that placed them."""
+    """The counts that the topic has had: records from before it grew say nothing against the hash that placed them."""
     time_s: float
     votes: Counter[KeyHash | None] = field(default_factory=Counter)
     """How many keys only this hash explains; under None, how many neither does."""

@@ -34,7 +34,7 @@ class Submission(Struct, frozen=True):
     """The number that it must get; 0 for any; `LATEST` for a new version unless it is the newest one."""
     id: int | None = None
     guid: str | None = None
-    """These two are given by an import."""
+    """The schema's GUID. Like `id`, it is given only by an import."""
 
 
 class Outcome(Struct, frozen=True):

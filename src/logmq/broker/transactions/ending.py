@@ -62,7 +62,7 @@ class Endings:
         return done
 
     async def _existing(self, partitions: Collection[TopicPartition]) -> list[TopicPartition]:
-        """Those that need a marker: not plain ones, which refuse the records, nor deleted ones. Raises: Unavailable."""
+        """The partitions that need a marker: not deleted or plain ones, which refuse it. Raises: Unavailable."""
         if not all(map(self._exists, partitions)):  # or another broker has made it a moment ago
             await self._topics.refresh()
         return sorted(filter(self._exists, partitions))

@@ -170,7 +170,7 @@ class HangingTransactions:
                 await self._abort(part)
 
     async def _find_orphans(self, parts: set[Participant]) -> set[Participant]:
-        """Those whose producer is unknown, or has moved on so far that it can add nothing to them."""
+        """The participants whose producer is unknown, or has moved on so far that it can add nothing to them."""
         if not parts:
             return set()
         await self._transactions.coordinators.open()  # a restored etcd may not know their topic

@@ -26,6 +26,6 @@ objects_option = new_objects_option(
 
 
 def check_objects(cluster: str | None, objects: str | None) -> None:
-    """Refuse a cluster on etcd without an object store. Raises: click.MissingParameter."""
+    """Require --objects unless the cluster is on PostgreSQL. Raises: click.MissingParameter."""
     if objects is None and not is_postgresql(cluster):
         raise click.MissingParameter(param_hint="'--objects' (env var: 'LOGMQ_OBJECTS')", param_type="option")

@@ -126,7 +126,7 @@ class ProgressLine:
     """A bar (if the total is known), a count and a rate, shown on a terminal once the work has taken half a second."""
 
     def __init__(self, label: str, total: int | None, *, enabled: bool = True, unit: str = "messages") -> None:
-        """`total` is in bytes or offsets, or None if it is unknown. `unit` names what is counted beside the bar."""
+        """`total` is the amount of work, or None if it is unknown. `unit` names what is counted beside the bar."""
         self._is_enabled = enabled and sys.stderr.isatty()
         self._label = label
         self._unit = unit

@@ -68,7 +68,7 @@ class HttpService:
         )
 
     def connections(self) -> list[HttpConnection]:
-        """Those that are open."""
+        """The connections that are open."""
         return [cast(HttpConnection, connection) for connection in self._state.connections]
 
     async def drain(self) -> None:

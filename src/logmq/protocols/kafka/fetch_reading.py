@@ -301,7 +301,7 @@ def _without_zstd(chunk: Chunk, size_max: int) -> Chunk:
 
 
 def _whole_batches(chunk: Chunk, size_max: int, end: int, *, at_least_one: bool) -> tuple[bytes, int]:
-    """Those batches of a chunk that fit into `size_max` bytes and begin before the offset `end`, beyond which
+    """The batches of a chunk that fit into `size_max` bytes and begin before the offset `end`, beyond which
     transactions are undecided; and the offset after them. With `at_least_one`, the first fits in any case (KIP-74).
     """
     if len(chunk.data) <= size_max and chunk.next_offset <= end:

@@ -23,7 +23,7 @@ _HEAD = struct.Struct(">ihhi")
 _LENGTH = struct.Struct(">i")
 _FLEXIBLE = 9
 _EMPTY_TAGS = b"\x00\x00\x00"
-"""Those of the partition, the topic and the request."""
+"""The tagged fields of the partition, the topic and the request."""
 _COPIED_SIZE_MAX = 4096
 """Below this size a copy costs less than a view."""
 _SAME_SIZE_MAX = 1024

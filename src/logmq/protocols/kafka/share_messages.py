@@ -78,7 +78,7 @@ class PartitionAnswer(Struct, gc=False):
     ack_failure: Failure | None = None
     records: bytes = b""
     offsets: Sequence[int] = ()
-    """Those of the acquired records, in ascending order."""
+    """The offsets of the acquired records, in ascending order."""
     attempts: Sequence[int] = ()
 
 

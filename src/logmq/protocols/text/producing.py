@@ -69,7 +69,7 @@ class Refused:
         self.errors = [(error.with_traceback(None), 1)]
 
     def answers(self) -> bytes:
-        """The error."""
+        """The ERR line for the first error."""
         return error_line(self.errors[0][0])
 
 

@@ -117,7 +117,7 @@ class Commits:
         self._journal_s = 0.0
         """How long the last sync of the journal took."""
         self._transactions: dict[PartitionLog, LogTransactions] = {}
-        """Those that readers of these logs do not know yet."""
+        """The transactions that readers of these logs do not know yet."""
         self._producers_before: dict[PartitionLog, list[Before]] = {}
         """The state of producers before the commit that is being written."""
         self._guards = Guards()

@@ -104,7 +104,7 @@ class PartitionLog:
         """Segments with unsynced bytes in their own files, which stay open until a checkpoint."""
         self.producers = Producers()
         self.transactions: LogTransactions | None = None
-        """Those that readers know of, at least all before `committed`; None as long as there are none."""
+        """The transactions that readers know of, at least all before `committed`; None as long as there are none."""
         self.sealed_size = 0
         """Bytes in all segments except the last."""
         self.freed_size = 0

@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 class Replacements:
-    """Those of one log: made by the committing thread, noticed by any."""
+    """The replacements of one log: made by the committing thread, noticed by any."""
 
     __slots__ = ("_count", "_lock")
 

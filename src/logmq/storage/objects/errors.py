@@ -27,7 +27,7 @@ _FULL_CODES = (
     "XMinioAdminBucketQuotaExceeded",
     "XMinioStorageFull",
 )
-"""Those of Ceph, NooBaa and MinIO. Amazon has no quotas."""
+"""The error codes of Ceph, NooBaa and MinIO. Amazon has no quotas."""
 _FULL_STATUS = "507"
 _DUMP = "\n\nDebug source"
 

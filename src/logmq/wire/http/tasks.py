@@ -311,7 +311,7 @@ class JobChange(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     retrying: _Retrying | None = None
 
     def filters(self) -> dict[str, str | int]:
-        """Those that are set, by name, other than the queues and the states."""
+        """The filters that are set, by name, other than the queues and the states."""
         names = "task", "release", "failure", "schedule", "argument", "since_ms", "until_ms", "retrying"
         filters = {name: getattr(self, name) for name in names} | {"search": self.search.strip()}
         return {name: value for name, value in filters.items() if value not in {None, ""}}

@@ -99,7 +99,7 @@ def has_set(value: object) -> bool:
 
 
 def parts_of(value: Any, tree: Any) -> Iterator[Part]:
-    """Those parts of a value that its decoded JSON has. The items of a collection must be in the same order."""
+    """The parts of a value that its decoded JSON has. The items of a collection must be in the same order."""
     if not isinstance(tree, dict | list | tuple):
         return
 

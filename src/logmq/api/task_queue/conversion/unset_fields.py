@@ -67,7 +67,7 @@ def as_inexact(stored: bytes) -> bytes:
 
 
 def _inexact(tree: Any, own_values: dict[Unset, object], stored: bytes, decode: Callable[[bytes], Any]) -> list[Unset]:
-    """Those of these fields that validation refuses or changes. The innermost are blamed first."""
+    """The given fields that validation refuses or changes. The innermost are blamed first."""
     try:
         arrived = decode(stored)
     except Exception as error:  # the user's validators may raise anything

@@ -16,7 +16,7 @@ _BEFORE_KILL_S = 0.3
 
 
 class ChildQueries:
-    """Those of one child. It is for the main thread."""
+    """The database queries of one child. It is for the main thread."""
 
     def __init__(self, running_attempt: Callable[[], object], reasons: Any, kill_min_s: float) -> None:
         """The pipe `reasons` becomes readable at an interruption, at least `kill_min_s` before the child is killed."""

@@ -80,7 +80,7 @@ def abandon_inherited(*, has_fork_server: bool = False) -> None:
 
 
 def _instances(*classes: type | None) -> list[list[Any]]:
-    """Those of each class. Unlike `gc.get_objects`, this writes to no other object, so their pages stay shared."""
+    """Each class's instances. Unlike `gc.get_objects`, this writes to no other object, so pages stay shared."""
     families = [set(_family(one)) if one else set() for one in classes]
     was_enabled = gc.isenabled()
     gc.disable()  # a collection would roll back the parent's transactions

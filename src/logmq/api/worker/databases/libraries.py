@@ -149,7 +149,7 @@ def busy_connections() -> Iterator[Cancellable]:
 
 
 def unwatched_connections() -> Iterator[Cancellable]:
-    """Those of psycopg 3, if only the running job has imported it."""
+    """The connections of psycopg 3, if only the running job has imported it."""
     if "psycopg" in _unwatched:
         yield from map(Psycopg, _busy("psycopg", "Connection"))
 

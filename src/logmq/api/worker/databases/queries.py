@@ -54,7 +54,7 @@ class Caller:
     future: asyncio.Future[Any] | None = None
     """What a coroutine awaits, if it has passed a call to this thread."""
     transactions: set[Any] = field(default_factory=set)
-    """Those of SQLAlchemy in which the job has written, on any of its threads. Some may have ended."""
+    """The transactions of SQLAlchemy in which the job has written, on any of its threads. Some may have ended."""
 
     def is_waiting(self) -> bool:
         """Whether a coroutine still wants the result, as under `asyncio.shield` or in a background task."""

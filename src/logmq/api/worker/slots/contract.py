@@ -53,7 +53,7 @@ class Slots(ABC):
 
     def __init__(self) -> None:
         self.hooks: dict[Attempt, InterruptHooks] = {}
-        """Those that running jobs have set, from their own threads."""
+        """The hooks that running jobs have set, from their own threads."""
 
     @abstractmethod
     def start(self, attempt: Attempt, rules: JobRules) -> None:

@@ -39,7 +39,7 @@ class CoroutineSlots(Slots):
         """Each job gets a copy."""
         self.handles = owner.handles
         self.on_ended: Callable[..., None] = owner.on_ended
-        """These two are replaced if the driver is on another event loop."""
+        """Called at a job's end. Like `handles`, it is replaced if the driver is on another event loop."""
         self._handler = handler
         self._options = options
         self._pool = pool

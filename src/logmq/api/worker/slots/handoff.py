@@ -29,7 +29,7 @@ class Handoff(Generic[T]):
         self._new_signal = new_signal
         self._items: deque[T] = deque()
         self._idle: list[Signal] = []
-        """Those that have not been set. One may be of a greenlet that an exception has ended in its sleep."""
+        """The signals that have not been set. One may be of a greenlet that an exception has ended in its sleep."""
         self._sleeping: set[Signal] = set()
         self._woken: Signal | None = None
         """While this one is among `_sleeping`, its thread has yet to look for an item."""

@@ -47,7 +47,7 @@ class ThreadSlots(SupervisedSlots):
         self._django = databases.JobThreads()
         self._call_handler = partial(call_handler, handler, self._django)
         self._variables: Variables = {}
-        """Those that the program's set-up has set."""
+        """The context variables that the program's set-up has set."""
         self._thread_count = 0
         self._needed_count = 0
         """One thread for each call of the handler, and one in place of each that has ended before the worker."""

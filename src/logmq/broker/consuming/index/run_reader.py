@@ -30,7 +30,7 @@ class Search:
         self.high = sort_key(digest, OFFSET_END)
 
     def choose(self, matches: range) -> range:
-        """Those of the matching entries that are asked for."""
+        """The matching entries that are asked for."""
         return matches[-1:] if self.count is None else matches[: self.count]
 
 

@@ -87,7 +87,7 @@ class ClassicGroup:
         self._promised: dict[str, int] = {}
         """Member ids that were issued but have not joined yet, and when they expire."""
         self._awaited: dict[str, int] = {}
-        """Those of them that a rebalance waits for, and until when."""
+        """The issued member ids that a rebalance waits for, and until when."""
         self._joined_count = 0
         """Members whose join waits for an answer."""
         self._supporters: Counter[str] = Counter()

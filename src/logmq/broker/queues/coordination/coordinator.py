@@ -82,7 +82,7 @@ class QueueCoordinator:
         self._duplicate_keepers: dict[ServedQueue, DuplicateKeeper] = {}
         self._kept_polls = KeptPolls()
         self._polls: set[Poll] = set()
-        """Those whose requests are waiting. A repeated one is in no queue's `take_count`."""
+        """The polls whose requests are waiting. A repeated one is in no queue's `take_count`."""
         self._is_loaded = False
         self._changing = asyncio.Lock()
         """Held while a queue is created, deleted or registered again."""

@@ -125,7 +125,7 @@ class ParentKeeper:
             yield step
 
     async def _parents(self) -> AsyncIterator[list[str]]:
-        """Those of each child. Unread children come first, so that none is missed if it is read meanwhile."""
+        """The parents of each child. Unread children come first, so that none is missed if it is read meanwhile."""
         for served, unread in self._unread.items():
             async for uuids in unread.parents():
                 yield uuids

@@ -88,7 +88,7 @@ class Chains:
         )
 
     def followers(self, index: int, offsets: list[int]) -> list[int]:
-        """Those of these jobs that have to wait for their key. The offsets must ascend."""
+        """The given jobs that have to wait for their key. The offsets must ascend."""
         assert self.orders is not None
         followers = self.orders[index].followers(offsets)
         return sorted({*followers, *self._behind_others(index, offsets)}) if self._boundaries else followers
@@ -104,7 +104,7 @@ class Chains:
             offset = later
 
     def _behind_others(self, index: int, offsets: list[int]) -> Iterator[int]:
-        """Those of these jobs whose keys may have unfinished jobs of earlier generations in other partitions."""
+        """The given jobs whose keys may have unfinished jobs of earlier generations in other partitions."""
         if self.orders is None or (own := self.orders.get(index)) is None:
             return
         for ends in reversed(self._boundaries):

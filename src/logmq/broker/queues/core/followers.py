@@ -29,7 +29,7 @@ class Followers:
         self._outcomes = outcomes
         self._previous: defaultdict[int, dict[int, int]] = defaultdict(dict)
         self._next: defaultdict[int, dict[int, int]] = defaultdict(dict)
-        """These two are by partition and offset."""
+        """Each job's follower, by partition and offset. `_previous` is the reverse."""
 
     def add(self, lock: Lock) -> None:
         """Note the followers in a lock that is new, or has been loaded."""

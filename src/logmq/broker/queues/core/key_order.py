@@ -48,7 +48,7 @@ class KeyOrder:
         self._lines = KeyLines(2)
 
     def lacking(self, offsets: list[int]) -> list[int]:
-        """Those of these jobs that are in no chain. There must be some offsets, in ascending order."""
+        """The given jobs that are in no chain. There must be some offsets, in ascending order."""
         if self._hashes.first_offset(offsets[0]) > offsets[-1]:
             return offsets
         return list(filterfalse(self._hashes.get, offsets))
@@ -90,7 +90,7 @@ class KeyOrder:
         self._hashes.add(Columns(list(keys), list(map(hashes.__getitem__, keys.values())), leads))
 
     def followers(self, offsets: list[int]) -> list[int]:
-        """Those of these jobs that have to wait for another one of their key. The offsets must ascend."""
+        """The given jobs that have to wait for another one of their key. The offsets must ascend."""
         chained = self._hashes.get_many(offsets)
         firsts = set(map(self.first_of, set(chained.values)))
         return list(filterfalse(firsts.__contains__, chained.offsets))

@@ -52,7 +52,7 @@ class Parking:
         return profile.can_run(key.task) and not self.refusals.refuses(profile.instance, index, key)
 
     def unfit_for(self, profile: WorkerProfile, index: int, messages: Selection) -> JobsByKey:
-        """Those of these jobs that have to be parked instead of being sent to a worker."""
+        """The given jobs that have to be parked instead of being sent to a worker."""
         unfit: JobsByKey = {}
         refusals = self.refusals
         if profile.tasks is None and not refusals.is_in_use:

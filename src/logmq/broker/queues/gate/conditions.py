@@ -242,7 +242,7 @@ class Conditions:
     # -- reading messages ----------------------------------------------------------------------------------------------
 
     async def read_jobs(self, source: Source, offsets: list[int]) -> list[Job]:
-        """Those of these jobs whose messages can be read. Raises: Unavailable."""
+        """The given jobs whose messages can be read. Raises: Unavailable."""
         jobs = []
         async for _, message in self._messages(source, offsets):
             with suppress(InvalidJobHeader):

@@ -36,7 +36,7 @@ class Child(Struct, eq=False, gc=False):
     """When it began to wait."""
     parent_count: int
     parents: set[str] = set()
-    """Those that it watches, which have not ended."""
+    """The parents that it watches, which have not ended."""
     unwatched_count: int = 0
     """So many of its first parents have yet to be looked at, since there was no room to watch them."""
     is_removed: bool = False

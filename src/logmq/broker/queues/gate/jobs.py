@@ -58,7 +58,7 @@ class Source(NamedTuple):
         return deadline_ms > max(now_ms, due_ms) and not attempts
 
     def still_open(self, offsets: list[int]) -> list[int]:
-        """Those of these ascending offsets whose jobs have conditions, have not ended, and have yet to be cleared."""
+        """The given ascending offsets whose jobs have conditions, have not ended, and have yet to be cleared."""
         jobs = self.jobs
         cleared = set(jobs.cleared.get_many(offsets).offsets)
         return [

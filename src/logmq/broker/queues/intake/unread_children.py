@@ -98,7 +98,7 @@ class UnreadChildren:
         return await self._queue.context.reader.read(self._queue.topic(), index, offset, READ_SIZE, uncommitted=True)
 
     def _ends(self) -> dict[int, int]:
-        """Those of the partitions, unless the topic is plain and so has no headers. Raises: LogMQError."""
+        """The ends of the partitions, unless the topic is plain and so has no headers. Raises: LogMQError."""
         topic = self._queue.topic()
         if topic.format is Format.PLAIN:
             return {}

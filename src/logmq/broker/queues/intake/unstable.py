@@ -151,7 +151,7 @@ class UnstableIntake:
                 await asyncio.sleep(0)
 
     async def _read_chunk(self, index: int, unstable: UnstableJobs) -> bool:
-        """Read the next chunk of a partition's uncommitted records. Returns whether there was anything to read."""
+        """Read a partition's next chunk beyond the last stable offset. Returns whether there was anything to read."""
         queue = self._queue
         start = unstable.position
         window = await queue.context.reader.read(queue.topic(), index, start, READ_SIZE, uncommitted=True)

@@ -80,7 +80,7 @@ class UuidLookup:
     # -- from uuids to ids ---------------------------------------------------------------------------------------------
 
     async def locate(self, uuids: Collection[str]) -> dict[str, Trace]:
-        """Those of these jobs that any of the queues knows. Of several jobs with one uuid, the last one counts."""
+        """The given jobs that any of the queues knows. Of several jobs with one uuid, the last one counts."""
         found: dict[str, Trace] = {}
         lacking = set(uuids)
         steps = [(step, served) for served in self._queues for step in (self._by_record, self._by_message)]

@@ -56,7 +56,7 @@ class Parents(NamedTuple):
 
 
 async def find_parents(queues: Sequence[ServedQueue], uuids: Collection[str], *, with_results: bool = False) -> Parents:
-    """Those of these jobs that any of the queues knows, as they are when it returns.
+    """The given jobs that any of the queues knows, as they are when it returns.
 
     For a duplicate, it is the job that does the work. Raises: Unavailable, UnknownTopic.
     """

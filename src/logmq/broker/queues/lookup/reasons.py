@@ -36,7 +36,7 @@ def _why_delayed(job: JobReport) -> str:
 
 
 def _lasting_obstacles(queue: Queue, job: JobReport, task: str | None) -> list[str]:
-    """Those that somebody has to remove."""
+    """The obstacles that somebody has to remove."""
     obstacles = ["its queue is paused"] if queue.state.is_paused else []
     workers = queue.workers().values()
     fit = [worker for worker in workers if _can_run(queue, worker, job.id, task)]

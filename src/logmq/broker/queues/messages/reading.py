@@ -173,7 +173,7 @@ class Positions:
         self._count = 0
 
     def get(self, header: BatchHeader) -> array[int] | None:
-        """Those of a batch, if they are known."""
+        """The record positions of a batch, if they are known."""
         return self._by_header.get(header)
 
     def keep(self, split: Split) -> None:
@@ -211,7 +211,7 @@ class Window:
         else:
             self.offsets = [header.base_offset for _, header in self.headers]
         self._payloads: dict[int, bytes] | None = None
-        """Those of the frames by their offsets, once a worker has needed one."""
+        """The payloads of the frames by their offsets, once a worker has needed one."""
         self._split: Split | None = None
         """Only the last one, since a batch can expand a thousandfold."""
         self._sound: dict[int, int] = {}

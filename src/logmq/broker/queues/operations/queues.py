@@ -409,7 +409,7 @@ class Queues:
         return ParentReports(reports, len(uuids))
 
     async def ended_jobs(self, group: str, topic: str, ids: list[JobId], wait_ms: int) -> list[JobId]:
-        """Those of these distinct jobs that are finished or dead, once there are any, or else after `wait_ms`.
+        """The given distinct jobs that are finished or dead, once there are any, or else after `wait_ms`.
 
         Only `job` tells whether a job exists, and whether its end is durable.
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, InvalidJobRequest.

@@ -80,7 +80,7 @@ class Activity:
         self._name_counts = queue.context.task_name_counts
         self._since_load: dict[str, Cell] = {}
         self._before_load = defaultdict[str, list[Cell]](list)
-        """These two are by task. Scripts subtract one reading from the next, so their sums never fall."""
+        """The counts from before the load, by task. Scripts subtract readings, so the sums never fall."""
 
         day_ago_ms = self.start_ms()
         for cells in self._summary.intervals.values():
@@ -224,7 +224,7 @@ class Activity:
         return failing
 
     def broken_tasks(self, failing: Sequence[FailingTask]) -> list[BrokenTask]:
-        """Those of the `failing_tasks` whose failures are not just the retries of a few jobs, or of advancing ones."""
+        """The `failing_tasks` whose failures are not just the retries of a few jobs, or of advancing ones."""
         if not failing:
             return []
         by_task: dict[str, Cells] = {one.task: [] for one in failing}

@@ -61,7 +61,7 @@ class DeadUuids:
         queue.owner.after(Buried, self._note_buried)
 
     async def find(self, uuids: Collection[str]) -> dict[str, JobId]:
-        """Those of these jobs that have dead letters. Raises: Unavailable."""
+        """The given jobs that have dead letters. Raises: Unavailable."""
         self._lookup_count += 1
         try:
             async with self._reading:

@@ -47,7 +47,7 @@ class IndexedLog(NamedTuple):
     partition: int
     number: int
     generation: int
-    """These two are those of its `Block`s."""
+    """The generation of its `Block`s, whose `number` it has too."""
     keys_of: Callable[[BatchRecord], JobKeys]
     store_table: Callable[[bytes, bytes], Awaitable[int]] | None = None
     """Appends a key and a table to the partition, and returns the offset."""
@@ -95,7 +95,7 @@ class _OpenBlock:
         return b"".join((self._uuid_hashes, self._id_hashes, self._offsets))
 
     def ranges(self) -> tuple[KeyRanges, KeyRanges]:
-        """Those of its uuids, and of its ids."""
+        """The key ranges of its uuids, and of its ids."""
         return KeyRanges.of(self._uuids), KeyRanges.of(self._ids)
 
 

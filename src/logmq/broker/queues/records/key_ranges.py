@@ -50,7 +50,7 @@ class KeyRanges(NamedTuple):
         return cls(Range(ranks[0], ranks[-1] + 1), gaps)
 
     def ranges_with(self, ranks: Sequence[int]) -> Iterator[Range]:
-        """Those of the ranges between the gaps that have any of these ascending ranks."""
+        """The ranges between the gaps that have any of these ascending ranks."""
         if bisect_left(ranks, self.outer.start) == bisect_left(ranks, self.outer.end):
             return
         start = self.outer.start

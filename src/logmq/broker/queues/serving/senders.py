@@ -22,7 +22,7 @@ _PAUSE_S = 0.25
 
 
 class Senders:
-    """Those of one queue, as seen at each acknowledgement. Not thread-safe."""
+    """The senders of one queue, as seen at each acknowledgement. Not thread-safe."""
 
     def __init__(self, queue: Queue) -> None:
         self._queue = queue

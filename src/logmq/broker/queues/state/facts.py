@@ -75,15 +75,15 @@ class JobFacts:
     """The jobs that are or have been gated. Those with parents have their times of arrival."""
 
     cleared: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
-    """Those of `conditional` whose parents have ended, and that are no duplicates. The value is the hash of a job's
+    """The jobs in `conditional` whose parents have ended, and that are no duplicates. The value is the hash of a job's
     exclusive key, or 0, and its attempts are its `max_per_key`. It holds that key unless it is gated; until then,
     its due time is its place in the line for that key."""
 
     unique_keys: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
-    """Those of `cleared` into which later calls can be merged, each with the hash of its `Job.call`."""
+    """The jobs in `cleared` into which later calls can be merged, each with the hash of its `Job.call`."""
 
     lines: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
-    """Those of `cleared` that name the line of another exclusive key, each with the hash of that key."""
+    """The jobs in `cleared` that name the line of another exclusive key, each with the hash of that key."""
 
     deadlines: Annotated[DueList, Fact(Lifetime.UNTIL_BURIED)]
     """When jobs expire, unless they have started."""

@@ -63,7 +63,7 @@ class Columns:
         self.attempts.frombytes(bytes(2 * len(offsets)))
 
     def at(self, indexes: Sequence[int]) -> Columns:
-        """Those of the jobs that have these indexes, in the same order."""
+        """The jobs that have these indexes, in the same order."""
         return Columns(*[_picked(column, indexes) for column in (self.offsets, self.values, self.attempts)])
 
     def extend(self, other: Columns, start: int = 0, stop: int | None = None) -> Columns:
@@ -233,7 +233,7 @@ class JobList:
         return (offset, self._blocks[number].values[index], self._blocks[number].attempts[index])
 
     def get_many(self, offsets: list[int]) -> Columns:
-        """Those of these jobs that the list has. The offsets must ascend."""
+        """The given jobs that the list has. The offsets must ascend."""
         if self._has_as_run(offsets):
             return self.between(offsets[0], offsets[-1] + 1)
         if len(offsets) > 1 and self.first_offset(offsets[0]) > offsets[-1]:

@@ -176,7 +176,7 @@ class Lock(Struct, array_like=True, eq=False, gc=False):
     """When jobs started that had waited for a slot. The worker says so only in the acknowledgement that ends them."""
     is_prefetched: bool = False
     after: dict[int, int] = {}
-    """These two are as in `Taken`."""
+    """See `Taken.after`."""
 
     def start_ms_of(self, offset: int) -> int:
         """When a job has started, as far as that is known."""

@@ -97,7 +97,7 @@ class StateLog:
         self._waiting: list[Stored] = []
         """Callers that wait for the pending rows, or for the write in progress."""
         self._writing: list[Stored] | None = None
-        """Those whose rows are being written; None while nothing is."""
+        """The callers whose rows are being written; None while nothing is."""
         self._pending_ends = UnstoredEnds()
         self._writing_ends = UnstoredEnds()
         self._is_write_due = False

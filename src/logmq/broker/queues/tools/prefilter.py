@@ -41,7 +41,7 @@ _BARE_UUID = re.compile(r"[0-9a-f]{32}")
 _JOB_ID = re.compile(r"[0-9]+-[0-9]+")
 _RECORD_ID = re.compile(rb'\{"id":"((?:0|[1-9][0-9]{0,8})-(?:0|[1-9][0-9]{0,17}))","outcome"')
 _ERROR = b',"error":"'
-"""These two find the fields of a `JobRecord`."""
+"""The start of the error in the JSON of a `JobRecord`."""
 _STRING = re.compile(rb'(?:[^"\\]+|\\.)*')
 
 _ASCII = bytes(range(128))
@@ -117,7 +117,7 @@ class Prefilter:
         """By topic, partition and span, the offsets of the messages that may have the needle."""
 
     async def candidates(self, index: int, offsets: Sequence[int], letters: TopicMetadata | None = None) -> set[int]:
-        """Those of these messages of a partition that may have the needle. `letters` is a dead-letter topic."""
+        """The given messages of a partition that may have the needle. `letters` is a dead-letter topic."""
         topic = letters or self._queue.topic()
         count = _SPAN_COUNT if letters is None else _LETTER_SPAN_COUNT
         found = set[int]()
@@ -144,7 +144,7 @@ class Prefilter:
         return [*[offset for offset in found if offset < offsets.end], *range(start, offsets.end)], first
 
     async def _candidate_jobs(self, ids: list[bytes]) -> set[bytes]:
-        """Those of these jobs whose messages may have the needle. It is faster to parse all ids in one call."""
+        """The given jobs whose messages may have the needle. It is faster to parse all ids in one call."""
         numbers = msgspec.json.decode(b"[%s]" % b",".join(ids).replace(b"-", b","))
         indexes, offsets = numbers[::2], numbers[1::2]
         found = set[bytes]()

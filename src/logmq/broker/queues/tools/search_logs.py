@@ -138,7 +138,7 @@ class SearchedLog(ABC):
             start = wanted[len(messages)] if len(messages) < len(wanted) else window.chunk.next_offset
 
     def _offsets_in(self, window: Window, offsets: Sequence[int]) -> list[int]:
-        """Those of these offsets at which a window can have matches."""
+        """The given offsets at which a window can have matches."""
         if window.is_plain:
             return sorted(set(window.offsets).intersection(offsets))
         wanted: list[int] = []
@@ -219,7 +219,7 @@ class Unfinished(SearchedLog):
         return nlargest(count, [offset for offset in offsets if self._start <= offset < self._end])
 
     async def _prefiltered(self, offsets: Sequence[int]) -> Sequence[int]:
-        """Those of these ascending offsets that may match, and the first, which tells how far back the search is."""
+        """The given ascending offsets that may match, and the first, which tells how far back the search is."""
         prefilter = self._prefilter
         if prefilter is None or not offsets or offsets[-1] - offsets[0] > len(offsets) * _SPARSE_DISTANCE:
             return offsets

@@ -59,7 +59,7 @@ class Ended(SearchedLog):
         super().__init__(served, RESULTS_LOG, wanted, prefilter)
         self._outcomes = wanted.outcomes()
         self._unmoved: list[_Unmoved] = []
-        """Those that may match and have not been searched, the oldest first."""
+        """The unmoved records that may match and have not been searched, the oldest first."""
         self._topic: TopicMetadata | None = None
         self._replaced: set[bytes] = set()
         """The keys of the acknowledgements whose reports this page has seen, which saves looking each of them up."""
@@ -113,7 +113,7 @@ class Ended(SearchedLog):
     # -- unmoved records ---------------------------------------------------------------------------------------------
 
     async def _list_unmoved(self) -> list[_Unmoved]:
-        """Those that may match. Whether a job that is done counts as acknowledged depends on its message."""
+        """The unmoved records that may match. Whether a done job counts as acknowledged depends on its message."""
         outcomes = self._outcomes | {"done"} if "acknowledged" in self._outcomes else self._outcomes
         listed: list[_Unmoved] = []
         async for result in in_turns(list(self.served.queue.state.unmoved_results.values())):

@@ -61,7 +61,7 @@ async def _current_report(
 
 
 async def ended_jobs(served: ServedQueue, ids: list[JobId], wait_ms: int) -> list[JobId]:
-    """Those of these distinct jobs that are finished or dead, once there are any or `wait_ms` have passed.
+    """The given distinct jobs that are finished or dead, once there are any or `wait_ms` have passed.
 
     It reads no messages, and so does not check that the jobs exist. Raises: UnknownTopic, Unavailable.
     """

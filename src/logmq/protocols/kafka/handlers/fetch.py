@@ -53,7 +53,7 @@ _HINTS_SINCE = 16
 _LEADER_TAG = 1
 _NO_ERROR = ErrorCode.none
 _READ_COMMITTED = 1
-"""These two are constants, since each access to a member of an enumeration costs a call."""
+"""An isolation level. Like `_NO_ERROR` it is a constant, since each access to an enumeration costs a call."""
 _SHARED_COUNT_MAX = 32
 _SHARED_S = 0.05
 """How many responses are kept for other consumers, and for how long. Those that keep up are a few commits apart."""

@@ -31,7 +31,7 @@ class NextBatch:
         self.changes: list[asyncio.Future[None]] = []
         """These complete when the batch is committed."""
         self.joining: list[Callable[[], None]] = []
-        """Those who append just before the batch is made."""
+        """Callbacks that append just before the batch is made."""
         self.is_requested = False
         """Whether one of them needs that batch."""
         self._trims: dict[int, int] = {}

@@ -45,7 +45,7 @@ def _named_extents(log: LaneLog) -> list[Extent]:
 
 
 async def absent(objects: Objects, names: Iterable[str]) -> set[str]:
-    """Those of these objects that do not exist, without listing all segments. Raises: ServiceTimeout."""
+    """The given objects that do not exist, without listing all segments. Raises: ServiceTimeout."""
     directories: defaultdict[str, set[str]] = defaultdict(set)
     for name in names:
         directories[name.rpartition("/")[0] + "/"].add(name)

@@ -356,7 +356,7 @@ class Pipeline:
             await self._leadership.prove(relied_on)
 
     async def _commit_jointly(self, batch: CommitBatch, heads: Mapping[int, Head], relied_on: set[int]) -> None:
-        """Try to store an object and its heads in one transaction. The separate steps retry. Raises: Fenced."""
+        """Store an object and its heads in one transaction, or else in two steps, which retry. Raises: Fenced."""
         assert self.joint is not None
         data = b"".join(batch.parts())
         began = self._clock.monotonic()

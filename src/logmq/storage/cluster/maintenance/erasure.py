@@ -64,7 +64,7 @@ class ClusterErasure:
         self._started_ms = clock.now_ms()
         self._own_commits = f"{WAL}{incarnation}/"
         self._lanes: set[int] = set()
-        """Those that this broker led at the last look."""
+        """The lanes that this broker led at the last look."""
         self._is_closed = False
         self.task: asyncio.Task[None] | None = None
         """The running task, if any."""

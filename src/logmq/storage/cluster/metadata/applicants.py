@@ -54,7 +54,7 @@ class Applicants:
         return [other for other, place in places.items() if other != name and place == places[name]]
 
     def is_turn_free_for(self, name: str) -> bool:
-        """Whether it is this applicant's turn: not while another is admitted, and may not have announced itself."""
+        """Whether this applicant may take the turn: not while an admitted one may have yet to announce itself."""
         return self.admitted == name or self.admitted not in self.by_name
 
     def obstacle(self, name: str, brokers: Mapping[str, Announcement]) -> Obstacle | None:

@@ -631,7 +631,7 @@ def _known(name: str, fields: Fields | None) -> Fields:
 
 
 def _undropped(name: str, fields: Fields | None) -> Fields:
-    """The fields of a topic that exists and is not being dropped, in which a change would be lost."""
+    """A topic's fields. One that is being dropped counts as unknown, since a change would be lost."""
     return _known(name, None if fields is None or fields.get("dropping") else fields)
 
 

@@ -101,7 +101,7 @@ class Outcome(Struct, frozen=True):
     has_expired: bool = False
     """Whether bytes are missing because the point expired while it was read."""
     topics: Sequence[TopicMetadata] = ()
-    """Those in the restored directory. Their settings are their own, and otherwise LogMQ's defaults."""
+    """The topics in the restored directory. Their settings are their own, and otherwise LogMQ's defaults."""
 
     def expired_topics(self, now_ms: int) -> list[str]:
         """The topics with a partition whose messages are all older than their `retention.ms`, by name."""

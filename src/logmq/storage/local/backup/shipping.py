@@ -90,7 +90,7 @@ class Shipper:
         """All of the last point."""
         self._versions: dict[TopicPartition, Version] = {}
         self._transactions: dict[TopicPartition, LogTransactions | None] = {}
-        """Those of each log at the last point."""
+        """The transactions of each log at the last point."""
         self._rows: Mapping[str, str] = {}
         self._copies: dict[TopicPartition, dict[Segment, _SegmentCopy]] = {}
         self._packer = Packer()

@@ -44,7 +44,7 @@ class LogView(Struct, frozen=True):
 
     log: PartitionLog
     segments: dict[int, Segment]
-    """Those that may be compacted, by base offset."""
+    """The segments that may be compacted, by base offset."""
     last_batches: Collection[int]
     """The first offsets of each producer's last batches."""
 
@@ -68,7 +68,7 @@ class Group(Struct, frozen=True):
     new: Segment
     replacement: Replacement
     files: list[File]
-    """Those of the old segments. Whoever empties this list closes them, which takes long if they are large."""
+    """The files of the old segments. Whoever empties this list closes them, which takes long if they are large."""
 
 
 def may_be_due(log: PartitionLog, compacted: Compacted, now_ms: int, moved: MovedKeys) -> bool:

@@ -40,7 +40,7 @@ class _ThreadState(threading.local):
 
 
 class ThreadConnections:
-    """Those of the threads of one worker. Thread-safe."""
+    """The database connections of the threads of one worker. Thread-safe."""
 
     def __init__(self, loan: lending.Loan | None) -> None:
         self._loan = loan

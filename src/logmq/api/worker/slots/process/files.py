@@ -73,7 +73,7 @@ def close_own_compressed() -> None:
 
 
 def _open_files() -> list[IO[Any]]:
-    """Those on disk, since flushing a pipe may block. `isinstance` would make lazy proxies load their objects."""
+    """The files on disk, since flushing a pipe may block. `isinstance` would make lazy proxies load their objects."""
     return [one for one in gc.get_objects() if type(one) in _BUFFERED and _is_on_disk(one)]
 
 

@@ -69,7 +69,7 @@ class Pool(Generic[C]):
         self._idle: list[C] = []
         self._busy: dict[C, Purpose] = {}
         self._inherited: list[C] = []
-        """Those that are still busy with a statement of an earlier pool."""
+        """The connections that are still busy with a statement of an earlier pool."""
         self._waiting: dict[Purpose, deque[_Request]] = {purpose: deque() for purpose in Purpose}
         self._numbers = count()
         self._has_lease = False

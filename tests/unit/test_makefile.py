@@ -132,7 +132,7 @@ def test_an_environment_whose_interpreter_is_gone_is_made_anew(checkout: Checkou
     assert [call.split()[0] for call in checkout.calls()] == ["python3", "python", "logmq"]
 
 
-def test_an_old_python3_is_passed_over_for_a_newer_one(checkout: Checkout) -> None:
+def test_an_old_python3_is_skipped_for_a_newer_one(checkout: Checkout) -> None:
     """Where `python3` is too old, a `python3.14` beside it is used."""
     assert checkout.make("serve", variables={"OLD": "python3"}).returncode == 0
     assert checkout.calls()[0] == "python3.14 -m venv --clear .venv"

@@ -55,8 +55,8 @@ Admit = Callable[[WireProtocol | None, str], asyncio.Protocol]
 
 def service_names(config: Config) -> list[str]:
     """What messages call the services of this cluster."""
-    keys = "PostgreSQL" if config.is_on_postgresql else "etcd"
-    return [keys] if config.objects is None else [keys, "the object store"]
+    kv_store = "PostgreSQL" if config.is_on_postgresql else "etcd"
+    return [kv_store] if config.objects is None else [kv_store, "the object store"]
 
 
 class Fallback:

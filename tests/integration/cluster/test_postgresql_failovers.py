@@ -327,8 +327,8 @@ async def test_a_promotion_is_told_from_a_restore(servers):
     servers.fail_over(servers.synchronous_standby())
 
     for server in (restored, servers.primary):
-        keys = await PostgresKV.connect(url_of(server, "logmq"))
-        was_promoted = await keys.was_promoted_from(first.run.timeline)
-        await keys.close()
-        assert "/00000002/" in keys.run.timeline
+        kv = await PostgresKV.connect(url_of(server, "logmq"))
+        was_promoted = await kv.was_promoted_from(first.run.timeline)
+        await kv.close()
+        assert "/00000002/" in kv.run.timeline
         assert was_promoted == (server != restored)

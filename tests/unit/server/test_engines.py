@@ -19,7 +19,7 @@ async def test_the_address_towards_etcd(url: str) -> None:
     assert await own_address(url) == "127.0.0.1"
 
 
-async def test_names_that_do_not_resolve_are_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_names_that_do_not_resolve_are_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     """Any other node will do; if there is none, the error says which setting helps."""
     whole = asyncio.get_running_loop().getaddrinfo
 

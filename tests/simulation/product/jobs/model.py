@@ -560,8 +560,8 @@ def _idle_workers(facts: Facts, job: Job, ready_s: float, taken_s: float, within
         if any(facts.may_be_put_off(one, start_s, end_s) for one in [job, *rivals]):
             continue
         busy = facts.busy_workers(start_s, end_s)
-        is_held_back = busy and (settings.prefetch or settings.max_in_progress or settings.rate_limit)
-        if worker.subject not in busy and not is_held_back and facts.can_run(worker.subject, job):
+        is_limited = busy and (settings.prefetch or settings.max_in_progress or settings.rate_limit)
+        if worker.subject not in busy and not is_limited and facts.can_run(worker.subject, job):
             yield worker.subject
 
 

@@ -90,7 +90,7 @@ async def test_no_job_starts_while_a_line_is_half_moved(rig, monkeypatch):
 
 @pytest.mark.parametrize("seed", range(10))
 @on_one_broker
-async def test_a_key_excludes_itself_and_no_job_is_stranded_whichever_lines_are_named(rig, seed):
+async def test_a_key_excludes_itself_and_every_job_runs_whichever_lines_are_named(rig, seed):
     random = Random(seed)
     await prepare(rig)
     keys = random.choices("abc", k=40)

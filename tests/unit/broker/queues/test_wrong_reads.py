@@ -68,7 +68,7 @@ async def finish_a_call(rig: Rig) -> str:
 @any_mistake
 @both_formats
 @on_both_engines_slowly
-async def test_unread_jobs_are_not_passed_over(
+async def test_unread_jobs_are_not_skipped(
     rig: Rig, format: Format, mistake: Mistake, caplog: pytest.LogCaptureFixture
 ) -> None:
     await rig.create(format=format)

@@ -133,7 +133,7 @@ def test_headers_are_bounded(data: bytes) -> None:
         Frames(SIZE_MAX).feed(data)
 
 
-def test_tagged_fields_are_passed_over() -> None:
+def test_tagged_fields_are_skipped() -> None:
     """Unknown tagged fields are not an error."""
     frame = parse(tagged(b"\x02", b"\x00\x03abc", b"\x07\x00", b"body"))
     assert frame.data[frame.position :] == b"body"

@@ -31,7 +31,7 @@ from logmq.storage.cluster.log.key_objects import KeyObjects
 from logmq.storage.cluster.log.missing_objects import missing_ranges
 from logmq.storage.cluster.log.pages import Pages
 from logmq.storage.cluster.log.partitions import Partitions
-from logmq.storage.cluster.log.pipeline import Pipeline, partitions_of
+from logmq.storage.cluster.log.pipeline import JointCommits, Pipeline, partitions_of
 from logmq.storage.cluster.log.plan import CommitBatch
 from logmq.storage.cluster.log.reader import ExtentReader
 from logmq.storage.cluster.log.switching import switch_logs
@@ -85,6 +85,7 @@ class ClusterStore:
         *,
         metrics: ClusterMetrics | None = None,
         metadata_version: Callable[[], int] = lambda: 0,
+        joint: JointCommits | None = None,
     ) -> None:
         """`on_failure` is called on the loop if this broker was declared dead: it should stop and start anew."""
         self.metrics = StorageMetrics(leadership.kv.problems)
@@ -92,7 +93,7 @@ class ClusterStore:
         self.format_gate = FormatGate(leadership.kv, objects)
         cache = ExtentCache(config.scaled(CLUSTER_CACHE_SIZE_MAX), clock.monotonic())
         self.partitions = partitions = Partitions(specs, cache, metadata_version)
-        self.pipeline = Pipeline(partitions, leadership, objects, config, clock, self.cluster_metrics, self)
+        self.pipeline = Pipeline(partitions, leadership, objects, config, clock, self.cluster_metrics, self, joint)
         self.pages = Pages(objects, config)
         self._reader = ExtentReader(partitions, leadership, objects, self.pages, self.metrics)
         self.maintenance = ClusterMaintenance(

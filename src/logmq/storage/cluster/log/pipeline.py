@@ -80,10 +80,11 @@ class Pipeline:
         clock: Clock,
         metrics: ClusterMetrics,
         owner: PipelineListener,
+        joint: JointCommits | None,
     ) -> None:
         self.failure: LogMQError | None = None
         self.closed = False
-        self.joint: JointCommits | None = None
+        self.joint = joint
         self.uploads = Uploads(objects, clock, metrics, lambda: self.failure)
         self.unanswered = UnansweredCalls(config.append_queue_size_bytes, config.append_refusal_size)
         self._object_size_max = min(CLUSTER_OBJECT_SIZE_MAX, config.scaled(2 * CLUSTER_OBJECT_SIZE_MAX))

@@ -10,7 +10,7 @@ from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.metrics import StorageMetrics
 from logmq.diagnostics.problems import ProblemKind
-from logmq.limits import CLUSTER_CHECKPOINT_COMMITS, CLUSTER_HANDOVER_MERGE_SIZE
+from logmq.limits import CLUSTER_CHECKPOINT_COMMITS, CLUSTER_DATABASE_SEGMENT_SIZE, CLUSTER_HANDOVER_MERGE_SIZE
 from logmq.records.checksum import crc32c
 from logmq.runtime.clock import Clock, DateChanges
 from logmq.storage.cluster.formats import (
@@ -74,8 +74,8 @@ class ClusterMaintenance:
         self.checkpointed_s = clock.monotonic()
         """The monotonic time of the last checkpoint of all lanes, or of the start if there was none."""
         self.checkpoint_size = 0
-        self.segment_size: int | None = None
-        """The size of segments, for a store that needs smaller ones than usual."""
+        self._segment_size = None if pipeline.joint is None else CLUSTER_DATABASE_SEGMENT_SIZE
+        """The size of segments if they are in a database, which needs smaller ones than usual."""
         self.object_count = 0
         """Objects that this broker's lanes needed at its last checkpoint."""
         self.writer = ObjectWriter(leadership.incarnation, pipeline.uploads.put, gate)
@@ -221,7 +221,7 @@ class ClusterMaintenance:
             settings = {spec.log_id: spec.settings for spec in self._partitions.specs()}
             cache = self._partitions.cache
             await SegmentMerge(
-                lanes, cache, self._objects, self.writer, settings, self._config, self.segment_size
+                lanes, cache, self._objects, self.writer, settings, self._config, self._segment_size
             ).run()
         if merge and only is None and self._gate.is_open:
             await self.paging.shorten_tails(lanes)

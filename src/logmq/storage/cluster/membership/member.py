@@ -21,7 +21,6 @@ from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.metrics import ClusterMetrics
 from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError
-from logmq.limits import CLUSTER_DATABASE_SEGMENT_SIZE
 from logmq.runtime.clock import Clock
 from logmq.storage.cluster.formats import (
     BROKERS,
@@ -99,12 +98,13 @@ class ClusterMember:
         self._catalog = CatalogWriter(leadership, hedged, config.objects, clock, self._stop_writing)
         self.meta = meta = ClusterMeta(kv, incarnation, leadership.alive, config, clock, self._catalog)
         fenced = FencedObjects(hedged, self._catalog.fence, self._catalog.wait_until_saved)
-        self.store = ClusterStore(
-            leadership, fenced, (), config, clock, on_lost, metrics=metrics, metadata_version=meta.seen_version
-        )
+        joint = None
         if config.objects is None and isinstance(kv, KVWithObjects):
-            self.store.pipeline.joint = JointCommits(kv, self._catalog.wait_until_saved)
-            self.store.maintenance.segment_size = CLUSTER_DATABASE_SEGMENT_SIZE
+            joint = JointCommits(kv, self._catalog.wait_until_saved)
+        version = meta.seen_version
+        self.store = ClusterStore(
+            leadership, fenced, (), config, clock, on_lost, metrics=metrics, metadata_version=version, joint=joint
+        )
         self.suspicions = Suspicions(leadership, lambda: self.store.failure is None)
         self._store_watch = StoreWatch(leadership, hedged, self.store.lose_presence, config)
         self.membership = ClusterMembership(node, self.store, self.suspicions, self._store_watch)

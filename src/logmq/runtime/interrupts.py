@@ -6,6 +6,7 @@ import asyncio
 import signal
 import socket
 import sys
+import threading
 from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -25,7 +26,8 @@ def run(work: Coroutine[Any, Any, T]) -> T:
     A signal that arrives just before the loop goes to sleep is too late for Python's own check, and `asyncio.run` alone
     would not notice it until something else wakes the loop. `signal.set_wakeup_fd` exists for this case.
     """
-    return asyncio.run(_woken_by_signals(work))
+    gets_signals = threading.current_thread() is threading.main_thread()
+    return asyncio.run(_woken_by_signals(work) if gets_signals else work)
 
 
 def run_until_terminated(work: Coroutine[Any, Any, None]) -> None:

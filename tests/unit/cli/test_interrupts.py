@@ -7,6 +7,7 @@ import os
 import signal
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -63,3 +64,8 @@ def send_to_myself() -> None:
     time.sleep(0.05)  # until the loop sleeps; if it does not yet, it notices anyhow
     signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
     signal.pthread_kill(threading.get_ident(), signal.SIGINT)
+
+
+def test_run_works_on_another_thread() -> None:
+    with ThreadPoolExecutor() as pool:
+        assert pool.submit(run, asyncio.sleep(0, 7)).result() == 7

@@ -112,7 +112,14 @@ class HttpLink:
     async def call(self, request: HttpRequest[A], *, idempotency_key: str = "", hold_s: float | None = None) -> A:
         """Send a request that was built from a call of `wire/http/`, and decode the response. Raises: as `ask`."""
         body = await self.ask(request.method, request.target, request.body, hold_s, idempotency_key=idempotency_key)
-        return cast("A", None) if request.answer is None else decode_answer(body, request.answer)
+        try:
+            if request.answer is not None:
+                return decode_answer(body, request.answer)
+            if body and request.method != "GET":  # the broker confirms a change with JSON, or with nothing
+                msgspec.json.decode(body)
+        except msgspec.DecodeError as error:
+            raise self._wrong_protocol() from error
+        return cast("A", None)
 
     async def ask(
         self, method: str, target: str, body: bytes = b"", hold_s: float | None = None, *, idempotency_key: str = ""
@@ -130,6 +137,8 @@ class HttpLink:
             async with aclosing(self._answers(method, target, body, _JSON, idempotency_key, hold_s)) as answers:
                 async for answer in answers:
                     found = answer
+            if found.body.startswith(b"<"):  # a proxy's page, such as one for maintenance
+                raise self._wrong_protocol()
             return bytes(found.body)
         except _Overtaken as overtaken:
             repetition = overtaken.repetition

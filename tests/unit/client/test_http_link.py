@@ -11,7 +11,7 @@ import pytest
 from logmq.client.address import parse_address
 from logmq.client.errors import ConnectionLost, ProtocolViolation
 from logmq.client.http_link import HttpLink, RequestRefused
-from logmq.wire.http.topics import CONVERT_TOPIC
+from logmq.wire.http.topics import CONVERT_TOPIC, DELETE_TOPIC, DESCRIBE_TOPIC
 
 
 def answer(status: str, body: str) -> bytes:
@@ -88,3 +88,11 @@ async def test_events_are_passed_on_as_they_arrive() -> None:
         assert seen == [("a", b"1"), ("b", b"2")]
         with pytest.raises(RequestRefused, match="taken"):
             await anext(link.events(CONVERT_TOPIC(topic="orders")))
+
+
+@pytest.mark.parametrize("body", ["<html>maintenance</html>", "back soon"])
+@pytest.mark.parametrize("call", [DELETE_TOPIC, DESCRIBE_TOPIC])
+async def test_a_page_of_a_proxy_is_no_success(call, body) -> None:
+    async with answering(answer("200 OK", body)) as link:
+        with pytest.raises(ProtocolViolation, match="is not a LogMQ broker"):
+            await link.call(call(topic="orders"))

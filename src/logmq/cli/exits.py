@@ -60,6 +60,10 @@ def reported() -> Iterator[None]:
             raise
         code, message = known
         sys.stderr.write(f"logmq: {visible_text(message)}\n")
+        try:
+            sys.stdout.flush()
+        except OSError:  # as on a full disk
+            _silence_output()
         raise SystemExit(code) from None
 
 

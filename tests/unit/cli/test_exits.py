@@ -157,3 +157,11 @@ def test_a_wrong_certificate_does_not_suggest_starting_a_broker() -> None:
     error = client_errors.CannotConnect("mq:8080", "its certificate is for another name")
     error.__cause__ = ssl.SSLCertVerificationError()
     assert "logmq serve" not in explain(error)[1]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /dev/full")
+def test_a_full_disk_under_standard_output_is_code_1(broker: ScriptedBroker) -> None:
+    broker.topics[b"t"] = [b"first"]
+    command = f"unset PYTHONUNBUFFERED; {sys.executable} -m logmq consume t > /dev/full"
+    shown = subprocess.run(["bash", "-c", command], capture_output=True, check=False)
+    assert (shown.returncode, shown.stderr) == (1, b"logmq: No space left on device\n")

@@ -246,5 +246,7 @@ def _is_port(text: str) -> bool:
 
 def _invalid(text: str, why: str = "") -> ValueError:
     example = "write host:port, such as 127.0.0.1:8080 or [::1]:8080, or logmqs://host:port?ca=FILE for TLS"
+    if text.startswith("http"):
+        example += ", or wss://host/path behind a proxy"
     shown = re.sub(r"://[^@?]*@", "://...@", text)  # there may be a password
     return ValueError(f"{shown!r} is not an address{why or ': ' + example}")

@@ -19,6 +19,7 @@ from logmq.client.errors import ServerError
 from logmq.client.listings import NoListing, listed_groups, listed_topics
 from logmq.model import INTERNAL_TOPICS, Format
 from logmq.remote.calls import TextClient, call, over_http
+from logmq.remote.retries import report
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.groups import (
@@ -244,6 +245,8 @@ def _group_document(details: GroupAnswer) -> dict[str, Any]:
 def _group_over_text(server: Address, name: str) -> dict[str, Any]:
     with TextClient(server) as client:
         description = client.group(name)
+    if not description.members and not description.offsets:
+        report("the text protocol shows no queues or workers; to see those, use a port with HTTP")
     summary = description.summary
     return {
         "name": summary.name,

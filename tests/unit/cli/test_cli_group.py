@@ -118,3 +118,9 @@ def test_broker_errors_are_printed(broker: ScriptedBroker, capsys: pytest.Captur
     assert logmq("group", "delete", "busy", "-y") == 1
     captured = capsys.readouterr().err
     assert "there is no group 'nobody'" in captured and "has members" in captured
+
+
+def test_a_group_that_looks_empty_over_text_may_have_queues(broker: ScriptedBroker, capsys) -> None:
+    broker.answers[b"GROUP mailers"] = b"GROUP Empty 0 mailers\nEND 0\n"
+    assert logmq("group", "describe", "mailers") == 0
+    assert "shows no queues" in capsys.readouterr().err

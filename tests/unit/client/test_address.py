@@ -88,3 +88,8 @@ def test_ambiguous_address_is_refused(text: str, words: str) -> None:
 @pytest.mark.parametrize("text", ["example.com:9000", "[::1]:9000", "logmqs://[::1]:9000"])
 def test_printed_address_can_be_parsed_again(text: str) -> None:
     assert str(parse_address(text)) == text
+
+
+def test_the_url_of_a_console_behind_a_proxy_gets_advice() -> None:
+    with pytest.raises(ValueError, match="wss://host/path behind a proxy"):
+        parse_address("https://example.com/logmq/")

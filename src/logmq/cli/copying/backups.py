@@ -73,7 +73,10 @@ async def open_point(url: str, until_ms: int | None = None) -> tuple[Objects, Fo
     objects = giving_up(await connect(url, to_read=True))
     found = await find_point(objects, until_ms)
     if found is None:
-        raise BackupError(f"there is no backup at {url}; check the address, or wait for the first upload to finish")
+        raise BackupError(
+            f"there is no backup at {url}; check the address, or wait for the first upload to finish. For the backup"
+            " of a cluster, use logmq cluster verify or logmq cluster recover"
+        )
     return objects, found
 
 

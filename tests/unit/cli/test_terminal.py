@@ -48,10 +48,12 @@ def test_offsets_have_no_thousands_separators(monkeypatch: pytest.MonkeyPatch) -
 @pytest.mark.parametrize(("kind", "enabled"), [(io.StringIO, True), (Terminal, False)])
 def test_progress_is_shown_only_on_a_terminal(monkeypatch: pytest.MonkeyPatch, kind: type, enabled: bool) -> None:
     """Standard error in a file, or --quiet, gets no progress."""
-    monkeypatch.setattr(module, "_SHOW_AFTER_S", -1)
+    now = [0.0]
+    monkeypatch.setattr(module, "time", type("Time", (), {"monotonic": staticmethod(lambda: now[0])}))
     monkeypatch.setenv("FORCE_COLOR", "1")  # so that Rich would draw in a file too
     monkeypatch.setattr(sys, "stderr", kind())
     with ProgressLine("x", 1, enabled=enabled) as shown:
+        now[0] = 2.0
         shown.advance(1)
     assert sys.stderr.getvalue() == ""
 

@@ -160,6 +160,7 @@ def test_a_wrong_certificate_does_not_suggest_starting_a_broker() -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /dev/full")
+@pytest.mark.needs("bash")
 def test_a_full_disk_under_standard_output_is_code_1(broker: ScriptedBroker) -> None:
     broker.topics[b"t"] = [b"first"]
     command = f"unset PYTHONUNBUFFERED; {sys.executable} -m logmq consume t > /dev/full"

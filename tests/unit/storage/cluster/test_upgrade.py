@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from base64 import b64decode
 
@@ -12,7 +13,7 @@ from tests.unit.storage.cluster.brokers import Broker
 
 from logmq.model import TopicPartition
 from logmq.storage.cluster import formats
-from logmq.storage.cluster.formats import BROKERS, CHECKPOINTS, COUNTERS, DRAINS, UNSWEPT
+from logmq.storage.cluster.formats import BROKERS, CHECKPOINTS, COUNTERS, DRAINS, SEGMENTS, UNSWEPT
 from logmq.storage.cluster.log import paging
 from logmq.storage.cluster.maintenance import segments
 
@@ -75,6 +76,36 @@ def test_an_older_broker_that_joins_just_before_the_mark_changes_is_noticed() ->
         a = await Broker(older_cluster(Racing()), "a").start()
         await a.member.store.maintenance.checkpoint()
         assert formats_in(a.world) == (3, {b"LMC1"})
+
+    run(scenario())
+
+
+def test_an_old_segment_is_collected_if_its_broker_dies_in_its_first_merge(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Such a segment is in no block, and is only looked for while a checkpoint of the old format exists."""
+    monkeypatch.setattr(segments, "_SMALL", 10)
+
+    async def scenario() -> None:
+        class Fatal(World):
+            def put(self, name: str, data: bytes) -> None:
+                super().put(name, data)
+                if name.startswith(SEGMENTS + "a/"):
+                    merging.cancel()
+
+        world = older_cluster(Fatal())
+        world.commit({}, OLDER_BROKER, ())
+        a = await Broker(world, "a").start()
+        await a.create("t")
+        for _ in range(2):
+            await a.put(TopicPartition("t", 0), b"one")
+        merging = asyncio.create_task(a.member.store.maintenance.checkpoint())
+        await asyncio.wait([merging])
+        a.crash()
+        assert world.names(SEGMENTS + "a/", late=False)
+
+        world.commit({}, {}, OLDER_BROKER)
+        b = await Broker(world, "b").start()
+        await b.member.store.maintenance.checkpoint()
+        assert not world.names(SEGMENTS + "a/", late=False)
 
     run(scenario())
 

@@ -118,6 +118,7 @@ class ClusterMaintenance:
         async with self.lock:
             if change_ms := self._date_changes.take():
                 await self._follow_date(change_ms)
+            await self._prepare_old_segments()
             await self._measure()
             await self._confirmation.refresh()
             await self._retain()
@@ -137,9 +138,16 @@ class ClusterMaintenance:
         Raises: NotLeader, Unavailable.
         """
         async with self.lock:
+            await self._prepare_old_segments()
             await self._checkpoint(lanes, merge=lanes is None or self._is_quick_to_merge(lanes))
             if lanes is None:
                 await self._collect()
+
+    async def _prepare_old_segments(self) -> None:
+        """Write a checkpoint before any segment of the old format: without one, the collector does not list those."""
+        lanes = self._partitions.lanes
+        if not self._gate.is_open and lanes and not any(self._is_covered(lane) for lane in lanes):
+            await self._checkpoint(merge=False)
 
     def _is_quick_to_merge(self, lanes: Collection[int]) -> bool:
         """Whether a handover can wait for a merge. It saves the next leader a request for each commit of a table."""

@@ -12,7 +12,7 @@ from tests.simulation.cluster import virtual_time
 from logmq.model import TopicPartition
 from logmq.storage.local.backup.catalog import find_point
 from logmq.storage.local.backup.format import BackupError, BytesLost
-from logmq.storage.local.backup.ownership import Refused, claim
+from logmq.storage.local.backup.ownership import Note, Refused, claim
 from logmq.storage.local.backup.restore import restore
 from logmq.storage.objects.retrying import RetryingObjects
 
@@ -51,6 +51,24 @@ async def test_an_older_directory_is_refused_even_with_the_newer_backup_file(sit
     await site.ship("t", b"kept")
     copy.disk.create("backup").write_at(0, [site.host.disk.content("backup")])
     await assert_refused(site, await copy.start(), "this data directory is older")
+
+
+async def test_the_owner_is_admitted_wherever_the_write_of_its_note_was_cut_off(site):
+    await site.ship("t", b"kept")
+    disk, newest = site.host.disk, site.writer.point
+    old = disk.content("backup")
+    Note(disk).write("next token", 1)
+    new = disk.content("backup")
+    for size in range(len(new)):
+        disk.open("backup").write_at(0, [new[:size], old[size:]])
+        Note(disk).check(newest)
+
+
+async def test_a_note_of_one_sector_from_an_earlier_release_is_read(site):
+    await site.ship("t", b"kept")
+    site.host.disk.open("backup").truncate(512)
+    await site.join()
+    assert await (await site.restore())[0].state() == await site.host.state()
 
 
 async def test_a_directory_that_has_lost_its_users_is_refused(site):

@@ -11,7 +11,7 @@ directory; a restore writes those of the point that it has restored. So a direct
 point is a stranger, an older copy, or a machine that has been replaced.
 
     backup   JSON behind a checksum (checked.py): the last number of each token, and the checksum of the backup's
-             address, padded to one sector
+             address, padded to one sector. A copy follows in the next sector, except in files of releases before 0.11.1
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from logmq.storage.objects.contract import ObjectMissing, Objects
 
 _GENERATIONS, _CLAIMS = "generations/", "claims/"
 _NOTE_SIZE = 512
-"""A sector is written whole or not at all, and overwriting it needs no space."""
+"""The size of each copy. Overwriting them needs no space, and a write that is cut off damages at most one."""
 _TOKENS_MAX = 8
 _ADDRESS = "address"
 
@@ -48,7 +48,9 @@ class Note:
         self._numbers: dict[str, int] = {}
         self._is_created = False
         with suppress(FileNotFoundError):
-            if body := checked.decode(files.open(BACKUP).read_at(0, _NOTE_SIZE).rstrip()):
+            copies = files.open(BACKUP).read_at(0, 2 * _NOTE_SIZE)
+            first, second = copies[:_NOTE_SIZE].rstrip(), copies[_NOTE_SIZE:].rstrip()
+            if body := checked.decode(first) or checked.decode(second):
                 self._numbers = msgspec.json.decode(body, type=dict[str, int])
         self._address = crc32c(url.encode(errors="replace"))
         last_address = self._numbers.pop(_ADDRESS, None)
@@ -77,7 +79,7 @@ class Note:
         self._numbers = dict([*{**self._numbers, token: number}.items()][-_TOKENS_MAX:])
         file = self._files.create(BACKUP)
         body = msgspec.json.encode({**self._numbers, _ADDRESS: self._address})
-        file.write_at(0, [checked.encode(body).ljust(_NOTE_SIZE)])
+        file.write_at(0, [checked.encode(body).ljust(_NOTE_SIZE)] * 2)
         file.sync()
         if not self._is_created:
             self._files.sync_names()

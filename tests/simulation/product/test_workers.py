@@ -89,7 +89,7 @@ async def test_a_task_past_its_time_limit_is_cancelled(simulation: Simulation) -
 
 @on_one_broker
 async def test_a_long_suspect_holds_up_others_for_thirty_seconds(simulation: Simulation) -> None:
-    """The first runs alone for that long. Each of the others then waits as long for the running jobs to end."""
+    """The next suspect then starts beside it, and other jobs after the last suspect."""
 
     async def take_all() -> None:
         async with simulation.client().worker("g", ["t"], lock_time=5) as worker:
@@ -107,9 +107,10 @@ async def test_a_long_suspect_holds_up_others_for_thirty_seconds(simulation: Sim
         await asyncio.sleep(6)
 
     began_s = simulation.now_s
-    worker = asyncio.create_task(mq.topic("t").work(jobs.handle, "g", concurrency=3))
+    worker = asyncio.create_task(mq.topic("t").work(jobs.handle, "g", concurrency=50))
+    await mq.topic("t").send(b"innocent")
     await asyncio.sleep(120)
-    assert [start_s - began_s for start_s in jobs.starts_s] == pytest.approx([0, 60, 90], abs=3 * ANSWER_S)
+    assert [start_s - began_s for start_s in jobs.starts_s] == pytest.approx([0, 30, 60, 90], abs=3 * ANSWER_S)
     worker.cancel()
 
 

@@ -248,6 +248,26 @@ def test_only_in_its_last_attempt_does_a_suspect_hold_others_up_for_long(number,
     assert (play.wait(30), play.machine.credit()) == (words, credit)
 
 
+@pytest.mark.parametrize("number", [2, 3])
+@pytest.mark.parametrize("waited_s", [0, 20])
+def test_a_suspect_that_has_run_for_thirty_seconds_does_not_hold_up_the_next(number, waited_s):
+    play = Play(concurrency=3)
+    play.deliver("a")
+    play.deliver("s", 2, is_suspect=True)
+    assert play.wait(waited_s) + play.end("a") + play.wait(30 - waited_s) == ["Finish a", "Start s"]
+
+    words = play.deliver("t", number, is_suspect=True)
+    assert (words == []) == (waited_s > 0)
+    assert (words + play.wait(waited_s), play.machine.credit()) == (["Start t"], 0)
+    assert (play.end("t"), play.machine.credit()) == (["Finish t"], 2)
+
+
+def test_a_prefetched_suspect_does_not_start_without_a_slot():
+    play = Play(concurrency=1, prefetch=1)
+    assert play.deliver("s", 2, is_suspect=True) + play.wait(30) == ["Start s"]
+    assert play.deliver("t", 2, is_suspect=True) + play.wait(30) == ["Release t"]
+
+
 def test_a_group_whose_job_got_no_slot_has_a_head_start_for_the_next():
     play = Play(other_groups=[("h", ["t"])])
     assert play.deliver("a") + play.deliver("b", group="h") + play.wait(5) == ["Start a", "Release b"]

@@ -213,7 +213,7 @@ class Machine:
             return  # the slots have to hear of these jobs before more can start
         if self.line.attempts:
             self._start_waiting(now_s)
-        if self._suspect is not None and self._is_quiet():
+        if self._suspect is not None and self._may_start_suspect(self._suspect, now_s):
             self._start_suspect(self._suspect, now_s)
         if self._starved and self.credit() and self._end_head_start not in self.deadlines:
             self.deadlines.set(self._end_head_start, now_s + _HEAD_START_S)
@@ -657,7 +657,8 @@ class Machine:
 
     # -- suspects ----------------------------------------------------------------------------------------------------
     # A job that kills the process costs all running jobs an attempt. The broker marks those as suspects, and each
-    # suspect then runs alone, so that only the culprit fails.
+    # suspect then runs alone, so that only the culprit fails. A suspect that has survived `_ALONE_S` is *cleared*: it
+    # may go on for hours, so the next suspect does not wait for its end.
 
     def is_isolating(self, suspect: Attempt) -> bool:
         """Whether it has kept a suspect that has just arrived, to run it alone."""
@@ -669,22 +670,31 @@ class Machine:
         if not attempt.is_last:
             self.deadlines.set(self._admit_others, now_s + _ALONE_S)
 
-    def _is_quiet(self) -> bool:
-        """Whether the death of the process would cost no job an attempt now."""
-        if self._running:
+    def _may_start_suspect(self, suspect: Attempt, now_s: float) -> bool:
+        """Whether it waits, and the death of the process would now cost only cleared jobs an attempt."""
+        if suspect in self._running or len(self._running) >= self._options.concurrency:
+            return False
+        if not all(attempt.is_suspect and now_s >= run.started_s + _ALONE_S for attempt, run in self._running.items()):
             return False
         return not any(source.expects_jobs or source.has_pending_outcomes for source in self._sources)
 
     def _start_suspect(self, suspect: Attempt, now_s: float) -> None:
         if not suspect.may_start(now_s):
             self._end_isolation()
-        elif suspect.state is WAITING:
+            return
+
+        self.deadlines.set(self._note_cleared, now_s + _ALONE_S)
+        if suspect.state is WAITING:
             self._start_after_wait([suspect], now_s)
         else:
             self._start(suspect, now_s)
 
+    def _note_cleared(self, _: float) -> None:
+        """This deadline only leads to `advance`, which starts a suspect that has waited for it."""
+
     def _admit_others(self, now_s: float) -> None:
-        if self._suspect is not None and self._suspect not in self._running:
+        has_slot = len(self._running) < self._options.concurrency
+        if self._suspect is not None and self._suspect not in self._running and has_slot:
             self._start_suspect(self._suspect, now_s)
         self._end_isolation()
 

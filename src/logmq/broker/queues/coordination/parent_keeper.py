@@ -82,8 +82,8 @@ class ParentKeeper:
         """Note the oldest child, and start a pass if one is due. To be called every second or so."""
         now_ms = self._clock.now_ms()
         partitions = [jobs for served in self._queues for jobs in served.queue.state.partitions.values()]
-        live_ms = min([jobs.conditional.lowest_value() for jobs in partitions], default=NEVER)
-        dead_ms = min([jobs.dead_conditional.lowest_value() for jobs in partitions], default=NEVER)
+        live_ms = min([jobs.conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
+        dead_ms = min([jobs.dead_conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
         unread_ms = min([unread.oldest_ms() for unread in self._unread.values()])
         self._oldest_child_ms = min(live_ms, unread_ms, max(dead_ms, now_ms - DEAD_JOB_PARENTS_KEPT_MS))
 
@@ -148,9 +148,10 @@ async def _parents_of_jobs(served: ServedQueue, index: int) -> AsyncIterator[lis
     jobs = served.queue.state.partitions[index]
     lists = (jobs.conditional, jobs.dead_conditional)  # read together, since jobs move between them
     start = 0
-    while entries := list(islice(merge(*[one.entries(start) for one in lists]), _JOBS_PER_TURN)):
-        start = entries[-1][0] + 1
-        offsets = [offset for offset, arrived_ms, _ in entries if arrived_ms != NEVER]
+    while arrivals := list(islice(merge(*[one.arrivals(start) for one in lists]), _JOBS_PER_TURN)):
+        last_offset, _ = arrivals[-1]
+        start = last_offset + 1
+        offsets = [offset for offset, arrived_ms in arrivals if arrived_ms != NEVER]
         async for offset, message in served.dead_letters.each_message(index, offsets):
             if message is not None:
                 yield read_conditions(message.headers, 0).parents()

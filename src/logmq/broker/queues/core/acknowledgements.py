@@ -217,11 +217,11 @@ def _refusal(queue: Queue, jobs: PartitionState, id: JobId, token: int) -> LogMQ
         return LockLost(job, "the job has been handed out again since")
     if state is JobState.DEAD:
         return LockLost(job, "the job has failed for good")
-    entry = next(filter(None, [waiting.get(id.offset) for waiting in jobs.waiting]), None)
+    tried = jobs.waiting_attempts(id.offset)
     ending = queue.state.endings.get((token, id.offset))
-    if entry is not None and (entry[2] or (ending is not None and ending.outcome is None)):
+    if tried is not None and (tried or (ending is not None and ending.outcome is None)):
         return LockLost(job, "the job is waiting for its next attempt")
-    if entry is None and jobs.has_read(id.offset):
+    if tried is None and jobs.has_read(id.offset):
         if ending is not None:
             return JobFinishedElsewhere(job)
         return JobFinished(job)

@@ -93,8 +93,9 @@ class Batches:
             if has_followers:
                 line = self._chains.next_in_line(index, offset, count) if previous is None else lines.pop(previous)
                 lines[offset] = line
-                if (follower := next(line, None)) is not None and (entry := jobs.blocked.get(follower)):
-                    heappush(heap, (follower, entry[2], offset))
+                follower = next(line, None)
+                if follower is not None and (used := jobs.blocked.attempts_of(follower)) is not None:
+                    heappush(heap, (follower, used, offset))
         return batch
 
     # -- finding the job that fails a batch ----------------------------------------------------------------------------
@@ -106,14 +107,13 @@ class Batches:
     def note_lost(self, index: int, offsets: set[int]) -> None:
         """Note that these jobs have lost their worker, and keep their attempts."""
         limits = self._state.partitions[index].unprefetchable
-        were_alone = {offset for offset in offsets if (entry := limits.get(offset)) and entry[1] <= 1}
+        were_alone = {offset for offset in offsets if limits.limit_of(offset) <= 1}
         self._set_limit(index, were_alone, 0)
         self._set_limit(index, offsets - were_alone, 1)
 
     def is_suspect(self, index: int, offset: int) -> bool:
         """Whether a job has lost a worker although it was alone in its batch."""
-        entry = self._state.partitions[index].unprefetchable.get(offset)
-        return entry is not None and entry[1] == 0
+        return self._state.partitions[index].unprefetchable.limit_of(offset) == 0
 
     def _set_limit(self, index: int, offsets: Iterable[int], limit: int) -> None:
         if ascending := sorted(offsets):
@@ -124,5 +124,4 @@ def _limit_of(jobs: PartitionState, offset: int, tried: int) -> int:
     """The size of the largest batch that a job may be in."""
     if tried or jobs.conditional.get(offset) or offset in jobs.bookmarks.by_offset:
         return 0
-    entry = jobs.unprefetchable.get(offset)
-    return NEVER if entry is None else entry[1]
+    return jobs.unprefetchable.limit_of(offset)

@@ -15,7 +15,8 @@ from itertools import filterfalse, takewhile
 from typing import TypeAlias
 
 from logmq.broker.queues.core.key_lines import KeyLines, Row
-from logmq.broker.queues.state.job_list import NEVER, Columns, JobList
+from logmq.broker.queues.state.fact_lists import KeyHashes
+from logmq.broker.queues.state.job_list import NEVER, Columns
 from logmq.broker.queues.state.values import Range
 
 Keys: TypeAlias = dict[int, bytes | None]
@@ -43,7 +44,7 @@ class KeyOrder:
         """The offsets within which jobs may be missing from their chains, because their keys have not been read."""
         self.knows_running = True
         """Whether the running jobs among those are in their chains nevertheless."""
-        self._hashes = JobList()
+        self._hashes = KeyHashes()
         """For each job, the hash of its key, and 1 as its attempts if it leads."""
         self._lines = KeyLines(2)
 
@@ -97,14 +98,13 @@ class KeyOrder:
 
     def first_before(self, offset: int) -> int | None:
         """The first job of this job's chain, if that is another one."""
-        entry = self._hashes.get(offset)
-        first = None if entry is None else self.first_of(entry[1])
+        hashed = self._hashes.key_of(offset)
+        first = None if hashed is None else self.first_of(hashed)
         return None if first == offset else first
 
     def hash_of(self, offset: int) -> int | None:
         """The hash of a job's key, which is the same in all partitions; None if it is in no chain."""
-        entry = self._hashes.get(offset)
-        return None if entry is None else entry[1]
+        return self._hashes.key_of(offset)
 
     def hashes_of(self, offsets: list[int]) -> dict[int, int]:
         """The same for those of these jobs that are in chains, by offset. The offsets must ascend."""
@@ -114,7 +114,8 @@ class KeyOrder:
     def behind(self, offset: int) -> Iterator[int]:
         """The later jobs in a job's chain. The chains must not change meanwhile."""
         if (entry := self._hashes.get(offset)) is not None:
-            yield from self._from(_row(offset + 1, entry[1], leads=bool(entry[2])))
+            _, hashed, leads = entry
+            yield from self._from(_row(offset + 1, hashed, leads=bool(leads)))
 
     def _from(self, start: Row) -> Iterator[int]:
         return map(NEVER.__and__, self._lines.places_from(start))

@@ -128,7 +128,7 @@ class Outcomes:
 
     def _with_hint(self, lock: Lock, offsets: list[int], reason: str) -> str:
         """Name the option that would have saved these jobs, if it would. A worker that is alive does so itself."""
-        setbacks = map(self._state.partitions[lock.partition].setbacks_of, offsets)
+        setbacks = map(self._state.partitions[lock.partition].setbacks.of, offsets)
         return f"{reason}\n{RESUMABLE_HINT}" if all(one.overcome and not one.forgiven for one in setbacks) else reason
 
     def _fail(self, lock: Lock, offsets: list[int], reason: str) -> None:

@@ -135,7 +135,7 @@ class PrefetchRules:
             return True
         if jobs.conditional.count and jobs.conditional.get(offset):
             return True
-        if jobs.deadlines.count and (deadline := jobs.deadlines.get(offset)) and deadline[1] < back_ms:
+        if jobs.deadlines.count and jobs.deadlines.deadline_ms(offset) < back_ms:
             return True
         slow = self._slow_kinds.get(index)
         return slow is not None and offset in slow and slow[offset] not in prefetch.kinds
@@ -157,10 +157,10 @@ class PrefetchRules:
 
         while lines and len(choice.attempts) < count:
             offset, previous, followers = heappop(lines)
-            entry = blocked.get(offset)
-            if entry is None or self._needs_slot(index, offset, entry[2], prefetch, back_ms):
+            tried = blocked.attempts_of(offset)
+            if tried is None or self._needs_slot(index, offset, tried, prefetch, back_ms):
                 continue
-            choice.attempts[offset] = entry[2] + 1
+            choice.attempts[offset] = tried + 1
             choice.after[offset] = previous
             if (following := next(followers, None)) is not None:
                 heappush(lines, (following, offset, followers))

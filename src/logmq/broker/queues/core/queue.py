@@ -727,7 +727,7 @@ class Queue:
     def is_suspect(self, index: int, offset: int, attempts: int) -> bool:
         """Whether a job that has failed so often is handed out alone, as it may be what crashes its workers."""
         jobs = self.state.partitions[index]
-        harmless = jobs.setbacks_of(offset).harmless if jobs.setbacks.count else 0
+        harmless = jobs.setbacks.of(offset).harmless if jobs.setbacks.count else 0
         return attempts - harmless >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
 
     def next_jobs(self, index: int, count: int) -> tuple[list[int], list[int]]:

@@ -135,7 +135,7 @@ class Recorder:
 
 
 def _with_returns(end: JobEnd, jobs: PartitionState) -> JobEnd:
-    returns = jobs.returns_of(end.offsets[0])
+    returns = jobs.returns.of(end.offsets[0])
     is_restart = end.is_restart or returns.snoozes + returns.interruptions > 0
     return replace(end, snoozes=returns.snoozes, interruptions=returns.interruptions, is_restart=is_restart)
 

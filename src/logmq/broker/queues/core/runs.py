@@ -85,11 +85,11 @@ class Runs:
         (offset,) = ack.offsets
         jobs = self._state.partitions[lock.partition]
         facts = {}
-        if jobs.returns.count and (returns := jobs.returns_of(offset)).no_progress:
+        if jobs.returns.count and (returns := jobs.returns.of(offset)).no_progress:
             facts["returns"] = Columns.of([returns._replace(no_progress=0).entry(offset)]).pack()
 
         if failed_count := lock.attempts[offset] - 1:
-            old = jobs.setbacks_of(offset)
+            old = jobs.setbacks.of(offset)
             new = old._replace(overcome=failed_count, harmless=max(0, failed_count - old.crashes))
             if ack.is_resumable:
                 new = new._replace(forgiven=forgiven_by_progress(lock.attempts[offset]))
@@ -128,7 +128,7 @@ class Runs:
         jobs = self._state.partitions[lock.partition]
         counted = Columns()
         for offset in sorted(lock.attempts):
-            old = jobs.setbacks_of(offset)
+            old = jobs.setbacks.of(offset)
             counted.append(*old._replace(crashes=old.crashes + 1).entry(offset))
         self._set(lock.partition, setbacks=counted.pack())
 
@@ -139,9 +139,9 @@ class Runs:
         for jobs in self._state.partitions.values():
             for offset, bookmark in islice(reversed(jobs.bookmarks.by_offset.items()), _ADVANCING_JOBS_MAX):
                 failed_count = jobs.failed_attempts(offset)
-                if failed_count > jobs.setbacks_of(offset).overcome + 1:
+                if failed_count > jobs.setbacks.of(offset).overcome + 1:
                     continue
-                if (entry := jobs.retrying_kinds.get(offset)) and (kind := summary.kinds.get(entry[2])):
+                if (failure := jobs.retrying_kinds.of(offset)) and (kind := summary.kinds.get(failure.kind_number)):
                     by_task[summary.handler or kind.cause.task].append(AdvancingJob(kind.release, has_failed=True))
                 elif (lock := jobs.running.get(offset)) is not None:
                     by_task[summary.handler or bookmark.task].append(
@@ -156,7 +156,7 @@ class Runs:
         jobs = self._state.partitions[lock.partition]
         counted = Columns()
         for offset in offsets:
-            old = jobs.returns_of(offset)
+            old = jobs.returns.of(offset)
             bookmark = jobs.bookmarks.by_offset.get(offset)
             has_advanced = bookmark is not None and bookmark.changed_by == lock.token
             new = Returns(
@@ -170,8 +170,7 @@ class Runs:
 
     def note_handed_out(self, index: int, messages: Selection) -> None:
         """Remember the tasks of the jobs that are stalled if they come back, while their messages are at hand."""
-        entries = self._state.partitions[index].returns.get_many(messages.found).entries()
-        offsets = [offset for offset, _, no_progress in entries if no_progress >= JOB_STALLED_RETURNS - 1]
+        offsets = self._state.partitions[index].returns.without_progress(messages.found, JOB_STALLED_RETURNS - 1)
         if not offsets:
             return
         try:
@@ -188,7 +187,7 @@ class Runs:
         """The tasks whose jobs keep coming back without progress, by name."""
         by_task = defaultdict[str, dict[JobId, int]](dict)
         for id, task in list(self._tasks.items()):
-            count = self._state.partitions[id.partition].returns_of(id.offset).no_progress
+            count = self._state.partitions[id.partition].returns.of(id.offset).no_progress
             if count >= JOB_STALLED_RETURNS:
                 by_task[task][id] = count
             elif not count:

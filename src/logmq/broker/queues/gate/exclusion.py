@@ -70,8 +70,8 @@ class Exclusion:
         self._sources[source.number] = source
         if source.jobs.lines.count:
             for offset, own_key, _ in cleared.entries():
-                if (named := source.jobs.lines.get(offset)) is not None:
-                    self._shared.assign(own_key, source, offset, named[1])
+                if (named := source.jobs.lines.key_of(offset)) is not None:
+                    self._shared.assign(own_key, source, offset, named)
                     self._note_unmoved(own_key)
 
         gated = source.jobs.gated.get_many(cleared.offsets.tolist())
@@ -90,12 +90,13 @@ class Exclusion:
             self.early[source].remove(offsets)
         self._unlendable.clear()
         turns = self._turns[source]
-        for offset, own_key, _ in filter(None, map(source.jobs.cleared.get, offsets)):
+        for offset, own_key in source.jobs.cleared.keys_of(offsets):
             key = self._shared.remove(own_key, source, offset)
             if key in self._contended:  # also if it has only waited: the next job may have a higher limit
                 self._freed.append(key)
             if turns.count and (waiting := turns.get(offset)) is not None:
-                self._leave((key, _WAITING + source.due_ms(offset), waiting[1], source.number, offset))
+                _, turn, _ = waiting
+                self._leave((key, _WAITING + source.due_ms(offset), turn, source.number, offset))
             if key != NO_KEY:
                 self._lines.discard(_holder(key, source, offset))
 
@@ -108,10 +109,10 @@ class Exclusion:
 
     def holder_before(self, source: Source, offset: int) -> tuple[Source, int] | None:
         """A job that holds the key for which this one is in line."""
-        entry = source.jobs.cleared.get(offset)
-        if entry is None or entry[1] == NO_KEY:
+        own_key = source.jobs.cleared.key_of(offset)
+        if own_key is None or own_key == NO_KEY:
             return None
-        row = self._lines.first_from((self._shared.line_of_job(entry[1], source, offset),))
+        row = self._lines.first_from((self._shared.line_of_job(own_key, source, offset),))
         if row is None or row[1] != _HOLDING or source.due_ms(offset) > self._clock.now_ms():
             return None
         return self._job_in(row)
@@ -148,9 +149,10 @@ class Exclusion:
         return sorted(due)
 
     def _line_up(self, source: Source, offset: int, due_ms: int) -> None:
-        if (cleared := _still_waiting(source, offset, due_ms)) is None:
+        own_key = source.jobs.cleared.key_of(offset)
+        if own_key is None or not _is_still_waiting(source, offset, due_ms):
             return
-        _, own_key, limit = cleared
+        limit = source.jobs.cleared.max_per_key_of(offset)
         key = self._shared.assign(own_key, source, offset)
         if key == NO_KEY or (key not in self._contended and self._holder_count(key) < limit):
             self._admit(key, source, offset)
@@ -184,7 +186,7 @@ class Exclusion:
         self._moving = keys
         for number, row in enumerate(self._rows_from((own_key,)), 1):
             source, offset = self._job_in(row)
-            if (cleared := source.jobs.cleared.get(offset)) is not None and cleared[1] == own_key:
+            if source.jobs.cleared.key_of(offset) == own_key:
                 self._lines.discard(row)
                 self._lines.add((self._shared.assign(own_key, source, offset), *row[1:]))
             if number % _JOBS_PER_TURN == 0:
@@ -210,17 +212,17 @@ class Exclusion:
             return
         while (row := self._lines.first_from((key, _WAITING))) is not None:
             source, offset = self._job_in(row)
-            if (cleared := _still_waiting(source, offset, row[1] - _WAITING)) is not None:
-                if self._holder_count(key) >= cleared[2]:
+            if _is_still_waiting(source, offset, row[1] - _WAITING):
+                if self._holder_count(key) >= source.jobs.cleared.max_per_key_of(offset):
                     return
                 self._admit(key, source, offset)
             self._leave(row)
         self._contended.pop(key, None)
 
     def _admit(self, key: int, source: Source, offset: int) -> None:
-        gated = source.jobs.gated.get(offset)
-        if gated is not None and (key == NO_KEY or self._lines.add(_holder(key, source, offset))):
-            self._admitted[source].append((offset, self._clock.now_ms(), gated[2]))
+        tried = source.jobs.gated.attempts_of(offset)
+        if tried is not None and (key == NO_KEY or self._lines.add(_holder(key, source, offset))):
+            self._admitted[source].append((offset, self._clock.now_ms(), tried))
 
     def _release(self) -> None:
         """Make the admitted jobs ready."""
@@ -254,10 +256,11 @@ class Exclusion:
             if key in self._moving:
                 return
             other, offset = self._job_in(row)
-            cleared = _still_waiting(other, offset, row[1] - _WAITING)
-            if cleared is not None and not other.queue.chains.is_follower(other.partition, offset):
+            is_waiting = _is_still_waiting(other, offset, row[1] - _WAITING)
+            if is_waiting and not other.queue.chains.is_follower(other.partition, offset):
                 self._unlendable.discard(key)
-                needed_count = max(1, self._holder_count(key) - cleared[2] + 1)  # its own limit may be lower
+                max_per_key = other.jobs.cleared.max_per_key_of(offset)  # it may be lower than that of the holders
+                needed_count = max(1, self._holder_count(key) - max_per_key + 1)
                 if needed_count > len(holders):
                     return
                 self._lend(key, [holders.pop() for _ in range(needed_count)], row)
@@ -298,8 +301,10 @@ def _holder(key: int, source: Source, offset: int) -> Row:
     return key, _HOLDING, 0, source.number, offset
 
 
-def _still_waiting(source: Source, offset: int, due_ms: int) -> Entry | None:
-    """A job's entry in `cleared`, unless it has been released, has ended, or has another due time by now."""
+def _is_still_waiting(source: Source, offset: int, due_ms: int) -> bool:
+    """False if a cleared job has been released, has ended, or has another due time by now."""
     jobs = source.jobs
-    gated = jobs.gated.get(offset)
-    return jobs.cleared.get(offset) if gated is not None and gated[1] == due_ms else None
+    if (gated := jobs.gated.get(offset)) is None:
+        return False
+    _, gated_until_ms, _ = gated
+    return gated_until_ms == due_ms and jobs.cleared.get(offset) is not None

@@ -8,7 +8,6 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.records.job_headers import Conditions
 from logmq.records.records import BatchRecord
@@ -39,13 +38,12 @@ class Source(NamedTuple):
 
     def due_ms(self, offset: int) -> int:
         """When a job is due; 0 once it has passed the gate."""
-        entry = self.jobs.gated.get(offset)
-        return 0 if entry is None else entry[1]
+        _, due_ms, _ = self.jobs.gated.get(offset) or (offset, 0, 0)
+        return due_ms
 
     def deadline_ms(self, offset: int) -> int:
         """When a job expires unless it has started."""
-        entry = self.jobs.deadlines.get(offset)
-        return NEVER if entry is None else entry[1]
+        return self.jobs.deadlines.deadline_ms(offset)
 
     def can_start(self, offset: int, now_ms: int) -> bool:
         """Whether a job waits to start from the beginning, and is not certain to expire before that."""

@@ -61,7 +61,7 @@ class Uniqueness:
 
     def remove(self, source: Source, offsets: list[int]) -> None:
         """Forget those of these jobs that are unique. Call it while the state still has them."""
-        for offset, key, _ in filter(None, map(source.jobs.unique_keys.get, offsets)):
+        for offset, key in source.jobs.unique_keys.keys_of(offsets):
             self._discard(key, source, offset)
 
     def _discard(self, key: int, source: Source, offset: int) -> None:
@@ -134,7 +134,7 @@ def _first_failed_child(source: Source) -> int:
     """The offset of the first failed job of a partition that has parents; NEVER if there is none."""
     jobs = source.jobs
     failed = jobs.conditional.get_many(sorted(jobs.failed)).entries()
-    if jobs.dead_conditional.lowest_value() != NEVER:
+    if jobs.dead_conditional.first_arrival_ms() != NEVER:
         failed = heapq.merge(failed, jobs.dead_conditional.entries())
     return next((offset for offset, arrived_ms, _ in failed if arrived_ms != NEVER), NEVER)
 

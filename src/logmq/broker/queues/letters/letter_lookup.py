@@ -59,7 +59,8 @@ class LetterLookup:
         """The dead letter of a job that is dead or was sent back; None if it has none, or that is deleted or lost."""
         for destination, letters in letter_lists(self._state.partitions[id.partition]):
             if (entry := letters.get(id.offset)) is not None:
-                return (await self.read(id.partition, destination, {id.offset: entry[1]})).get(id.offset)
+                _, letter_offset, _ = entry
+                return (await self.read(id.partition, destination, {id.offset: letter_offset})).get(id.offset)
         return None
 
     async def letters_of_dead(self, index: int, offsets: list[int]) -> dict[int, BatchRecord]:

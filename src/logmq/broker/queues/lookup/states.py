@@ -108,7 +108,7 @@ def _with_runs(queue: Queue, job: JobReport) -> JobReport:
     jobs = queue.state.partitions[job.id.partition]
     if not (jobs.returns.count or jobs.bookmarks.size):
         return job
-    returns = jobs.returns_of(job.id.offset)
+    returns = jobs.returns.of(job.id.offset)
     bookmark = jobs.bookmarks.json_of(job.id.offset)
     return replace(job, bookmark=bookmark, snoozes=returns.snoozes, interruptions=returns.interruptions)
 

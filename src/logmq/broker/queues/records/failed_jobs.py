@@ -18,7 +18,8 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters, reason_in
-from logmq.broker.queues.state.job_list import NEVER, Columns, Entry, JobList
+from logmq.broker.queues.state.fact_lists import LastFailure, LastFailures
+from logmq.broker.queues.state.job_list import NEVER, Columns
 from logmq.broker.queues.state.summary import Fate, Kind, SummaryUpdate
 from logmq.broker.queues.storing.stored_ends import StoredEnd
 from logmq.limits import FAILURE_KINDS_KEPT_MS, QUEUE_FAILURE_KINDS_MAX, TASK_FAILURE_KINDS_MAX
@@ -78,8 +79,8 @@ class FailedJobs:
     def get(self, id: JobId) -> tuple[Kind, int] | None:
         """The kind and the time of the last failure of a dead or retrying job, if they are known yet."""
         jobs = self._partitions[id.partition]
-        entry = jobs.dead_kinds.get(id.offset) or jobs.retrying_kinds.get(id.offset)
-        return None if entry is None else (self._kinds[entry[2]], entry[1])
+        last = jobs.dead_kinds.of(id.offset) or jobs.retrying_kinds.of(id.offset)
+        return None if last is None else (self._kinds[last.kind_number], last.time_ms)
 
     # -- records -------------------------------------------------------------------------------------------------------
 
@@ -111,7 +112,7 @@ class FailedJobs:
     def _put(self, failures: Iterable[_Failure]) -> list[str]:
         """Store failures with one change, and return the ids of their chains."""
         kinds: dict[int, Kind] = {}
-        entries = defaultdict[tuple[int, Fate], dict[int, Entry]](dict)
+        entries = defaultdict[tuple[int, Fate], dict[int, LastFailure]](dict)
         chain_ids = []
         for failure in failures:
             id, time_ms = failure.id, failure.time_ms
@@ -120,7 +121,7 @@ class FailedJobs:
             kinds[number] = _seen_again(kinds.get(number) or self._kinds.get(number, kind), id, time_ms)
             chain_ids.append(kind.chain.id)
             if failure.fate is not None:
-                entries[id.partition, failure.fate][id.offset] = id.offset, time_ms, number
+                entries[id.partition, failure.fate][id.offset] = LastFailure(id.offset, time_ms, number)
 
         if kinds:
             jobs = [(index, fate, Columns.of(sorted(some.values())).pack()) for (index, fate), some in entries.items()]
@@ -218,12 +219,12 @@ class FailedJobs:
         """Forget the finished jobs that no longer count, and the old kinds that no job has."""
         used: set[int] = set()
         for index, state in list(self._partitions.items()):
-            async for entries in _in_steps(state.finished_kinds):
-                if expired := [offset for offset, time_ms, _ in entries if time_ms <= expired_ms]:
+            async for failures in _in_steps(state.finished_kinds):
+                if expired := [one.offset for one in failures if one.time_ms <= expired_ms]:
                     self._queue.update_summary(SummaryUpdate(expired=[(index, expired)]))
             for jobs in state.failure_kinds.values():
-                async for entries in _in_steps(jobs):
-                    used.update([number for _, _, number in entries])
+                async for failures in _in_steps(jobs):
+                    used.update([one.kind_number for one in failures])
         self._delete_old_kinds(self._kinds.keys() - used)
 
     def _delete_old_kinds(self, unused: set[int]) -> None:
@@ -251,17 +252,17 @@ class FailedJobs:
         """The jobs whose last attempts have failed from a time on. A kind can have several tallies."""
         for index, state in list(self._partitions.items()):
             for fate, jobs in state.failure_kinds.items():
-                async for entries in _in_steps(jobs):
-                    counted = entries
+                async for failures in _in_steps(jobs):
+                    counted = failures
                     if fate == "finished":
-                        also_dead = set(state.dead_kinds.offsets_in(entries[0][0], entries[-1][0] + 1))
-                        counted = [entry for entry in entries if entry[0] not in also_dead and entry[1] > expired_ms]
+                        also_dead = set(state.dead_kinds.offsets_in(failures[0].offset, failures[-1].offset + 1))
+                        counted = [one for one in failures if one.offset not in also_dead and one.time_ms > expired_ms]
                     async for tally in in_turns(self._tallies(index, counted, since_ms, fate)):
                         yield tally
 
-    def _tallies(self, index: int, entries: list[Entry], since_ms: int, fate: Fate) -> list[Tally]:
+    def _tallies(self, index: int, failures: list[LastFailure], since_ms: int, fate: Fate) -> list[Tally]:
         by_number: dict[int, list[tuple[int, int]]] = {}
-        for offset, time_ms, number in entries:
+        for offset, time_ms, number in failures:
             if time_ms >= since_ms:
                 by_number.setdefault(number, []).append((time_ms, offset))
 
@@ -285,10 +286,10 @@ def _seen_again(kind: Kind, id: JobId, time_ms: int) -> Kind:
     return replace(kind, first_ms=min(kind.first_ms, time_ms))
 
 
-async def _in_steps(jobs: JobList) -> AsyncIterator[list[Entry]]:
-    """The entries of a list that may change between two steps."""
+async def _in_steps(jobs: LastFailures) -> AsyncIterator[list[LastFailure]]:
+    """The failures in a list that may change between two steps."""
     start = 0
-    while entries := list(islice(jobs.entries(start), JOBS_PER_STEP)):
-        yield entries
-        start = entries[-1][0] + 1
+    while failures := list(islice(jobs.failures(start), JOBS_PER_STEP)):
+        yield failures
+        start = failures[-1].offset + 1
         await asyncio.sleep(0)

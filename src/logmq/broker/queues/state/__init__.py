@@ -3,6 +3,7 @@
 state.py             the durable state, and the effect of each change on it
 partition_state.py   the unfinished jobs of one partition
 facts.py             the table of what else is known about each of them
+fact_lists.py        the type of each of those facts, with its accessors
 changes.py           the changes; values.py has what they and the state are made of
 runs.py              bookmarks, and the counts of a job's earlier runs
 summary.py           what the attempts add up to, by task, release, cause and minute

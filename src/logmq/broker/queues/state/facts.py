@@ -9,6 +9,17 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Annotated, Any, NamedTuple, Protocol, get_args, get_type_hints
 
+from logmq.broker.queues.state.fact_lists import (
+    BatchLimits,
+    ConditionalJobs,
+    Deadlines,
+    ExclusiveKeys,
+    KeyHashes,
+    LastFailures,
+    Priorities,
+    ReturnCounts,
+    SetbackCounts,
+)
 from logmq.broker.queues.state.job_list import DueList, JobList
 from logmq.broker.queues.state.runs import Bookmarks
 from logmq.broker.queues.state.summary import Fate
@@ -66,38 +77,37 @@ class FactValues(Protocol):
 class JobFacts:
     """The facts about the jobs of one partition. A job takes memory only for those that it has."""
 
-    priorities: Annotated[JobList, Fact(Lifetime.UNTIL_BURIED, buried_as="dead_priorities")]
-    dead_priorities: Annotated[JobList, Fact(Lifetime.BURIED)]
+    priorities: Annotated[Priorities, Fact(Lifetime.UNTIL_BURIED, buried_as="dead_priorities")]
+    dead_priorities: Annotated[Priorities, Fact(Lifetime.BURIED)]
     """The priorities other than 0."""
 
-    conditional: Annotated[JobList, Fact(Lifetime.UNTIL_BURIED, buried_as="dead_conditional")]
-    dead_conditional: Annotated[JobList, Fact(Lifetime.BURIED)]
+    conditional: Annotated[ConditionalJobs, Fact(Lifetime.UNTIL_BURIED, buried_as="dead_conditional")]
+    dead_conditional: Annotated[ConditionalJobs, Fact(Lifetime.BURIED)]
     """The jobs that are or have been gated. Those with parents have their times of arrival."""
 
-    cleared: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
-    """The jobs in `conditional` whose parents have ended, and that are no duplicates. The value is the hash of a job's
-    exclusive key, or 0, and its attempts are its `max_per_key`. It holds that key unless it is gated; until then,
-    its due time is its place in the line for that key."""
+    cleared: Annotated[ExclusiveKeys, Fact(Lifetime.UNTIL_FAILED)]
+    """The jobs in `conditional` whose parents have ended, and that are no duplicates. A job holds its exclusive key
+    unless it is gated; until then, its due time is its place in the line for that key."""
 
-    unique_keys: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
+    unique_keys: Annotated[KeyHashes, Fact(Lifetime.UNTIL_FAILED)]
     """The jobs in `cleared` into which later calls can be merged, each with the hash of its `Job.call`."""
 
-    lines: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
+    lines: Annotated[KeyHashes, Fact(Lifetime.UNTIL_FAILED)]
     """The jobs in `cleared` that name the line of another exclusive key, each with the hash of that key."""
 
-    deadlines: Annotated[DueList, Fact(Lifetime.UNTIL_BURIED)]
+    deadlines: Annotated[Deadlines, Fact(Lifetime.UNTIL_BURIED)]
     """When jobs expire, unless they have started."""
 
-    unprefetchable: Annotated[JobList, Fact(Lifetime.UNTIL_BURIED)]
+    unprefetchable: Annotated[BatchLimits, Fact(Lifetime.UNTIL_BURIED)]
     """The jobs that have lost a worker which had prefetched them, or have failed in a batch.
 
     They go only to free slots. Each has its batch limit (core/batches.py)."""
 
-    returns: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
-    """The entries of `Returns`, which count the runs that used no attempt."""
+    returns: Annotated[ReturnCounts, Fact(Lifetime.UNTIL_FAILED)]
+    """The runs that used no attempt."""
 
-    setbacks: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
-    """The entries of `Setbacks`, for the jobs that have lost a worker, or have advanced after a failure."""
+    setbacks: Annotated[SetbackCounts, Fact(Lifetime.UNTIL_FAILED)]
+    """Only for the jobs that have lost a worker, or have advanced after a failure."""
 
     bookmarks: Annotated[Bookmarks, Fact(Lifetime.UNTIL_FINISHED)]
     """What jobs have saved for their next runs."""
@@ -105,10 +115,10 @@ class JobFacts:
     cancellations: Annotated[DueList, Fact(Lifetime.UNTIL_EXPIRED)]
     """Jobs that were cancelled lately, with the time until which that is remembered. Some may still be running."""
 
-    retrying_kinds: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED, fate="retrying")]
-    dead_kinds: Annotated[JobList, Fact(Lifetime.WHILE_DEAD, fate="dead")]
-    finished_kinds: Annotated[JobList, Fact(Lifetime.UNTIL_EXPIRED, fate="finished")]
-    """Why the last attempts of jobs failed: the value is the time, and the attempts are the number of a `Kind`."""
+    retrying_kinds: Annotated[LastFailures, Fact(Lifetime.UNTIL_FAILED, fate="retrying")]
+    dead_kinds: Annotated[LastFailures, Fact(Lifetime.WHILE_DEAD, fate="dead")]
+    finished_kinds: Annotated[LastFailures, Fact(Lifetime.UNTIL_EXPIRED, fate="finished")]
+    """Why the last attempts of jobs failed."""
 
     def __init__(self) -> None:
         for name, kind in _TYPES.items():
@@ -129,7 +139,7 @@ class JobFacts:
         return [(getattr(self, name), getattr(self, fact.buried_as)) for name, fact in FACTS.items() if fact.buried_as]
 
     @property
-    def failure_kinds(self) -> dict[Fate, JobList]:
+    def failure_kinds(self) -> dict[Fate, LastFailures]:
         """The values of the facts that have a `fate`."""
         return {fact.fate: getattr(self, name) for name, fact in FACTS.items() if fact.fate}
 

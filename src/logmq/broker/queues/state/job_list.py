@@ -25,7 +25,7 @@ from typing import TypeAlias
 NEVER = (1 << 63) - 1
 
 Entry: TypeAlias = tuple[int, int, int]
-"""A job's offset, value and attempts."""
+"""A job's offset, value and attempts. For a waiting job, the value is when it is due. For facts, see fact_lists.py."""
 
 _BLOCK_COUNT = 512
 _PACKED_BLOCKS = 16
@@ -231,6 +231,11 @@ class JobList:
         if index < 0:
             return None
         return (offset, self._blocks[number].values[index], self._blocks[number].attempts[index])
+
+    def attempts_of(self, offset: int) -> int | None:
+        """The attempts of the job with this offset, if the list has it."""
+        number, index = self._find(offset)
+        return None if index < 0 else self._blocks[number].attempts[index]
 
     def get_many(self, offsets: list[int]) -> Columns:
         """The given jobs that the list has. The offsets must ascend."""

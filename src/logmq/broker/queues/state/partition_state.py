@@ -13,7 +13,6 @@ from typing import TypeAlias
 from logmq.broker.queues.state.facts import JobFacts, Lifetime
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
 from logmq.broker.queues.state.ranked_list import RankedList
-from logmq.broker.queues.state.runs import Returns, Setbacks
 from logmq.broker.queues.state.values import Anchor, Destination, Failure, Lock, ParkingKey, Range
 from logmq.broker.queues.state.zones import Zone, append_zone, zones_within
 from logmq.wire.jobs import JobState
@@ -137,27 +136,23 @@ class PartitionState(JobFacts):
 
     def is_unstarted(self, offset: int) -> bool:
         """Whether a job waits for its first attempt, has no bookmark, and was never interrupted."""
-        if offset in self.bookmarks.by_offset or (self.returns.count and self.returns_of(offset).interruptions):
+        if offset in self.bookmarks.by_offset or (self.returns.count and self.returns.of(offset).interruptions):
             return False
-        return any((entry := jobs.get(offset)) and not entry[2] for jobs in self.waiting)
+        return self.waiting_attempts(offset) == 0
+
+    def waiting_attempts(self, offset: int) -> int | None:
+        """How many attempts a waiting job has used; None if the job does not wait."""
+        return next((count for jobs in self.waiting if (count := jobs.attempts_of(offset)) is not None), None)
 
     def may_resume(self, offset: int) -> bool:
         """Whether a job may skip work that it has done before, so that it cannot stand for a later call."""
-        return offset in self.bookmarks.by_offset or bool(self.returns.count and self.returns_of(offset).was_stopped)
-
-    def returns_of(self, offset: int) -> Returns:
-        """The runs of a waiting or running job that have used no attempt."""
-        return Returns.of(self.returns.get(offset))
-
-    def setbacks_of(self, offset: int) -> Setbacks:
-        """The failed attempts of a waiting or running job, in relation to its progress."""
-        return Setbacks.of(self.setbacks.get(offset))
+        return offset in self.bookmarks.by_offset or bool(self.returns.count and self.returns.of(offset).was_stopped)
 
     def forgiven_attempts(self, offsets: list[int]) -> dict[int, int]:
         """By offset, `Setbacks.forgiven` of those of these jobs that have any."""
         if not self.setbacks.count:
             return {}
-        return {offset: count for offset in offsets if (count := self.setbacks_of(offset).forgiven)}
+        return {offset: count for offset in offsets if (count := self.setbacks.of(offset).forgiven)}
 
     def is_retrying(self, offset: int) -> bool:
         """Whether an attempt at a job has failed, and it waits for the next one or is running that."""
@@ -167,7 +162,7 @@ class PartitionState(JobFacts):
         """How many attempts at a waiting or running job have failed."""
         if (lock := self.running.get(offset)) is not None:
             return lock.attempts[offset] - 1
-        return next((entry[2] for jobs in self.waiting if (entry := jobs.get(offset))), 0)
+        return self.waiting_attempts(offset) or 0
 
     def has_read(self, offset: int) -> bool:
         """Whether the queue has read the message at this offset."""

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from heapq import merge
 from itertools import chain, repeat
 
+from logmq.broker.queues.state.fact_lists import Priorities
 from logmq.broker.queues.state.job_list import NEVER, Columns, Entry, JobList
 
 
@@ -19,8 +20,8 @@ class RankedList:
 
     __slots__ = ("_levels", "_priorities", "count")
 
-    def __init__(self, normal: JobList, priorities: JobList) -> None:
-        """`normal` has the jobs with priority 0, and `priorities` the priority of any other job as its value."""
+    def __init__(self, normal: JobList, priorities: Priorities) -> None:
+        """`normal` has the jobs with priority 0, and `priorities` the priority of any other job."""
         self.count = normal.count
         self._priorities = priorities
         self._levels: defaultdict[int, JobList] = defaultdict(JobList, {0: normal} if normal.count else {})
@@ -38,10 +39,6 @@ class RankedList:
     def counts(self) -> dict[int, int]:
         """How many jobs have each priority."""
         return {priority: level.count for priority, level in self._levels.items()}
-
-    def _priority_of(self, offset: int) -> int:
-        entry = self._priorities.get(offset)
-        return 0 if entry is None else entry[1]
 
     # -- reading -----------------------------------------------------------------------------------------------------
 
@@ -73,8 +70,13 @@ class RankedList:
 
     def get(self, offset: int) -> Entry | None:
         """The job with this offset, if the list has it."""
-        level = self._levels.get(self._priority_of(offset))
+        level = self._levels.get(self._priorities.priority_of(offset))
         return None if level is None else level.get(offset)
+
+    def attempts_of(self, offset: int) -> int | None:
+        """See `JobList.attempts_of`."""
+        level = self._levels.get(self._priorities.priority_of(offset))
+        return None if level is None else level.attempts_of(offset)
 
     def packed(self) -> Iterator[bytes]:
         """See `JobList.packed`."""
@@ -93,7 +95,7 @@ class RankedList:
             self._levels[0].add(jobs)
             return
 
-        priorities: Iterable[int] = map(self._priority_of, offsets)
+        priorities: Iterable[int] = map(self._priorities.priority_of, offsets)
         if ranked_count <= len(offsets):  # they are neighbors, as when they have just been read
             priorities = map(self._priorities.values_in(offsets[0], offsets[-1] + 1).get, offsets, repeat(0))
         indexes: defaultdict[int, list[int]] = defaultdict(list)
@@ -109,13 +111,13 @@ class RankedList:
     def put(self, offset: int, value: int, attempts: int) -> None:
         """Add a job that the list does not have."""
         self.count += 1
-        self._levels[self._priority_of(offset)].put(offset, value, attempts)
+        self._levels[self._priorities.priority_of(offset)].put(offset, value, attempts)
 
     def remove(self, offsets: list[int]) -> list[int]:
         """Remove jobs, and return the offsets of those that the list does not have."""
         parts: defaultdict[int, list[int]] = defaultdict(list)
         for offset in offsets:
-            parts[self._priority_of(offset)].append(offset)
+            parts[self._priorities.priority_of(offset)].append(offset)
         missing = [offset for priority, part in parts.items() for offset in self._levels[priority].remove(part)]
         self.count -= len(offsets) - len(missing)
         self._drop_empty(parts)

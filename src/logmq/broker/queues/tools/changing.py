@@ -60,12 +60,13 @@ def _make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
     gated = Columns()
     for offset in offsets:
         if (entry := jobs.gated.get(offset)) is not None:
-            if entry[1] > now_ms:  # one that is due already keeps its place behind its key
-                gated.append(offset, now_ms, entry[2])
+            _, due_ms, tried = entry
+            if due_ms > now_ms:  # one that is due already keeps its place behind its key
+                gated.append(offset, now_ms, tried)
         elif offset in jobs.failed:
             (gated if jobs.conditional.get(offset) else ready).append(offset, now_ms)
-        elif (entry := jobs.delayed.get(offset)) is not None:
-            ready.append(offset, now_ms, entry[2])
+        elif (used := jobs.delayed.attempts_of(offset)) is not None:
+            ready.append(offset, now_ms, used)
 
     _revive(queue, index, offsets, now_ms)
     queue.apply(Requeued(queue.state.number, index, ready.pack(), is_delayed=False))

@@ -1,0 +1,133 @@
+"""The types of the facts in facts.py. Each is a `JobList`, and says what the value and the attempts of an entry mean.
+
+Other code reads a fact through these methods, or unpacks whole columns that are on their way to or from a row.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import repeat
+from typing import NamedTuple
+
+from logmq.broker.queues.state.job_list import NEVER, DueList, JobList
+from logmq.broker.queues.state.runs import Returns, Setbacks
+
+
+class Priorities(JobList):
+    """The value is a priority other than 0."""
+
+    __slots__ = ()
+
+    def priority_of(self, offset: int) -> int:
+        """A job's priority."""
+        entry = self.get(offset)
+        return 0 if entry is None else entry[1]
+
+
+class ConditionalJobs(JobList):
+    """The value is the time at which a job with parents has arrived, and NEVER for a job without parents."""
+
+    __slots__ = ()
+
+    def first_arrival_ms(self) -> int:
+        """When the oldest job with parents has arrived; NEVER if there is none."""
+        return self.lowest_value()
+
+    def arrivals(self, start: int = 0) -> Iterator[tuple[int, int]]:
+        """The offset and the time of arrival of each job from `start` on. The list must not change meanwhile."""
+        return ((offset, arrived_ms) for offset, arrived_ms, _ in self.entries(start))
+
+
+class KeyHashes(JobList):
+    """The value is the hash of a key."""
+
+    __slots__ = ()
+
+    def key_of(self, offset: int) -> int | None:
+        """The hash that a job has, if any."""
+        entry = self.get(offset)
+        return None if entry is None else entry[1]
+
+    def keys_of(self, offsets: Iterable[int]) -> list[tuple[int, int]]:
+        """The offset and the hash of those of these jobs that have one."""
+        return [(offset, key) for offset, key, _ in filter(None, map(self.get, offsets))]
+
+
+class ExclusiveKeys(KeyHashes):
+    """The value is the hash of a job's exclusive key, or 0. The attempts are its `max_per_key`."""
+
+    __slots__ = ()
+
+    def max_per_key_of(self, offset: int) -> int:
+        """How many jobs may hold the key of a job in this list, once that job has started."""
+        return self.attempts_of(offset) or 0
+
+
+class Deadlines(DueList):
+    """The value is the time at which a job expires."""
+
+    __slots__ = ()
+
+    def deadline_ms(self, offset: int) -> int:
+        """When a job expires; NEVER if it does not."""
+        entry = self.get(offset)
+        return NEVER if entry is None else entry[1]
+
+
+class BatchLimits(JobList):
+    """The value is the size of the largest batch that a job may be in."""
+
+    __slots__ = ()
+
+    def limit_of(self, offset: int) -> int:
+        """A job's batch limit; NEVER if it has none."""
+        entry = self.get(offset)
+        return NEVER if entry is None else entry[1]
+
+
+class ReturnCounts(JobList):
+    """`Returns` draws the entry."""
+
+    __slots__ = ()
+
+    def of(self, offset: int) -> Returns:
+        """The runs of a waiting or running job that have used no attempt."""
+        return Returns.of(self.get(offset))
+
+    def without_progress(self, offsets: list[int], count_min: int) -> list[int]:
+        """Those of these ascending offsets whose `Returns.no_progress` is at least `count_min`."""
+        return [offset for offset, _, no_progress in self.get_many(offsets).entries() if no_progress >= count_min]
+
+
+class SetbackCounts(JobList):
+    """`Setbacks` draws the entry."""
+
+    __slots__ = ()
+
+    def of(self, offset: int) -> Setbacks:
+        """The failed attempts of a waiting or running job, in relation to its progress."""
+        return Setbacks.of(self.get(offset))
+
+
+class LastFailure(NamedTuple):
+    """When and why the last attempt at a job has failed. The fields are in the order of an `Entry`."""
+
+    offset: int
+    time_ms: int
+    kind_number: int
+    """The key of its `Kind` in the queue's summary."""
+
+
+class LastFailures(JobList):
+    """`LastFailure` names the fields of an entry."""
+
+    __slots__ = ()
+
+    def of(self, offset: int) -> LastFailure | None:
+        """A job's last failure, if the list has it."""
+        entry = self.get(offset)
+        return None if entry is None else LastFailure(*entry)
+
+    def failures(self, start: int = 0) -> Iterator[LastFailure]:
+        """Those of the jobs from the offset `start` on. The list must not change meanwhile."""
+        return map(tuple.__new__, repeat(LastFailure), self.entries(start))  # quicker than its constructor

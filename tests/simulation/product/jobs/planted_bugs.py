@@ -308,7 +308,7 @@ def a_prefetched_lock_expires_like_any_other(patch: Patch) -> None:
     expire_lock = Queue._expire_lock
 
     def expire(self: Queue, lock: Any, expired_ms: int) -> None:
-        lock.is_prefetched = False
+        lock.keeps_attempts = False
         expire_lock(self, lock, expired_ms)
 
     patch.setattr(Queue, "_expire_lock", expire)

@@ -64,7 +64,7 @@ def test_facts_follow_a_job_that_fails_and_is_sent_back() -> None:
     state = queue_with_a_job()
     give_facts(state, LIVING)
     state.apply(FAILED)
-    assert facts_of(state).keys() == {"priorities", "conditional", "deadlines", "unprefetchable", "bookmarks"}
+    assert facts_of(state).keys() == {"priorities", "conditional", "deadlines", "batch_limits", "bookmarks"}
 
     give_facts(state, {Lifetime.WHILE_DEAD})
     state.apply(BURIED)

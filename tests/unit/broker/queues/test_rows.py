@@ -72,7 +72,7 @@ ADDED_SINCE = [
     changes.FactsSet(7, 2, {"dead_conditional": b"c"}),
     changes.FactsSet(7, 2, {"cleared": b"c", "unique_keys": b"u"}),
     changes.FactsSet(7, 2, {"unique_keys": b"u"}),
-    changes.FactsSet(7, 2, {"unprefetchable": b"j"}),
+    changes.FactsSet(7, 2, {"batch_limits": b"j"}),
     changes.FactsSet(7, 2, {"returns": b"j"}),
     changes.FactsSet(7, 2, {"bookmarks": {4: Bookmark(b"1", 8, 3, 8), 5: None}}),
     changes.SnoozesKept(7, [(JOB, "later")]),

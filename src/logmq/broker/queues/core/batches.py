@@ -1,7 +1,7 @@
 """Which jobs go to a handler together, and when. See decision 38.
 
-A *batch* is the jobs of one lock, which share a slot and an outcome. Its lock is that of prefetched jobs, so losing it
-costs them no attempt. Instead, each failure lowers their *batch limit*, until the job that causes it is alone:
+A *batch* is the jobs of one lock, which share a slot and an outcome. Losing that lock costs them no attempt.
+Instead, each failure lowers their *batch limit*, until the job that causes it is alone:
 
     a batch of n jobs fails              the limit is half of n
     its lock expires                     the limit is 1, since each step costs a worker and a lock time
@@ -73,7 +73,7 @@ class Batches:
         """
         jobs = self._state.partitions[index]
         has_followers = jobs.blocked.count and self._chains.orders is not None and not jobs.priorities.count
-        has_limits = jobs.unprefetchable.count or jobs.conditional.count or jobs.bookmarks.size
+        has_limits = jobs.batch_limits.count or jobs.conditional.count or jobs.bookmarks.size
         if not (has_followers or has_limits or any(ready.values())):
             return Batch(dict.fromkeys(ready, 1), {})
 
@@ -106,22 +106,22 @@ class Batches:
 
     def note_lost(self, index: int, offsets: set[int]) -> None:
         """Note that these jobs have lost their worker, and keep their attempts."""
-        limits = self._state.partitions[index].unprefetchable
+        limits = self._state.partitions[index].batch_limits
         were_alone = {offset for offset in offsets if limits.limit_of(offset) <= 1}
         self._set_limit(index, were_alone, 0)
         self._set_limit(index, offsets - were_alone, 1)
 
     def is_suspect(self, index: int, offset: int) -> bool:
         """Whether a job has lost a worker although it was alone in its batch."""
-        return self._state.partitions[index].unprefetchable.limit_of(offset) == 0
+        return self._state.partitions[index].batch_limits.limit_of(offset) == 0
 
     def _set_limit(self, index: int, offsets: Iterable[int], limit: int) -> None:
         if ascending := sorted(offsets):
-            self._apply(FactsSet(self._state.number, index, {"unprefetchable": pack_run(ascending, limit)}))
+            self._apply(FactsSet(self._state.number, index, {"batch_limits": pack_run(ascending, limit)}))
 
 
 def _limit_of(jobs: PartitionState, offset: int, tried: int) -> int:
     """The size of the largest batch that a job may be in."""
     if tried or jobs.conditional.get(offset) or offset in jobs.bookmarks.by_offset:
         return 0
-    return jobs.unprefetchable.limit_of(offset)
+    return jobs.batch_limits.limit_of(offset)

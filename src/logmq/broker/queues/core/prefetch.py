@@ -120,7 +120,8 @@ class PrefetchRules:
         if not choice.attempts:
             return None, choice.needs_slot
         self._expect_back(prefetch.wait_ms)
-        return queue.lock_prefetched(index, request, choice.attempts, choice.after), choice.needs_slot
+        lock = queue.lock_chosen(index, request, choice.attempts, choice.after, is_batch=False)
+        return lock, choice.needs_slot
 
     def _needs_slot(self, index: int, offset: int, tried: int, prefetch: Prefetch, back_ms: int) -> bool:
         queue = self._queue
@@ -131,7 +132,7 @@ class PrefetchRules:
             return True
         if tried and offset in jobs.bookmarks.by_offset:  # it is a long job, however quickly its attempts fail
             return True
-        if jobs.unprefetchable.count and jobs.unprefetchable.get(offset):
+        if jobs.batch_limits.count and jobs.batch_limits.get(offset):
             return True
         if jobs.conditional.count and jobs.conditional.get(offset):
             return True

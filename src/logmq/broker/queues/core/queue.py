@@ -437,19 +437,19 @@ class Queue:
         self.wake()
 
     def _expire_lock(self, lock: Lock, expired_ms: int) -> None:
-        """A prefetched job may never have started, so it keeps its attempt. But it may also have killed its worker."""
+        """Prefetched jobs may not have started, and those of a batch may be harmless. Both keep their attempts."""
         spared = set(self.followers.behind(lock.partition, lock.attempts))
-        if lock.is_prefetched:
+        if lock.keeps_attempts:
             spared.update(lock.attempts)
             self.records.note_lost_prefetch(lock)
         self.batches.note_lost(lock.partition, spared)
         self.followers.recall(lock.partition, list(lock.attempts))  # also those of cancelled jobs
 
-        if not lock.is_prefetched:
+        if not lock.keeps_attempts:
             self.runs.count_crash(lock)
         for worker, offsets in lock.by_worker().items():
             self.counters.expired += len(offsets)
-            if lock.is_prefetched:
+            if lock.keeps_attempts:
                 self.outcomes.give_back(lock, offsets)
             else:
                 reason = f"the lock of worker {worker} expired after {lock.duration_ms} ms"
@@ -647,7 +647,7 @@ class Queue:
         is_anchor_kept = jobs.anchors and jobs.anchors[0].offset >= arrival.log_start_offset
         anchors = [jobs.anchors[0] if is_anchor_kept else arrival.anchor, arrival.anchor]
         lock = self._new_lock(index, demand.request, demand.request_id, demand.credit, dict.fromkeys(messages.found, 1))
-        lock.is_prefetched = batching is not None
+        lock.keeps_attempts = lock.is_batch = batching is not None
         self.log.start_new(self.state.number, lock, arrival.next_offset, arrival.ready, anchors)
 
         self.waiters[demand] = self.waiters.pop(demand)  # it goes to the end of the line
@@ -693,7 +693,6 @@ class Queue:
             self.runs.note_handed_out(lock.partition, messages)
 
         features = self.context.logs.cluster.membership.features
-        is_batch = lock.is_prefetched and self.state.topic in request.batching
         return Taken(
             topic=self.state.topic,
             partition=lock.partition,
@@ -706,14 +705,14 @@ class Queue:
             attempts_max=JOB_ATTEMPTS_MAX if self.settings.never_skips else self.settings.attempts_max,
             payloads=payloads,
             result_size_max=self._result_size_max if MemberFeature.KEEPS_RESULTS in features else 0,
-            is_prefetched=lock.is_prefetched and not is_batch,
-            after={} if is_batch else lock.after,
+            is_prefetched=lock.keeps_attempts and not lock.is_batch,
+            after={} if lock.is_batch else lock.after,
             is_ordered=self.settings.is_ordered,
             keeps_bookmarks=MemberFeature.KEEPS_BOOKMARKS in features,
             bookmarks=self.runs.bookmarks_of(lock.partition, messages.found) if jobs.bookmarks.size else None,
             counts_progress=MemberFeature.COUNTS_PROGRESS in features,
             forgiven=jobs.forgiven_attempts(messages.found) if jobs.setbacks.count else None,
-            is_batch=is_batch,
+            is_batch=lock.is_batch,
         )
 
     def has_conditions(self, taken: list[Taken]) -> bool:
@@ -786,16 +785,17 @@ class Queue:
         batch = self.batches.choose(index, ready, count)
         if not batch.attempts:
             return self.lock_jobs(index, replace(request, count_max=1), 1)
-        lock = self.lock_prefetched(index, request, batch.attempts, batch.after)
+        lock = self.lock_chosen(index, request, batch.attempts, batch.after, is_batch=True)
         self.batches.note_locked(index, is_full=len(batch.attempts) == batching.size)
         return lock
 
-    def lock_prefetched(
-        self, index: int, request: TakeRequest, attempts: dict[int, int], after: dict[int, int]
+    def lock_chosen(
+        self, index: int, request: TakeRequest, attempts: dict[int, int], after: dict[int, int], *, is_batch: bool
     ) -> Lock:
         """Lock the jobs that prefetch.py or batches.py has chosen."""
         lock = self._new_lock(index, request, request.id, request.count_max, attempts)
-        lock.is_prefetched = True
+        lock.keeps_attempts = True
+        lock.is_batch = is_batch
         lock.after = after
         self._undelivered.add(lock)
         self.apply(Locked(self.state.number, lock))

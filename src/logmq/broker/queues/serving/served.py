@@ -353,7 +353,7 @@ class ServedQueue:
 
     def _commit_if_last(self, lock: Lock, handout: Handout) -> asyncio.Future[LogMQError | None] | None:
         """Store a lock that fills its handout while its messages are read. In a cluster, each takes a round trip."""
-        if len(lock.attempts) != handout.count_left or lock.is_prefetched or handout.request.prefetch is not None:
+        if len(lock.attempts) != handout.count_left or lock.keeps_attempts or handout.request.prefetch is not None:
             return None
         commit = asyncio.get_running_loop().create_future()
         self.queue.log.when_stored(lambda error: set_outcome(commit, error, None))

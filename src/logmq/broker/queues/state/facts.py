@@ -98,10 +98,10 @@ class JobFacts:
     deadlines: Annotated[Deadlines, Fact(Lifetime.UNTIL_BURIED)]
     """When jobs expire, unless they have started."""
 
-    unprefetchable: Annotated[BatchLimits, Fact(Lifetime.UNTIL_BURIED)]
-    """The jobs that have lost a worker which had prefetched them, or have failed in a batch.
+    batch_limits: Annotated[BatchLimits, Fact(Lifetime.UNTIL_BURIED)]
+    """The jobs that have failed in a batch, or have lost a worker without using an attempt (core/batches.py).
 
-    They go only to free slots. Each has its batch limit (core/batches.py)."""
+    They are never prefetched."""
 
     returns: Annotated[ReturnCounts, Fact(Lifetime.UNTIL_FAILED)]
     """The runs that used no attempt."""

@@ -174,9 +174,17 @@ class Lock(Struct, array_like=True, eq=False, gc=False):
     """These three are from the `TakeRequest`."""
     late_starts_ms: dict[int, int] = {}
     """When jobs started that had waited for a slot. The worker says so only in the acknowledgement that ends them."""
-    is_prefetched: bool = False
+    keeps_attempts: bool = False
+    """Whether losing the lock costs its jobs no attempt, because they are prefetched or a batch."""
     after: dict[int, int] = {}
     """See `Taken.after`."""
+    is_batch: bool = False
+    """Whether its jobs share a slot and an outcome. Earlier releases take a batch for prefetched jobs."""
+
+    @property
+    def is_prefetched(self) -> bool:
+        """Whether its jobs may wait for a slot at a worker with `prefetch="auto"`."""
+        return self.keeps_attempts and not self.is_batch
 
     def start_ms_of(self, offset: int) -> int:
         """When a job has started, as far as that is known."""

@@ -74,7 +74,7 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     lines: bytes = b""
     duplicates_start: int | None = None
     summary: SummaryUpdate | None = None
-    unprefetchable: bytes = b""
+    batch_limits: bytes = b""
     returns: bytes = b""
     bookmarks: Mapping[int, Bookmark | None] | None = None
     setbacks: bytes = b""

@@ -44,6 +44,18 @@ class Outgoing:
         """Whether its sender accepts that it may be lost, as with events."""
         return self.envelope["properties"].get("delivery_mode") == _TRANSIENT and not self.is_task
 
+    def decoded(self) -> Any:
+        """The body as its receiver sees it. Even a pickle is safe, since this process made it. Raises: DecodeError."""
+        content_type = self.envelope["content_type"]
+        message = kombu.Message(
+            self.body,
+            content_type=content_type,
+            content_encoding=self.envelope["content_encoding"],
+            headers=self.envelope["headers"],
+            accept={content_type},
+        )
+        return message.decode()
+
     def record_headers(self, exchange: str, routing_key: str) -> dict[str, str]:
         """The headers of its record."""
         delivery_info = {"exchange": exchange, "routing_key": routing_key}

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import enum
 import zlib
-from typing import Any
 
 import kombu
-from kombu.utils import json
+from kombu.exceptions import DecodeError
+from kombu.utils.functional import maybe_list
 
 import logmq
 from logmq.celery.celery_state import worker_state
@@ -42,15 +42,17 @@ class Verdict(enum.Enum):
 
 def store_revocation(namespace: Namespace, command: Outgoing) -> None:
     """Store the task ids in a control command, if it revokes them on all workers."""
-    if command.envelope["content_type"] != "application/json":
+    try:
+        body = command.decoded()
+    except DecodeError as error:
+        _log.warning("cannot decode a control command; if it revokes tasks, only running workers will know: %s", error)
         return
-    body: Any = json.loads(command.body)
     if not isinstance(body, dict) or body.get("method") != "revoke" or body.get("destination") or body.get("pattern"):
         return
-    ids = body["arguments"].get("task_id") or []
+    ids = maybe_list(body["arguments"].get("task_id") or [])
     topic = namespace.topic("revoked")
     namespace.ensure_topic(topic, _SETTINGS)
-    topic.send_many([str(id).encode() for id in (ids if isinstance(ids, list) else [ids])], key=lambda id: id)
+    topic.send_many([str(id).encode() for id in ids], key=lambda id: id)
 
 
 def end_revocation(namespace: Namespace, task_id: str) -> None:

@@ -30,7 +30,7 @@ class CeleryProcess:
         self.process = subprocess.Popen(
             [Path(sys.executable).with_name("celery"), "-A", "tests.integration.celery.tasks", *arguments],
             cwd=ROOT,
-            env=environment({SETTINGS_VARIABLE: json.dumps(settings), "PYTHONUNBUFFERED": "1"}),
+            env=environment({SETTINGS_VARIABLE: json.dumps(settings), "PYTHONUNBUFFERED": "1", "C_FORCE_ROOT": "1"}),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -15,13 +15,17 @@ from pathlib import Path
 from celery import Celery, shared_task
 from celery.canvas import Signature
 from celery.exceptions import Reject
-from kombu import Exchange, Queue
+from kombu import Exchange, Queue, serialization
 from kombu.common import Broadcast
 
 from logmq.celery.chords import Chord
 
 SETTINGS_VARIABLE = "CELERY_TEST_SETTINGS"
 ODD_QUEUE = "e-mail / prio:höch {1}"
+
+serialization.register(
+    "reversed", lambda body: json.dumps(body)[::-1], lambda text: json.loads(text[::-1]), "application/x-reversed"
+)
 
 
 def new_app(settings: dict) -> Celery:

@@ -81,7 +81,7 @@ def _chromium() -> str:
 
 _PROGRAMS = (
     "bash", "cc", "curl", "etcd", "go", "helm", "java", "jq", "kcat", "mvn", "nc", "openssl", "prlimit", "promtool",
-    "pyright", "setpriv", "systemd-analyze", "xxd",
+    "pyright", "redis-server", "setpriv", "systemd-analyze", "xxd",
 )  # fmt: skip
 _JAVA_PROGRAMS = ("flink", "java-3.9", "spring", "streams")
 

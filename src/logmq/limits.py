@@ -326,6 +326,9 @@ WORKER_TASKS_SIZE_MAX = 256 * KIB
 DEAD_LETTERS_AT_ONCE = 1_000
 """Dead letters in one batch."""
 
+DEAD_LETTER_HEADROOM_SIZE = 16 * KIB
+"""By how much a dead letter may be larger than its message, for the headers that say why it has failed."""
+
 DEAD_LETTER_RETRY_S = 5.0
 """Time after which a queue tries again to store dead letters that their topic did not take."""
 

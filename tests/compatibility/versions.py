@@ -30,6 +30,7 @@ UNLOCKED_TOOLS = (
     "httpx>=0.28",
     "numpy>=2",
     "opentelemetry-sdk>=1.29",
+    "redis>=5",
     *(f"opentelemetry-instrumentation-{client}>=0.50b0" for client in ("aiokafka", "confluent-kafka", "kafka-python")),
 )
 """Their versions depend on the interpreter or on LogMQ's dependencies."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from itertools import chain
 from typing import Any, TypeVar
@@ -35,6 +35,7 @@ from logmq.celery.errors import (
 )
 from logmq.celery.oversized import needs_shortening, store_to_fit
 from logmq.celery.publishing import deduplicating
+from logmq.celery.redis_options import with_key_prefix
 from logmq.celery.revocations import end_revocation
 from logmq.diagnostics.log_relay import logger
 from logmq.results.namespace import Namespace, Url
@@ -66,10 +67,19 @@ class Backend(KeyValueStoreBackend):
         super().__init__(app=app, url=url, **kwargs)
         self._url = Url.parse(url or "logmq://")
         self._options = app.conf.result_backend_transport_options or {}
+        self._url_in_use = with_key_prefix(self._url, self._options)
+        if self._url.message_size_max is None and (broker_url := self._broker_url()) is not None:
+            with suppress(ValueError):  # the transport reports that
+                self._url_in_use = self._url_in_use._replace(message_size_max=Url.parse(broker_url).message_size_max)
+
+    def _broker_url(self) -> str | None:
+        """The application's broker URL, if its broker is LogMQ too."""
+        url = str(maybe_list(self.app.conf.broker_write_url or "")[0])
+        return url if url.startswith(("logmq://", "logmqs://")) else None
 
     @property
     def _namespace(self) -> Namespace:
-        return Namespace.of(self._url, self._options)
+        return Namespace.of(self._url_in_use, self._options)
 
     @property
     def _results(self) -> ResultStore:
@@ -118,9 +128,11 @@ class Backend(KeyValueStoreBackend):
         record = self._look_up(key)
         return None if record is None else record.value
 
-    def mget(self, keys: Iterable[bytes]) -> list[bytes | None]:
-        """The values of some keys."""
-        return [self.get(key) for key in keys]
+    def mget(self, keys: Iterable[bytes | str]) -> list[bytes | None]:
+        """The values of some keys, in their order."""
+        encoded = [ensure_bytes(key) for key in keys]
+        records = translating_errors(self._results.get_many)(encoded)
+        return [None if (record := records[key]) is None else record.value for key in encoded]
 
     @translating_errors
     def set(self, key: bytes, value: bytes | str | None) -> None:
@@ -134,7 +146,7 @@ class Backend(KeyValueStoreBackend):
     def _forget(self, task_id: str) -> None:
         """If LogMQ is the broker too, the id of a revoked task can then be used again."""
         super()._forget(task_id)
-        if str(maybe_list(self.app.conf.broker_write_url or "")[0]).startswith(("logmq://", "logmqs://")):
+        if self._broker_url() is not None:
             translating_errors(end_revocation)(self.app.connection_for_write().transport.namespace, task_id)
 
     @translating_errors

@@ -207,7 +207,8 @@ class Channel(base.StdChannel):
     @translating_errors
     def basic_publish(self, message: Outgoing, exchange: str = "", routing_key: str = "", **_: Any) -> None:
         """Send a message."""
-        self._transport.namespace.shared(Publisher).publish(message, exchange or "", routing_key or "")
+        publisher = self._transport.namespace.shared(Publisher)
+        publisher.publish(message, exchange or "", routing_key or "", self._transport.redis)
 
     # -- consuming ---------------------------------------------------------------------------------------------------
 
@@ -227,7 +228,7 @@ class Channel(base.StdChannel):
         consumer = _Consumer(queue, callback, no_ack, is_durable, temporary)
         if is_durable:
             self._by_topic[self._durable.ensure(queue).name] = consumer
-            self._job_taker().set_topics(list(self._by_topic))
+            self._take_from_consumed_queues()
             self._expiry.count_consumer(queue, 1)
         if temporary is not None:
             temporary.add_consumer(self._transport.doorbell.ring)
@@ -240,7 +241,7 @@ class Channel(base.StdChannel):
             return
         if consumer.is_durable:
             self._by_topic = {topic: one for topic, one in self._by_topic.items() if one is not consumer}
-            self._job_taker().set_topics(list(self._by_topic))
+            self._take_from_consumed_queues()
             self._expiry.count_consumer(consumer.queue, -1)
         if consumer.temporary is not None:
             consumer.temporary.remove_consumer(self._transport.doorbell.ring)
@@ -322,9 +323,17 @@ class Channel(base.StdChannel):
         consumer.callback(self._job_message(*taken, no_ack=consumer.no_ack))
         return True
 
+    def _take_from_consumed_queues(self) -> None:
+        topics = {consumer.queue: topic for topic, consumer in self._by_topic.items()}
+        redis = self._transport.redis
+        queues = topics if redis is None else redis.in_order(topics)
+        self._job_taker().set_topics([topics[queue] for queue in queues])
+
     def _job_taker(self) -> JobTaker:
         if self._taker is None:
-            self._taker = JobTaker(self._transport.namespace, self._transport.options, self._transport.doorbell.ring)
+            transport = self._transport
+            is_ordered = transport.redis is not None and transport.redis.orders_queues
+            self._taker = JobTaker(transport.namespace, transport.options, transport.doorbell.ring, is_ordered)
             self._taker.set_limit(self._prefetch_count)
         return self._taker
 

@@ -54,10 +54,16 @@ class Taken(NamedTuple):
 
 
 class JobTaker:
-    """Holds up to the prefetch count of jobs. The client renews their locks until they are acknowledged."""
+    """Holds up to the prefetch count of jobs. The client renews their locks until they are acknowledged.
 
-    def __init__(self, namespace: Namespace, options: Mapping[str, Any], wake: Callable[[], None]) -> None:
+    With `is_ordered`, it takes from a topic only while the topics before it have no ready jobs.
+    """
+
+    def __init__(
+        self, namespace: Namespace, options: Mapping[str, Any], wake: Callable[[], None], is_ordered: bool = False
+    ) -> None:
         self._namespace = namespace
+        self._is_ordered = is_ordered
         self._worker = namespace.log.worker(namespace.name, lock_time=options.get("lock_time"))
         self.reporter = RunReporter(self._worker)
         self._wake = wake
@@ -84,17 +90,25 @@ class JobTaker:
             self._add(list(ready))
             self._changed.notify()
             if topics and not self._is_running:
-                self._is_running = True
-                start_thread(self._run, "tasks")
+                if self._is_ordered:
+                    self._wake()  # `pop` starts the thread, once the consumer has named all of its queues
+                else:
+                    self._start()
                 return
         self._was_interrupted = True
         with suppress(logmq.ClientClosed):
             self._worker.interrupt()
 
+    def _start(self) -> None:
+        self._is_running = True
+        start_thread(self._run, "tasks")
+
     def pop(self) -> Taken | None:
         """The next job to deliver. Raises: ConnectionFailed, if the broker has refused to hand out more."""
         self._limit_silence()  # the last task may have come with a limit of its own
         with self._changed:
+            if self._topics and not self._is_running:
+                self._start()
             while self._ready:
                 if len(self._ready) >= _READY_MAX:
                     self._changed.notify()
@@ -210,7 +224,9 @@ class JobTaker:
         self._namespace.shared(Bindings).check_for_loss()
         self._namespace.shared(QueueExpiry).sweep()
         self._limit_silence()
-        jobs = self._worker.take(count, timeout=CHECK_INTERVAL_S, topics=topics)
+        jobs = self._take_in_order(count, topics) if self._is_ordered and len(topics) > 1 else []
+        if not jobs and topics is self._topics:  # a take without a wait may have used up the interruption
+            jobs = self._worker.take(count, timeout=CHECK_INTERVAL_S, topics=topics)
         try:
             taken = [self._taken(job) for job in jobs]
         except logmq.LogMQError:
@@ -226,6 +242,13 @@ class JobTaker:
             self._wait_for_outcome(jobs[0]._attempt)
         elif 0 < len(jobs) < count:
             self._give_head_start()
+
+    def _take_in_order(self, count: int, topics: list[str]) -> list[logmq.Job[bytes]]:
+        """The ready jobs of the first topic that has any."""
+        for topic in topics:
+            if jobs := self._worker.take(count, timeout=0, topics=[topic]):
+                return jobs
+        return []
 
     def _give_head_start(self) -> None:
         """Asking again at once would slow the start of these tasks, and get those of a busy sender one at a time."""

@@ -18,6 +18,7 @@ from logmq.celery.errors import acts_for_task, setting
 from logmq.celery.expiry import QueueExpiry
 from logmq.celery.following import start_thread
 from logmq.celery.messages import Outgoing, priority_of
+from logmq.celery.redis_options import RedisConventions
 from logmq.celery.revocations import store_revocation
 from logmq.celery.temporary import TemporaryQueues, ensure_exchange_topic, is_temporary
 from logmq.diagnostics.log_relay import logger
@@ -85,9 +86,11 @@ class Publisher:
         self._changed = threading.Condition()
         self._is_sending = False
         self._thread: threading.Thread | None = None
-        self._has_default_topic = False
+        self._known_exchanges: set[str] = set()
 
-    def publish(self, message: Outgoing, exchange: str, routing_key: str) -> None:
+    def publish(
+        self, message: Outgoing, exchange: str, routing_key: str, redis: RedisConventions | None = None
+    ) -> None:
         """Send a message, and return once it is durable.
 
         A transient message for an exchange is sent in the background instead, so that events cost a worker no time.
@@ -104,9 +107,13 @@ class Publisher:
             routes = self._routes(self._namespace.shared(Bindings).rows(), exchange, routing_key)
         else:
             routes = [self._route_by_name(routing_key)]
+        if not routes and redis is not None and redis.unrouted_queue and self._is_direct(exchange):
+            routes = [self._route_by_name(redis.unrouted_queue)]
         if not routes and message.is_task:
             _log.warning("a task was discarded: no queue is bound to exchange %r with key %r", exchange, routing_key)
         delay, dedup_id, priority = message.delay, _dedup_id(message), priority_of(message.envelope["properties"])
+        if redis is not None:
+            priority = redis.job_priority(priority)
         with setting(is_in_job, is_in_job.get() or acts_for_task()):
             for topic, key in routes:
                 _storing_once(topic, message).send(
@@ -119,11 +126,27 @@ class Publisher:
             with self._changed:
                 self._changed.wait_for(lambda: not (self._transient or self._is_sending), _FLUSH_WAIT_S)
 
+    def _is_direct(self, exchange: str) -> bool:
+        return self._namespace.shared(Bindings).exchange_types.get(exchange, "direct") == "direct"
+
+    def _exchange_topic(self, exchange: str) -> logmq.Topic[bytes]:
+        """The topic for the temporary queues of an exchange.
+
+        Their consumers create that of a named exchange, but perhaps with a lower size limit than this process needs.
+        """
+        namespace = self._namespace
+        if namespace.size_limits is None:
+            needs_check = not exchange and exchange not in self._known_exchanges
+        else:
+            needs_check = exchange not in self._known_exchanges or namespace.is_check_due(f"exchange.{exchange}")
+        if needs_check:
+            ensure_exchange_topic(namespace, exchange)
+            self._known_exchanges.add(exchange)
+        return namespace.topic("exchange", exchange)
+
     def _routes(self, rows: dict[Binding, str], exchange: str, routing_key: str) -> list[_Route]:
         return [
-            (self._namespace.topic("exchange", exchange), routing_key)
-            if queue == TEMPORARY
-            else (self._durable.ensure(queue), None)
+            (self._exchange_topic(exchange), routing_key) if queue == TEMPORARY else (self._durable.ensure(queue), None)
             for queue in queues_for(rows, exchange, routing_key)
         ]
 
@@ -131,10 +154,7 @@ class Publisher:
         """The default exchange. A queue that nobody has declared is created, unless its name is a temporary one's."""
         may_be_temporary = queue not in self._durable and is_temporary(queue, exclusive=False, auto_delete=True)
         if queue in self._namespace.shared(TemporaryQueues) or (may_be_temporary and not self._durable.exists(queue)):
-            if not self._has_default_topic:
-                ensure_exchange_topic(self._namespace, "")
-                self._has_default_topic = True
-            return self._namespace.topic("exchange"), queue
+            return self._exchange_topic(""), queue
         self._expiry.use(queue)
         return self._durable.ensure(queue), None
 

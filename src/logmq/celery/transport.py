@@ -19,6 +19,12 @@ from logmq.celery.celery_state import started_task_count
 from logmq.celery.channel import Channel
 from logmq.celery.errors import ConnectionFailed, is_hurried, translating_errors
 from logmq.celery.publishing import Publisher
+from logmq.celery.redis_options import (
+    RedisConventions,
+    warn_of_ignored_options,
+    warn_of_tasks_left_behind,
+    with_key_prefix,
+)
 from logmq.results.namespace import Namespace, Url
 
 if find_spec("celery") is not None:  # kombu may be used without it
@@ -69,6 +75,8 @@ class Transport(base.Transport):
         super().__init__(client, **kwargs)
         self.url = _url_of(client)
         self.options = client.transport_options
+        self.redis = RedisConventions(self.options) if self.url.follows_redis else None
+        self._url_in_use = with_key_prefix(self.url, self.options)
         self.channels: list[Channel] = []
         self._doorbell: Doorbell | None = None
         self._loop: Any = None
@@ -76,7 +84,7 @@ class Transport(base.Transport):
     @property
     def namespace(self) -> Namespace:
         """The client and what belongs to it."""
-        return Namespace.of(self.url, self.options)
+        return Namespace.of(self._url_in_use, self.options)
 
     @property
     def doorbell(self) -> Doorbell:
@@ -95,6 +103,7 @@ class Transport(base.Transport):
 
     def establish_connection(self) -> Transport:
         """Check within the connection timeout that the broker answers, and accepts the login."""
+        warn_of_ignored_options(self.url, self.options)
         try:
             self._probe()
         except ConnectionFailed as error:
@@ -106,8 +115,10 @@ class Transport(base.Transport):
     @translating_errors
     def _probe(self) -> None:
         log = self.url.client(self.client.connect_timeout or _CONNECT_TIMEOUT_S, is_hurried=is_hurried())
-        with log, suppress(logmq.UnknownTopic):
-            log.describe_topic(self.namespace.topic("bindings").name)
+        with log:
+            with suppress(logmq.UnknownTopic):
+                log.describe_topic(self.namespace.topic("bindings").name)
+            warn_of_tasks_left_behind(self.url, self._url_in_use, log)
 
     def close_connection(self, connection: Transport) -> None:
         """Close all channels, which gives back the messages that were not acknowledged."""
@@ -177,6 +188,8 @@ def _url_of(connection: kombu.Connection) -> Url:
         host = f"[{text}]" if ":" in text else text
         text = f"{scheme}://{host}{f':{connection.port}' if connection.port else ''}/{connection.virtual_host or ''}"
     url = Url.parse(text)
+    if url.has_own_options and len(connection.alt) > 1:  # kombu raises TypeError when it switches to such a URL
+        raise ValueError("a URL with options cannot have alternatives; list the brokers as in logmq://a:8080,b:8080")
     if connection.ssl and url.scheme != "logmqs":
         raise ValueError("LogMQ does not use broker_use_ssl; for TLS write a URL such as logmqs://host:8080?ca=ca.pem")
     if url.password:

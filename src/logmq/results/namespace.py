@@ -34,6 +34,8 @@ import logmq
 from logmq.api.admin.restoring import KeptTopic, Restorer
 from logmq.api.admin.set_up import MissingSettings, as_it_is, describe_or_create
 from logmq.api.session.runner import SessionThread
+from logmq.config.kinds import MESSAGE_SIZE
+from logmq.results.size_limits import SizeLimits
 from logmq.wire.outcome_topics import OUTCOME_KINDS, OUTCOMES, PURPOSE
 
 T = TypeVar("T")
@@ -44,7 +46,10 @@ CHECK_INTERVAL_S = 5.0
 hurry = ContextVar("logmq.results.hurry", default=False)
 """While it is true, a namespace uses a client that does not wait for a broker that cannot be reached."""
 _URL = re.compile(r"(logmqs?)://(?:([^/?@:]*)(?::([^/?]*))?@)?([^/?@]*)(/[^?@]*)?(\?.*)?", re.DOTALL)
-_NAME = re.compile(r"[A-Za-z0-9_-]{1,40}")
+NAMESPACE_SIZE_MAX = 40
+_NAME = re.compile(f"[A-Za-z0-9_-]{{1,{NAMESPACE_SIZE_MAX}}}")
+_CONVENTIONS = "conventions"
+_MESSAGE_SIZE = "max_message_bytes"
 _NOT_IN_TOPICS = re.compile(r"[^A-Za-z0-9._-]")
 _PART_SIZE_MAX = 120
 """Leaves room for the prefix, and for the group in the name of the dead-letter topic."""
@@ -59,6 +64,11 @@ class Url(NamedTuple):
     hosts: str
     path: str
     query: str
+    """The options for the client, such as `?ca=ca.pem`."""
+    follows_redis: bool = False
+    """The option `conventions=redis`."""
+    message_size_max: int | None = None
+    """The option `max_message_bytes`."""
 
     @classmethod
     def parse(cls, text: str) -> Url:
@@ -68,10 +78,32 @@ class Url(NamedTuple):
                 "invalid LogMQ URL: expected logmq://[user:password@]host:port[/namespace], with any special"
                 " characters of the password percent-encoded"
             )
-        url = cls(*match.groups(""))
+        scheme, user, password, hosts, path, query = match.groups("")
+        url = cls(scheme, user, password, hosts, path, query)._with_own_options()
         if not _NAME.fullmatch(url.namespace):
             raise ValueError(f"invalid namespace {url.namespace!r} in the URL: use 1 to 40 letters, digits, - and _")
         return url
+
+    def _with_own_options(self) -> Url:
+        """Move the options that are not the client's from the query into their fields. Raises: ValueError."""
+        url = self
+        others = []
+        for option in filter(None, self.query.removeprefix("?").split("&")):
+            name, _, value = option.partition("=")
+            if name == _CONVENTIONS:
+                if value != "redis":
+                    raise ValueError(f"invalid option in the URL: {_CONVENTIONS} must be redis, not {value!r}")
+                url = url._replace(follows_redis=True)
+            elif name == _MESSAGE_SIZE:
+                url = url._replace(message_size_max=_parse_message_size(value))
+            else:
+                others.append(option)
+        return url._replace(query=_query_of(others))
+
+    @property
+    def has_own_options(self) -> bool:
+        """Whether it has options besides those of the client."""
+        return self.follows_redis or self.message_size_max is not None
 
     @property
     def namespace(self) -> str:
@@ -84,7 +116,7 @@ class Url(NamedTuple):
 
     def client(self, timeout_s: float, *, is_hurried: bool = False, compression: str | None = None) -> logmq.Client:
         """A new client. `logmq://` alone stands for the client's default, which is `LOGMQ_SERVER`."""
-        server = str(self._replace(path=""))
+        server = str(self._replace(path="", follows_redis=False, message_size_max=None))
         return logmq.Client(
             None if server == "logmq://" else server,
             timeout=timeout_s,
@@ -94,7 +126,24 @@ class Url(NamedTuple):
 
     def __str__(self) -> str:
         login = f"{self.user}:{self.password}@" if self.password else self.user and f"{self.user}@"
-        return f"{self.scheme}://{login}{self.hosts}{self.path}{self.query}"
+        options = [self.query.removeprefix("?")] if self.query else []
+        if self.follows_redis:
+            options.append(f"{_CONVENTIONS}=redis")
+        if self.message_size_max is not None:
+            options.append(f"{_MESSAGE_SIZE}={MESSAGE_SIZE.show(self.message_size_max)}")
+        return f"{self.scheme}://{login}{self.hosts}{self.path}{_query_of(options)}"
+
+
+def _query_of(options: list[str]) -> str:
+    return f"?{'&'.join(options)}" if options else ""
+
+
+def _parse_message_size(text: str) -> int:
+    try:
+        return MESSAGE_SIZE.parse(text)
+    except ValueError:
+        problem = f"{_MESSAGE_SIZE} must be {MESSAGE_SIZE.allowed}, not {text!r}"
+        raise ValueError(f"invalid option in the URL: {problem}") from None
 
 
 class Namespace:
@@ -112,6 +161,7 @@ class Namespace:
         self._asked_for_purpose: set[tuple[str, int, int]] = set()
         """Topics by name, time of creation and epoch. A refused request is not repeated."""
         self._check_due_s: dict[str, float] = {}
+        self.size_limits = None if url.message_size_max is None else SizeLimits(self, url.message_size_max)
 
     @staticmethod
     def of(url: Url, options: Mapping[str, Any]) -> Namespace:
@@ -169,6 +219,8 @@ class Namespace:
         info = self.log._administer(lambda admin: self._missing_settings.add(admin, found, wanted, only_if_new))
         self._runner.call_soon(partial(self._restorer.note_topic, topic.name, as_it_is(info, wanted)))
         self._store_purpose(info)
+        if self.size_limits is not None:
+            self.size_limits.raise_limit(info)
         return info
 
     def _store_purpose(self, topic: logmq.TopicInfo) -> None:

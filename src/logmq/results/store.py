@@ -24,6 +24,8 @@ RESULTS = "results"
 DEFERRED = "deferred"
 """The kind of topic whose records have very different lifetimes."""
 _EXPIRES = "expires"
+_SILENCE_S = 1.0
+"""After this long without news of any key, a lookup finds out whether the broker is down."""
 wait_deadline = ContextVar("logmq.results.wait_deadline", default=math.inf)
 """When the wait ends on whose behalf keys are looked up, by `time.monotonic`."""
 
@@ -58,6 +60,20 @@ class ResultStore:
             return _unless_expired(runner.call(in_time("look up a result", left_s, lookup)))
         except logmq.UnknownTopic:
             return None
+
+    def get_many(self, keys: Iterable[bytes]) -> dict[bytes, logmq.Record[bytes] | None]:
+        """As `get`, for many results. One request opens a thousand watches, and each first reports its key's record."""
+        unanswered = set(keys)
+        records: dict[bytes, logmq.Record[bytes] | None] = dict.fromkeys(unanswered)
+        with suppress(logmq.UnknownTopic), self.watch(records) as next_states:
+            while unanswered:
+                states = next_states(_SILENCE_S)
+                if not states:  # a watch would outlast any outage
+                    key = next(iter(unanswered))
+                    states = [KeyState(key, self.get(key))]
+                records.update(states)
+                unanswered.difference_update(key for key, _ in states)
+        return records
 
     def get_soon(self, key: bytes, timeout_s: float | None) -> logmq.Record[bytes] | None:
         """The record of a key that has a result, or gets one within a moment. None means that `watch` is needed."""

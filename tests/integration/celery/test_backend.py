@@ -19,6 +19,7 @@ from celery.exceptions import TimeoutError
 from kombu.exceptions import OperationalError
 from tests.integration.celery.project import ROOT, WAIT_S, Project
 from tests.support.moved_time import stepping
+from tests.support.ports import refusing_address
 from tests.support.waiting import until
 
 import logmq
@@ -191,3 +192,31 @@ def test_large_results_pass_through_a_chord(url: str, namespace: str, log: logmq
             log.alter_topic(f"{namespace}.{topic}", settings={"max.message.bytes": "16MiB"})
         project.app.backend.mark_as_done("part", "x" * 2_000_000, only_part(project, project.task("echo").s()))
         assert project.app.control.purge() == 2
+
+
+def test_mget_returns_what_get_does(url: str) -> None:
+    with Project(url, result_expires=60) as project:
+        backend = project.app.backend
+        assert backend.mget([b"a", b"b"]) == [None, None]  # there is no topic yet
+        assert backend.mget([]) == []
+
+        with time_machine.travel(time.time() - 120):
+            backend.set(b"expired", b"0")
+        for key, value in [(b"a", b"old"), (b"a", b"new"), (b"deleted", b"1"), (b"deleted", None)]:
+            backend.set(key, value)
+        assert backend.mget([b"expired", b"a", b"absent", b"deleted", "a"]) == [None, b"new", None, None, b"new"]
+
+
+def test_mget_returns_more_than_fits_into_one_response(url: str) -> None:
+    with Project(url) as project:
+        values = {b"%d" % number: random.Random(number).randbytes(900_000) for number in range(12)}
+        for key, value in values.items():
+            project.app.backend.set(key, value)
+        assert project.app.backend.mget(values) == list(values.values())
+
+
+@pytest.mark.slow
+def test_mget_reports_an_outage() -> None:
+    url = f"logmq://{refusing_address()}"
+    with Project(url, result_backend_transport_options={"timeout": 0.2}) as project, pytest.raises(OperationalError):
+        project.app.backend.mget([b"a", b"b"])

@@ -94,6 +94,18 @@ def test_sending_a_task_is_one_request_and_one_commit(broker: Broker, project: P
     assert_cost(broker, lambda: project.task("echo").delay(1), Counter(Produce=1, commits=1))
 
 
+def test_the_states_of_many_tasks_take_a_few_requests(broker: Broker, project: Project) -> None:
+    """As Airflow asks for them."""
+    backend = project.app.backend
+    keys = [backend.get_key_for_task(str(number)) for number in range(500)]
+    topic = backend._namespace.topic("results")
+    topic.send_many(keys[::2], key=lambda key: key)
+
+    before = counts(broker)
+    assert backend.mget(keys) == [key if number % 2 == 0 else None for number, key in enumerate(keys)]
+    assert (counts(broker) - before).total() <= 10
+
+
 def calls_of(monkeypatch: pytest.MonkeyPatch, owner: object, name: str) -> list[tuple]:
     """The arguments of each call of a function from now on."""
     calls = []

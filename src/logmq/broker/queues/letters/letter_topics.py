@@ -23,7 +23,7 @@ from logmq.broker.topic_logs import TopicLogs
 from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import Damaged, UnknownTopic, UnreadableBatch
-from logmq.limits import GIB, KIB, READ_SIZE, SHOWN_BATCH_SIZE_MAX, TOPIC_NAME_SIZE_MAX
+from logmq.limits import DEAD_LETTER_HEADROOM_SIZE, GIB, KIB, READ_SIZE, SHOWN_BATCH_SIZE_MAX, TOPIC_NAME_SIZE_MAX
 from logmq.model import TopicMetadata
 from logmq.records import batches
 from logmq.records.compression import CannotDecompress
@@ -31,8 +31,6 @@ from logmq.records.records import MalformedRecord, encode_headers
 
 _log = logger(__name__)
 
-_HEADROOM_SIZE = 16 * KIB
-"""By how much a dead letter may be larger than its message."""
 _STEM_SIZE_MAX = TOPIC_NAME_SIZE_MAX - 9
 """What is left of a name beside a hash."""
 
@@ -62,7 +60,7 @@ def settings_for(context: QueueContext, group: str, source: TopicMetadata) -> di
     """The settings of a queue's automatic topic. If the queue's hold is limited, so is the life of its letters."""
     age_ms = age_max_ms(context, group, source)
     return {
-        "max.message.bytes": str(min(GIB, source.settings.message_size_max_bytes + _HEADROOM_SIZE)),
+        "max.message.bytes": str(min(GIB, source.settings.message_size_max_bytes + DEAD_LETTER_HEADROOM_SIZE)),
         "cleanup.policy": "delete",
         "retention.ms": "none" if age_ms is None else str(age_ms),
         "retention.bytes": "none",

@@ -12,6 +12,7 @@ from copy import copy
 from math import inf
 from typing import TYPE_CHECKING, Any, cast
 
+from logmq.api.arguments.conditions import receipt_of
 from logmq.api.arguments.values import Outgoing
 from logmq.api.record import Receipt
 from logmq.client.errors import ClientClosed
@@ -72,9 +73,9 @@ class RepeatableSend:
             with suppress(ClientClosed):
                 self._runner.call_soon(self._runner.session.drop_withdrawn)
 
-    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int, time_ms: int | None) -> None:
         """Keep the receipt for the next call."""
-        self._receipt = Receipt(partition, first_offset)
+        self._receipt = receipt_of(messages[0], partition, first_offset, time_ms)
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
         """The sender has given the message up, so the next call sends it anew."""

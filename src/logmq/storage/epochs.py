@@ -45,6 +45,13 @@ class Loss(Struct, frozen=True):
     """Producers with smaller ids are from before it."""
     time_ms: int = 0
     """When it was. 0 if the directory was new, so that the schema registry counts its ids from 1."""
+    first_epoch: int = 0
+    """The epoch of the first loss, if there was one before this. Releases before 0.12 do not record it."""
+
+    def followed_by(self, epoch: int, first_producer_id: int, time_ms: int) -> Loss:
+        """The next loss."""
+        first_epoch = self.first_epoch or (self.epoch if self.time_ms else 0)
+        return Loss(epoch, first_producer_id, time_ms, first_epoch)
 
 
 class EpochEnd(NamedTuple):
@@ -79,6 +86,12 @@ class Epochs(Struct, frozen=True):
         """The epoch in which a partition reached `offset`."""
         ends = (EpochEnd(0, 0), *self._ends_of(topic, index))
         return next((end.epoch for end in ends if end.offset >= offset), self.current)
+
+    def is_written_after_loss(self, offset: int, topic: TopicMetadata, index: int) -> bool:
+        """Whether the record at an offset may have taken the place of a lost one."""
+        if not self.loss.time_ms:
+            return False
+        return self.epoch_of(offset + 1, topic, index) >= (self.loss.first_epoch or self.loss.epoch)
 
     def boundaries_of(self, topic: TopicMetadata) -> tuple[Boundary, ...]:
         """A topic's boundaries in this epoch. Records that have taken the offsets of lost ones come after them."""

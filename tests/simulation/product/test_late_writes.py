@@ -127,3 +127,12 @@ async def test_the_receipt_of_another_key_may_be_behind_an_open_transaction(simu
     _, topic = await created(simulation)
     await open_transaction(simulation)
     assert await history(topic, "k", after=await topic.send(0, key=MOVING)) == []
+
+
+@on_one_broker
+async def test_a_late_write_does_not_stop_a_follower_after_an_unconditional_receipt(simulation):
+    topic, _, write_late = await grown(simulation)
+    receipt = await topic.send(2, key=MOVING)
+    await write_late()
+    await topic.send(3, key=MOVING)
+    assert [one.value async for one in topic.subscribe(key=MOVING, after=receipt, timeout=5)] == [3]

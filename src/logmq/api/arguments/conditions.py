@@ -6,7 +6,10 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Any, Final, TypeAlias
 
+from msgspec.structs import replace
+
 from logmq.api.arguments.values import Outgoing
+from logmq.api.kafka.produce import SENDERS_TIME
 from logmq.api.record import Receipt, Record
 from logmq.values.arguments import check_count
 from logmq.wire.conditions import Condition, EndsAt, HasValue, LastIs, SeenOffsets
@@ -28,14 +31,24 @@ Last: TypeAlias = Record[Any] | Receipt | Unconditional | None
 
 
 class DatedReceipt(Receipt):
-    """The receipt of a conditional send. Like a message, it is not mistaken for a later one at the same offset."""
+    """The receipt of a send. Like a message, it is not mistaken for a later one at the same offset."""
 
     timestamp_ms: int | None = None
+    _had_condition = True
+    """False if the sender has learnt nothing about the key's other messages."""
     _seen: SeenOffsets | None = ()
     """The `LastIs.seen` of a condition or a read that continues from it."""
 
     def __repr__(self) -> str:
         return repr(Receipt(*self))
+
+
+def receipt_of(message: Outgoing, partition: int, offset: int, append_time_ms: int | None) -> Receipt:
+    """The receipt of a send without a condition. `append_time_ms` is that of a `ProduceResult`."""
+    receipt = DatedReceipt(partition, offset)
+    receipt.timestamp_ms = message.timestamp_ms if append_time_ms == SENDERS_TIME else append_time_ms
+    receipt._had_condition = False
+    return receipt
 
 
 def condition_of(topic: str, messages: Sequence[Outgoing], if_last: object, if_end: object) -> Condition:
@@ -67,6 +80,13 @@ def last_is(key: bytes, last: Record[Any] | Receipt, argument: str) -> LastIs:
     timestamp_ms = last.timestamp_ms if isinstance(last, Record | DatedReceipt) else None
     partition = check_count(last.partition, f"the partition of {argument}")
     return LastIs(key, partition, check_count(last.offset, f"the offset of {argument}"), timestamp_ms, _seen_with(last))
+
+
+def as_followed(place: LastIs, after: object) -> LastIs:
+    """The place at which a follower starts. A late write cannot stop a follower that has read no history."""
+    if isinstance(after, DatedReceipt) and not after._had_condition:
+        return replace(place, seen=None)
+    return place
 
 
 def _seen_with(last: Record[Any] | Receipt) -> SeenOffsets | None:

@@ -25,12 +25,14 @@ from logmq.wire.refusal_causes import CAUSE_TAG
 
 PRODUCE_KEY = 0
 PRODUCE_VERSION = 12
+SENDERS_TIME = -1
+"""The append time of records that have kept their own timestamps."""
 
 _ALL_REPLICAS = -1
 _LIMITS = struct.Struct(">hi")
 _INDEX = struct.Struct(">i")
-_RESULT = struct.Struct(">ihq8xq")
-_OFFSETS = struct.Struct(">q8xq")
+_RESULT = struct.Struct(">ihqqq")
+_OFFSETS = struct.Struct(">qqq")
 _AFTER_LAST_BATCH = b"\x00\x00\x00"
 _ORIGINAL_SIZE = uvarint(ORIGINAL_SIZE_TAG) + b"\x04"
 """A tagged field of four bytes."""
@@ -52,6 +54,8 @@ class ProduceResult(Struct, gc=False):
     reason: str
     first_offset: int
     """-1 if the broker does not tell it."""
+    append_time_ms: int | None
+    """The timestamp that the broker has given the records, or `SENDERS_TIME`. None in a plain topic."""
     is_plain: bool
     """Whether the topic is plain, so that offsets count bytes."""
     cause: int | None = None
@@ -120,16 +124,19 @@ class PreparedProduce:
             return b"".join((self._head, uvarint(len(batch) + 1), batch, own_tags, b"\x00", tags))
         return b"".join((self._head, uvarint(len(batch) + 1), batch, _AFTER_LAST_BATCH))
 
-    def stored_offset(self, response: bytes) -> int | None:
-        """The `first_offset` of the result; None unless the batch was stored. Raises: struct.error."""
+    def stored(self, response: bytes) -> tuple[int, int | None] | None:
+        """The first offset and the append time; None unless the batch was stored. Raises: struct.error."""
         if not response.startswith(self._stored):
             return None
-        return _first_offset(*_OFFSETS.unpack_from(response, len(self._stored)))
+        return _place_of(*_OFFSETS.unpack_from(response, len(self._stored)))
 
 
-def _first_offset(base_offset: int, log_start_offset: int) -> int:
-    """For a plain topic, `pack_stored` in protocols/kafka/produce_response.py hides it in the log start offset."""
-    return -2 - log_start_offset if log_start_offset < -1 else base_offset
+def _place_of(base_offset: int, append_time_ms: int, log_start_offset: int) -> tuple[int, int | None]:
+    """The first offset and the append time.
+
+    For a plain topic, `pack_stored` in protocols/kafka/produce_response.py hides the offset in the log start offset.
+    """
+    return (-2 - log_start_offset, None) if log_start_offset < -1 else (base_offset, append_time_ms)
 
 
 def produce_results(data: bytes) -> list[ProduceResult]:
@@ -139,7 +146,7 @@ def produce_results(data: bytes) -> list[ProduceResult]:
     for _ in reader.array():
         topic = STRING.read(reader)
         for _ in reader.array():
-            index, code, offset, log_start_offset = reader.unpack(_RESULT)
+            index, code, offset, time_ms, log_start_offset = reader.unpack(_RESULT)
             if data.startswith(_NO_ERRORS, reader.position):
                 reader.skip(len(_NO_ERRORS))
                 reason = ""
@@ -148,7 +155,7 @@ def produce_results(data: bytes) -> list[ProduceResult]:
                 _RECORD_ERRORS.read(reader)
                 reason = STRING.read(reader)
                 cause = field[0] if (field := reader.tagged(CAUSE_TAG)) else None
-            first_offset = _first_offset(offset, log_start_offset)
-            results.append(ProduceResult(topic, index, code, reason, first_offset, log_start_offset < -1, cause))
+            place = _place_of(offset, time_ms, log_start_offset)
+            results.append(ProduceResult(topic, index, code, reason, *place, log_start_offset < -1, cause))
         reader.skip_tags()
     return results

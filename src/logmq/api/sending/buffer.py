@@ -161,7 +161,7 @@ class SendBuffer:
         else:
             self._answered(())
 
-    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int, time_ms: int | None) -> None:
         """Count these messages as answered, which may complete a flush."""
         self._answered(messages)
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from logmq.api.arguments.conditions import receipt_of
 from logmq.api.arguments.values import Outgoing
 from logmq.api.kafka.produce import ProduceResult
 from logmq.api.kafka.requests import refusal
@@ -21,10 +22,10 @@ class AwaitedSend(asyncio.Future[Receipt]):
     waiting_since_s = 0.0
     is_withdrawn = False
 
-    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int, time_ms: int | None) -> None:
         """Give the caller its receipt, unless it has stopped waiting."""
         if not self.done():
-            self.set_result(Receipt(partition, first_offset))
+            self.set_result(receipt_of(messages[0], partition, first_offset, time_ms))
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
         """Raise the error in the caller, unless it has stopped waiting."""

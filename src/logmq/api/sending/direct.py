@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import partial
 from threading import get_ident
 
+from logmq.api.arguments.conditions import receipt_of
 from logmq.api.kafka.batches import compress_batch, encode_batch
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.direct_link import DirectLink, DirectLinks
@@ -78,13 +79,13 @@ class DirectSender(Sender):
 
         self._current = attempt
         queue.route.turn += 1
-        if (offset := self._produce(link, attempt, partition, numbering)) is None:
+        if (receipt := self._produce(link, attempt, partition, numbering)) is None:
             self.links.rest()
             return None
         numbering.advance(1)
         self._give_back(queue, numbering)
         self._current = None
-        return Receipt(partition, offset)
+        return receipt
 
     def _give_back(self, queue: PartitionQueue, numbering: Numbering) -> None:
         """Release the numbering that an attempt has claimed, and let the messages behind it go on."""
@@ -102,8 +103,10 @@ class DirectSender(Sender):
         while attempt is self._current and monotonic() < deadline_s:
             time.sleep(_POLL_S)
 
-    def _produce(self, link: DirectLink, attempt: DirectAttempt, partition: int, numbering: Numbering) -> int | None:
-        """Send the message and return its offset. After a failure, note that in the attempt and return None."""
+    def _produce(
+        self, link: DirectLink, attempt: DirectAttempt, partition: int, numbering: Numbering
+    ) -> Receipt | None:
+        """Send the message and return its receipt. After a failure, note that in the attempt and return None."""
         assert numbering.producer is not None
         message = attempt.message
         key = (attempt.topic, partition)
@@ -120,8 +123,8 @@ class DirectSender(Sender):
             link.connected(self._attempt_s)
             attempt.sequence = sequence
             response = link.exchange(PRODUCE_KEY, PRODUCE_VERSION, request, self._attempt_s, key)
-            if (offset := prepared.stored_offset(response)) is not None:
-                return offset
+            if (stored := prepared.stored(response)) is not None:
+                return receipt_of(message, partition, *stored)
             attempt.failure = produce_results(response)[0]
         except (CannotConnect, ConnectionLost) as error:
             attempt.failure = error

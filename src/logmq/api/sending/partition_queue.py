@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 from logmq.api.arguments.values import Outgoing
 from logmq.api.kafka.batches import ClientProducer, encode_batch
-from logmq.api.kafka.produce import ProduceResult
+from logmq.api.kafka.produce import SENDERS_TIME, ProduceResult
 from logmq.api.kafka.retry import Retry
 from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.routing import Route
@@ -36,8 +36,11 @@ class SendListener(Protocol):
     is_withdrawn: bool
     """Whether its unsent messages are no longer wanted."""
 
-    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
-        """These messages are durable. `first_offset` is that of the first; -1 if the broker does not tell it."""
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int, time_ms: int | None) -> None:
+        """These messages are durable. `first_offset` is that of the first; -1 if the broker does not tell it.
+
+        `time_ms` is the timestamp that the broker has given them, `SENDERS_TIME`, or None if they have no known one.
+        """
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
         """These messages were not stored; with OutcomeUnknown they may have been."""
@@ -49,7 +52,7 @@ class _Nobody:
     waiting_since_s = 0.0
     is_withdrawn = True
 
-    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int, time_ms: int | None) -> None:
         pass
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
@@ -91,6 +94,11 @@ class PartitionQueue:
     def may_lose_times(self) -> bool:
         """Whether the batch has timestamps that the caller gave, for a topic that may be plain."""
         return self.route.may_be_plain and any(map(_HAS_CHOSEN_TIME, self.batch))
+
+    @property
+    def may_be_repeated(self) -> bool:
+        """Whether an earlier attempt may have stored the batch."""
+        return self.retry is not None and self.retry.in_doubt
 
     @property
     def holds_up_job(self) -> bool:
@@ -153,6 +161,10 @@ def report_stored(queue: PartitionQueue, answer: ProduceResult) -> None:
     """Remove a queue's batch, which the broker has stored, and tell the owners their offsets."""
     if answer.is_plain and queue.may_lose_times:
         queue.route.warn_of_lost_times()
+    time_ms = answer.append_time_ms
+    if time_ms != SENDERS_TIME and queue.may_be_repeated:
+        time_ms = None  # the answer has the time of the repetition, and the log that of the first attempt
+
     batch = queue.take()
     queue.retry = None
     queue.numbering.advance(len(batch))
@@ -162,7 +174,7 @@ def report_stored(queue: PartitionQueue, answer: ProduceResult) -> None:
     offset = answer.first_offset
     for owner, run in groupby(batch, OWNER):
         messages = list(run)
-        owner.stored(messages, queue.partition, offset if answer.first_offset >= 0 else -1)
+        owner.stored(messages, queue.partition, offset if answer.first_offset >= 0 else -1, time_ms)
         offset += sum(map(_frame_size, messages)) if answer.is_plain else len(messages)
 
 

@@ -86,7 +86,7 @@ class Draft:
             sender.submit(topic, messages)
         await self._answers.until(lambda: not self._unanswered_count)
 
-    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int, time_ms: int | None) -> None:
         """Count these messages as answered."""
         self._answered(len(messages))
 

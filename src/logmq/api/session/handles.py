@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeAlias,
 
 from logmq.api import hooks
 from logmq.api.arguments import positions
-from logmq.api.arguments.conditions import ANY, Last, last_is
+from logmq.api.arguments.conditions import ANY, Last, as_followed, last_is
 from logmq.api.arguments.event_ids import event_id_of, parse_event_id
 from logmq.api.arguments.values import Duration, ValueCodec, bytes_of, group_name, wait_seconds, with_job_headers
 from logmq.api.reading.feed import Filling, PartitionCursor, ReadPlan, RecordFeed
@@ -190,6 +190,7 @@ class TopicHandle(Generic[T]):
             if key is None:
                 return None
             raw_key = self._followed_key(key, plan, group, place)
+            place = None if place is None else as_followed(place, after)
             return lambda session: session.followed_key_feed(plan, raw_key, place)
 
         if not isinstance(job, FollowedJob):

@@ -232,7 +232,7 @@ class _IdBuffer(SendBuffer):
         self._indexes = indexes
         self._ids = ids
 
-    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int) -> None:
+    def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int, time_ms: int | None) -> None:
         for offset, message in enumerate(messages, first_offset):
             self._ids[self._indexes[message.number]] = f"{partition}-{offset}" if first_offset >= 0 else None
-        super().stored(messages, partition, first_offset)
+        super().stored(messages, partition, first_offset, time_ms)

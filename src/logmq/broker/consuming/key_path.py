@@ -183,7 +183,8 @@ class KeyPath:
     async def _has_lost(self, expected: LastIs) -> bool:
         """Whether a record that a client has seen is gone, and neither retention nor compaction explains that.
 
-        It may be the record of another key, which only marks a place.
+        It may be the record of another key, which only marks a place. Without a timestamp, such a record cannot be told
+        from a replacement of the key's own, so it counts as one if it was written after a loss.
         """
         if expected.partition >= self._topic.partition_count:
             return True
@@ -198,7 +199,9 @@ class KeyPath:
 
         record = await record_at(self._logs, partition, expected.offset)
         if record is not None:
-            return expected.timestamp_ms not in {None, record.timestamp_ms}
+            if expected.timestamp_ms is None:
+                return record.key != self._key and self._may_precede_loss(expected)
+            return expected.timestamp_ms != record.timestamp_ms
 
         await self._logs.refresh_bounds([partition])
         if expected.offset < self._logs.records.bounds(partition).log_start_offset:
@@ -210,9 +213,14 @@ class KeyPath:
         return has_earlier and self._may_precede_loss(expected)
 
     def _may_precede_loss(self, expected: LastIs) -> bool:
-        """Whether a record is dated before the last restore, or before its topic was created."""
-        intact_since_ms = max(self._logs.epochs.loss.time_ms, self._topic.created_ms)
-        return expected.timestamp_ms is not None and expected.timestamp_ms < intact_since_ms
+        """Whether a record is dated before the last restore, or before its topic was created.
+
+        For a record without a date: whether its offset was written after a loss.
+        """
+        epochs = self._logs.epochs
+        if expected.timestamp_ms is None:
+            return epochs.is_written_after_loss(expected.offset, self._topic, expected.partition)
+        return expected.timestamp_ms < max(epochs.loss.time_ms, self._topic.created_ms)
 
     async def _in_order(self, start: Place | None, count: int) -> _Records:
         """It ends where an open transaction hides a record of the key, since what follows would leave a gap."""

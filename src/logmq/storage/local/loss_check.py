@@ -27,7 +27,6 @@ from logmq.storage.epochs import (
     HISTORY,
     EpochEnd,
     Epochs,
-    Loss,
     TopicEnds,
     decode_current,
     encode_current,
@@ -75,7 +74,7 @@ class LossCheck:
         loss = last.loss
         if reason is not None:
             time_ms = max(now_ms, loss.time_ms) if had_meta or found else 0
-            loss = Loss(current, await self._first_producer_id(now_ms), time_ms)
+            loss = loss.followed_by(current, await self._first_producer_id(now_ms), time_ms)
         # Records that the history does not cover may be marked with any epoch, so they count as those of epoch 0.
         uncovered = {topic.id for topic in (topics if history is None else found)}
         earlier = {} if history is None else history.ends

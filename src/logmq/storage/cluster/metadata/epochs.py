@@ -24,7 +24,6 @@ from logmq.storage.epochs import (
     HISTORY,
     EpochEnd,
     Epochs,
-    Loss,
     TopicEnds,
     decode_current,
     encode_current,
@@ -72,7 +71,7 @@ def with_new_epoch(values: Mapping[str, str], log_ends: Mapping[int, int], now_m
     # Clients may know the ids of lost topics, also from an earlier restore of the same backup.
     counters["log_id"] = max(counters["log_id"], now_ms * LOG_IDS_PER_MS)
     current = next_epoch(last.current, now_ms, after_loss=True)
-    loss = Loss(current, counters["producer_id"], max(now_ms, last.loss.time_ms))
+    loss = last.loss.followed_by(current, counters["producer_id"], max(now_ms, last.loss.time_ms))
 
     new = {key: text for key, text in values.items() if not key.startswith(_PREFIX)}
     new[COUNTERS] = json.dumps(counters)

@@ -1,7 +1,7 @@
 """The worker's handler for `django.tasks`: finds a job's task, stores its result, and sends Django's signals.
 
 The result is stored before the job is acknowledged. A worker that dies in between leaves a job whose result is
-SUCCESSFUL, which is then not run again.
+SUCCESSFUL, which is then not run again. The exception is a job whose bookmark a restore has set back.
 """
 
 from __future__ import annotations
@@ -40,6 +40,7 @@ from logmq.diagnostics.log_relay import logger
 from logmq.django.backend import TaskBackend, django_time
 from logmq.django.deployments import leave_to_other_workers
 from logmq.django.messages import Call, Failure, Result, decode
+from logmq.wire.jobs import Outcome
 from logmq.wire.retries import RetryPolicy, retry_after
 
 T = TypeVar("T")
@@ -79,7 +80,7 @@ class TaskRunner:
             return
         with self.untimed(job):
             earlier = _despite_outages(partial(backend._store.load, call.id)) or Result(call)
-        if earlier.status == "SUCCESSFUL":
+        if earlier.status == "SUCCESSFUL" and not _has_lost_saves(earlier, job):
             return
         translation.deactivate()  # as in a request, whatever an earlier task has left on this thread
         timezone.deactivate()
@@ -114,6 +115,15 @@ def _call_of(job: logmq.Job[bytes], queue_name: str) -> Call:
     if call.enqueued_at is None and (sent_at := job.timestamp) is not None:
         call.enqueued_at = django_time(sent_at)
     return call
+
+
+def _bookmark_hash(job: logmq.Job[bytes]) -> str:
+    return hashlib.sha256(job._attempt.bookmark or b"").hexdigest()[:32]
+
+
+def _has_lost_saves(success: Result, job: logmq.Job[bytes]) -> bool:
+    """Whether the broker was restored just before it stored a success, and lacks the end of that run."""
+    return success.job_id == job.id and success.bookmark_hash not in {None, _bookmark_hash(job)}
 
 
 class _AsyncView(current.CurrentJob, eq=False):
@@ -165,6 +175,8 @@ class _Adapter:
         result.started_at = result.started_at or now
         result.last_attempted_at = now
         result.finished_at = None
+        result.return_value = None
+        result.bookmark_hash = None
         result.worker_ids.append(self._runner.worker_id)
         result.job_id = self._job.id
         self._save(result)
@@ -186,12 +198,34 @@ class _Adapter:
 
     def on_returned(self, value: Any) -> None:
         result = replace(self._result, status="SUCCESSFUL", finished_at=timezone.now(), return_value=value)
+        if self._job._attempt.last_save is not None:
+            if not self._confirm_saves():
+                return
+            result.bookmark_hash = _bookmark_hash(self._job)
+
         try:
             self._save(result)
         except _UNSTORABLE as error:
             self._fail_with(error)
         else:
             self._announce(result)
+
+    def _confirm_saves(self) -> bool:
+        """Repeat the run's last save. If the broker refuses that, as after a restore, another run resumes the job.
+
+        The broker would refuse the acknowledgement too, but that comes after the success has been reported.
+        """
+        attempt = self._job._attempt
+        if attempt.ack is not None:
+            return not attempt.given_up_because
+        try:
+            with suppress(logmq.WrongJobState):  # a cancelled job may still store its result
+                self._ask_broker(partial(self._job._handle.save, attempt, attempt.last_save))
+        except logmq.LockLost as error:
+            _log.warning("the success of task %s is not stored: %s", self._result.call.id, error)
+            attempt.give_up(Outcome.RETURN, None, "", "it had lost its lock")
+            return False
+        return True
 
     def on_raised(self, error: BaseException) -> None:
         if is_stop_at_bookmark(error):

@@ -58,6 +58,8 @@ class Result(Struct):
     return_value: Any = None
     job_id: str | None = None
     """The job of the latest attempt."""
+    bookmark_hash: str | None = None
+    """The hash of the last bookmark that the successful run has saved, if it has saved any."""
 
     @property
     def is_finished(self) -> bool:

@@ -6,12 +6,15 @@ import os
 import re
 import subprocess
 import sys
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
 from tests.integration.broker import environment
 from tests.integration.cluster.releases import WITHOUT_RESULTS, earlier  # noqa: F401
+from tests.integration.restored import restorable
 from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6
 from tests.support.ports import refusing_address
 
@@ -44,6 +47,23 @@ def test_the_backend_and_its_worker(python: str, tmp_path: Path) -> None:
 
 def test_resumable_tasks(python: str, tmp_path: Path) -> None:
     assert run_django_tests(python, PROJECT, "resumable_cases", tmp_path) == 2
+
+
+@pytest.mark.slow
+def test_a_task_resumes_after_a_restore(python: str, tmp_path: Path) -> None:
+    class Control(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            {"/save": broker.save, "/restore": broker.restore}[self.path]()
+            self.send_response(200)
+            self.end_headers()
+
+    with restorable(tmp_path) as broker, HTTPServer(("127.0.0.1", 0), Control) as control:
+        threading.Thread(target=control.serve_forever, daemon=True).start()
+        variables = {"BROKER": broker.address, "CONTROL": f"http://127.0.0.1:{control.server_port}"}
+        try:
+            assert run_django_tests(python, PROJECT, "restored_cases", tmp_path, **variables) == 2
+        finally:
+            control.shutdown()
 
 
 @pytest.mark.slow

@@ -99,3 +99,10 @@ def test_the_project_in_the_manual(python: str, tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_the_outbox(python: str, tmp_path: Path) -> None:
     assert run_django_tests(python, PROJECT.with_name("outbox_project"), "cases", tmp_path) > 0
+
+
+@pytest.mark.slow
+def test_the_route_for_output_in_the_manual(python: str, tmp_path: Path) -> None:
+    page = (ROOT / "docs/integrations/django.md").read_text()
+    (tmp_path / "summaries.py").write_text(re.search(r'title="shop/summaries.py"\n(.*?)```', page, re.DOTALL)[1])
+    assert run_django_tests(python, PROJECT, "output_cases", tmp_path) == 1

@@ -115,6 +115,21 @@ async def test_output_outlives_the_record_of_its_job(simulation: Simulation) -> 
         assert await shop.follow(forgotten, after=unusable) == ([7], "finished")
 
 
+@on_both_engines
+async def test_a_running_job_of_another_application_is_not_reported_as_finished(simulation: Simulation) -> None:
+    shop = Shop(simulation)
+    stranger = simulation.client(application="billing")
+    job = await shop.read.enqueue()
+    async with shop.working():
+        await asyncio.sleep(1.7)
+        for _ in range(2):  # without a queue of its own, and with one
+            with pytest.raises(logmq.UnknownJob, match="another application"):
+                await shop.follow(stranger.job(job.uuid))
+            await stranger.remote_task("charge").enqueue()
+        await job.result()
+    assert await shop.follow(stranger.job(job.uuid)) == ([0, 1, 2], "finished")
+
+
 @on_one_broker
 async def test_the_output_of_another_task_is_not_revealed(simulation: Simulation) -> None:
     shop = Shop(simulation)

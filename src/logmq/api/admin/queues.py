@@ -28,7 +28,16 @@ from logmq.client.listings import listed_jobs, listed_queues
 from logmq.client.older_brokers import needing_bookmarks, needing_uuids, refused_as_too_old
 from logmq.config.groups import DEAD_LETTER_TOPIC, NEVER_SKIP, QUEUE_SETTINGS, for_queue, limit_name
 from logmq.diagnostics.log_relay import logger
-from logmq.errors import InvalidJobId, InvalidSetting, LogMQError, NotAuthorized, UnknownGroup, UnknownQueue
+from logmq.errors import (
+    InvalidJobId,
+    InvalidSetting,
+    LogMQError,
+    NotAuthorized,
+    UnknownGroup,
+    UnknownJob,
+    UnknownQueue,
+    WrongJobState,
+)
 from logmq.limits import JOB_DELAY_MAX_MS, JOBS_TAKEN_MAX
 from logmq.runtime.clock import monotonic
 from logmq.values.arguments import check_count, check_number, checked
@@ -198,6 +207,28 @@ class QueueAdmin:
         topic = found.topic or self._topic
         queue = QueueAdmin(self._admin, self._group, topic)
         return topic, queue._job_info(await queue._unmasked(found))
+
+    async def is_forgotten(self, uuid: str) -> bool:
+        """Whether no queue of the group has the job with a uuid.
+
+        Raises: UnknownJob, if the job is unfinished in another group or in a queue that this user may not read.
+        """
+        request = FIND_JOB(FindJobQuery(topic=self._topic, check_elsewhere=True), group=self._group, job=uuid)
+        try:
+            await self._admin.call(f"find job {uuid}", request.with_answer(_JobWithRawResult))
+        except (UnknownGroup, UnknownJob):
+            return True
+        except WrongJobState:
+            reason = "it belongs to another application, or is in a queue that this user may not read"
+            raise ServerError("UNKNOWN_JOB", f"group {self._group} has no job {uuid}; {reason}") from None
+        except ServerError as error:
+            if error.code != "INVALID_INPUT":
+                raise
+            try:  # a broker before 0.12 refuses the parameter
+                await self.search(uuid)
+            except UnknownJob:
+                return True
+        return False
 
     async def parents(self, id: str) -> list[FoundParent]:
         """The jobs that a job runs after, with their results."""

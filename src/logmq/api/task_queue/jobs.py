@@ -305,9 +305,7 @@ class _JobOfTask(Generic[R_co]):
             may_be_of_other_task = self._task.name != ANY_TASK and self._place is None
             if self._uuid is None or may_be_of_other_task:
                 raise
-            try:
-                await self._queue(admin).search(self._uuid)
-            except UnknownJob:
+            if await self._queue(admin).is_forgotten(self._uuid):
                 return Sighting(self._uuid, "finished", unknown=unknown)
             raise  # it belongs to another task
         return await self._sighting_of(admin, job)

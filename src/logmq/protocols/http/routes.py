@@ -191,7 +191,7 @@ API_ROUTES: Sequence[ApiRoute] = (
     ApiRoute(queue_calls.LIST_PARENTS, queues.list_parents, "List the jobs that a job runs after", "Queues",
         rights=needs("describe group", "read topic"), problems=(404,), quota="fetch"),
     ApiRoute(queue_calls.FIND_JOB, queues.find_job, "Find a job by its uuid", "Queues",
-        rights=needs("describe group", remark="searches only the queues with read topic"), problems=(404,),
+        rights=needs("describe group", remark="searches only the queues with read topic"), problems=(404, 409),
         quota="fetch"),
     ApiRoute(queue_calls.RETRY_JOBS, queues.retry_jobs, "Run delayed or failed jobs now", "Queues", rights=_WORK,
         action="jobs.retry", problems=(404, 409)),

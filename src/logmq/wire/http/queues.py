@@ -138,6 +138,9 @@ class FindJobQuery(JobQuery, frozen=True):
     """The same, and where to look for the job first."""
 
     topic: Annotated[str | None, Meta(description="the topic whose queue is searched first")] = None
+    check_elsewhere: Annotated[
+        bool, Meta(description="answer 409 instead of 404 if the job is unfinished in a queue that is not searched")
+    ] = False
 
 
 class JobsQuery(DecodingQuery, frozen=True):

@@ -366,6 +366,18 @@ class Queues:
             raise InvalidJobRequest("cannot find a job by its uuid until all brokers of the cluster have been upgraded")
         return await self._locate(group, list(topics), uuid)
 
+    async def has_unfinished_task(self, uuid: str) -> bool:
+        """Whether a task queue of any group has an unfinished job with this uuid. Raises: as `locate`."""
+        if not self._logs.alone:
+            await self._registry.reload()
+        async for group in in_turns(list(self._registry)):
+            if topics := [topic for topic in self._registry.of_group(group) if is_task_queue(group, topic)]:
+                with suppress(UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob):
+                    topic, id = await self.locate(group, topics, uuid)
+                    if not (await self.job(group, topic, id)).has_ended:
+                        return True
+        return False
+
     @routed("queues.locate")
     async def _locate(self, group: str, topics: list[str], uuid: str) -> tuple[str, JobId]:
         coordinator = self.coordinators.of(group)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.errors import GroupHasMembers, InvalidJobId, UnknownQueue
+from logmq.errors import GroupHasMembers, InvalidJobId, UnknownGroup, UnknownJob, UnknownQueue, WrongJobState
 from logmq.limits import JOBS_LISTED_MAX, JOBS_SEARCHED_MAX, QUEUE_HISTORY_INTERVAL_MS
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.calls.auditing import about
@@ -221,8 +221,12 @@ async def find_job(request: Request) -> Response:
     if (uuid := as_uuid(text := request.path_params["job"])) is None:
         raise Fault(InvalidJobId(text, "the uuid of a job; an id such as 0-17 needs the path of its queue"), "job")
 
-    topics = await _readable_topics(request, group, query.topic)
-    topic, id = await broker.queues.locate(group, topics, uuid)
+    try:
+        topic, id = await broker.queues.locate(group, await _readable_topics(request, group, query.topic), uuid)
+    except (UnknownGroup, UnknownJob):
+        if query.check_elsewhere and await broker.queues.has_unfinished_task(uuid):
+            raise WrongJobState(f"job {uuid}", "in another group or a hidden queue", "described") from None
+        raise
     return answer_json(replace(await _described(request, query, topic, id), topic=topic))
 
 

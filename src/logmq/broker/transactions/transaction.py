@@ -72,7 +72,8 @@ class TransactionState(Struct, frozen=True, omit_defaults=True):
     previous_epoch: int = NO_EPOCH
     """The id and epoch that the current producer had before the last change, of which it may not know yet."""
     former_id: int = NO_PRODUCER
-    """The producer id before this one, whose requests are answered as fenced."""
+    """The producer id before this one. Its requests are answered as fenced, and so are those of all lower ids, since
+    every restart may have brought a new one. Kafka would have kept the id and raised the epoch."""
     next_id: int = NO_PRODUCER
     """The id that the producer gets after this transaction, if it gets a new one."""
     decision: int = 0
@@ -121,7 +122,7 @@ class TransactionState(Struct, frozen=True, omit_defaults=True):
 
     def check_producer(self, producer_id: int, epoch: int) -> None:
         """Check who sends a request. Raises: UnknownProducer, TransactionFenced."""
-        if producer_id == self.former_id != NO_PRODUCER:
+        if producer_id != self.producer_id and 0 <= producer_id <= self.former_id:
             raise TransactionFenced(producer_id, epoch, EPOCH_MAX)
         if producer_id != self.producer_id:
             raise UnknownProducer(self.id, producer_id)

@@ -291,6 +291,21 @@ async def test_everything_is_there_after_a_restart(tmp_path: Path) -> None:
         assert await fetch_offset(client, stable=True) == (ErrorCode.none, 5)
 
 
+async def test_a_commit_from_several_restarts_ago_is_fenced(tmp_path: Path) -> None:
+    """Flink commits the transactions of a savepoint again. It goes on if they are fenced, but not on other errors."""
+    producers = []
+    for _ in range(4):
+        async with admin_session(tmp_path) as client:
+            if not producers:
+                await client.make("orders")
+            producer = await begin(client)
+            await produce(client, producer, "a")
+            assert (await end(client, producer)).error_code is ErrorCode.none
+            for earlier in producers:
+                assert (await end(client, earlier)).error_code is ErrorCode.producer_fenced
+            producers.append(producer)
+
+
 async def test_a_deleted_topic_holds_up_no_transaction(client: AdminSession) -> None:
     """Its marker is left out."""
     producer = await begin(client)

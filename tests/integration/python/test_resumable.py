@@ -9,6 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import sqlalchemy as sa
 from asgiref.sync import sync_to_async
+from sqlalchemy import orm
+from sqlalchemy.ext.asyncio import AsyncSession
 from tests.support.ports import refusing_address
 from tests.support.waiting import until
 
@@ -151,6 +153,61 @@ def test_a_save_before_the_commit_of_a_write_is_logged(client, tmp_path, caplog,
     read.enqueue()
     client.work(timeout=0, raise_errors=True)
     assert caplog.text.count("inside a database transaction") == warning_count
+
+
+class Base(orm.DeclarativeBase):
+    pass
+
+
+class Page(Base):
+    __tablename__ = "pages"
+
+    id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+    text: orm.Mapped[str] = orm.mapped_column(default="")
+
+
+CHANGES = {
+    "add": lambda session, _: session.add(Page()),
+    "add_all": lambda session, _: session.add_all([Page()]),
+    "merge": lambda session, _: session.merge(Page(id=7)),
+    "delete": lambda session, page: session.delete(page),
+    "set": lambda _, page: setattr(page, "text", "new"),
+    "nothing": lambda _, page: setattr(page, "text", page.text),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("commits", [False, True])
+def test_a_save_before_the_flush_of_a_session_is_logged(client, tmp_path, caplog, change, commits):
+    engine = sa.create_engine(f"sqlite:///{tmp_path}/shop.db", poolclass=sa.NullPool)
+    Base.metadata.create_all(engine)
+    with orm.Session(engine) as session:
+        session.add(Page(id=1))
+        session.commit()
+
+    @client.task(name="read")
+    def read() -> None:
+        with orm.Session(engine) as session:
+            CHANGES[change](session, session.get(Page, 1))
+            if commits:
+                session.commit()
+            logmq.current_job().save_bookmark(1)
+
+    read.enqueue()
+    client.work(timeout=0, raise_errors=True)
+    assert ("inside a database transaction" in caplog.text) == (change != "nothing" and not commits)
+
+
+def test_an_async_session_without_a_flush_is_logged_too(client, caplog):
+    @client.task(name="read")
+    async def read() -> None:
+        session = AsyncSession()
+        session.add(Page())
+        await logmq.current_job().save_bookmark(1)
+
+    read.enqueue()
+    client.work(timeout=0, raise_errors=True)
+    assert "inside a database transaction" in caplog.text
 
 
 def test_the_option_must_be_a_bool(client):

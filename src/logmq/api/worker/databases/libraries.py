@@ -14,8 +14,9 @@ from contextlib import nullcontext
 from functools import partial, wraps
 from inspect import iscoroutinefunction
 from typing import Any, NamedTuple
+from weakref import ref
 
-from logmq.api.worker.databases.queries import Query, current_caller, is_in_async_job
+from logmq.api.worker.databases.queries import Caller, Query, current_caller, is_in_async_job
 from logmq.api.worker.databases.servers import AsyncMySQL, Cancellable, MySQL, Psycopg, Psycopg2
 
 PACKAGES = ("django", "psycopg", "psycopg2", "sqlalchemy")
@@ -80,6 +81,32 @@ def _note_write(_dialect: Any, _cursor: Any, statement: str, *rest: Any, context
         caller.transactions.add(transaction)
 
 
+def _note_session(session: Any, *_: object, **__: object) -> None:
+    """A session keeps changes to itself until it flushes them, so no statement reveals them."""
+    if (caller := current_caller()) is not None:
+        caller.sessions.add(ref(session, caller.sessions.discard))
+
+
+def _note_session_of(_transaction: Any, session: Any, *_: object, **__: object) -> None:
+    """A session also begins a transaction when an attribute of one of its objects is set."""
+    _note_session(session)
+
+
+def has_uncommitted_writes(caller: Caller) -> bool:
+    """Whether a job has changes in SQLAlchemy that a rollback would undo, flushed or not."""
+    if any(one.is_active for one in caller.transactions.copy()):
+        return True
+    return any(_has_unflushed_changes(session) for one in caller.sessions.copy() if (session := one()) is not None)
+
+
+def _has_unflushed_changes(session: Any) -> bool:
+    """This runs no query. An object whose attribute was set to its old value is in `dirty` too."""
+    try:
+        return bool(session.new or session.deleted) or any(map(session.is_modified, session.dirty))
+    except RuntimeError:  # another thread of the job is changing the session
+        return True
+
+
 def _watch_driver(*_: object, **__: object) -> None:
     """Django and SQLAlchemy import a driver when they first need it, which may be in a job."""
     watch_imported()
@@ -100,6 +127,8 @@ _unwatched = {
     ),
     "sqlalchemy.engine": _Methods("Engine", {"raw_connection": _watch_driver}),
     "sqlalchemy.engine.default": _Methods("DefaultDialect", dict.fromkeys(_EXECUTE, _note_write)),
+    "sqlalchemy.orm": _Methods("Session", dict.fromkeys(("add", "add_all", "delete", "execute"), _note_session)),
+    "sqlalchemy.orm.session": _Methods("SessionTransaction", {"__init__": _note_session_of}),
     "sqlalchemy.dialects.postgresql.psycopg2": _Methods("PGDialect_psycopg2", dict.fromkeys(_EXECUTE, _of_sqlalchemy)),
     "sqlalchemy.dialects.mysql.base": _Methods("MySQLDialect", dict.fromkeys(_EXECUTE, _of_sqlalchemy)),
     "sqlalchemy.dialects.mysql.mysqldb": _Methods("MySQLDialect_mysqldb", {"do_executemany": _of_sqlalchemy}),

@@ -21,7 +21,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
-from weakref import WeakSet
+from weakref import WeakSet, ref
 
 from logmq.api.worker.databases.servers import Cancellable
 from logmq.diagnostics.log_relay import logger
@@ -55,6 +55,8 @@ class Caller:
     """What a coroutine awaits, if it has passed a call to this thread."""
     transactions: set[Any] = field(default_factory=set)
     """The transactions of SQLAlchemy in which the job has written, on any of its threads. Some may have ended."""
+    sessions: set[ref[Any]] = field(default_factory=set)
+    """The sessions of SQLAlchemy that the job has used, on any of its threads. Each is removed when it is collected."""
 
     def is_waiting(self) -> bool:
         """Whether a coroutine still wants the result, as under `asyncio.shield` or in a background task."""
@@ -180,7 +182,7 @@ def watch_running_loop() -> None:
         uses_threads = executor is None or type(executor).__name__ in _THREAD_EXECUTORS
         if job is None or not (uses_threads and is_in_async_job()):
             return original(executor, func, *arguments)
-        caller = Caller(job.attempt, transactions=job.transactions)
+        caller = Caller(job.attempt, transactions=job.transactions, sessions=job.sessions)
         caller.future = original(executor, _call_for, caller, func, *arguments)
         return caller.future
 

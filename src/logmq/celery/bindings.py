@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 import json
 import re
+from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 import logmq
@@ -17,6 +18,8 @@ from logmq.results.namespace import Namespace, end_offsets
 TEMPORARY = ""
 """In place of a queue's name: all temporary queues of the exchange."""
 EXCHANGE_TYPES = frozenset({"direct", "topic", "fanout"})
+GLOB = "glob"
+"""In place of an exchange's type: Redis's fanout, whose bindings are patterns such as `news.*`. It is never stored."""
 _SETTINGS = {"cleanup.policy": "compact", "segment.bytes": "1MiB"}
 
 
@@ -32,6 +35,8 @@ def matches(exchange_type: str, pattern: str, routing_key: str) -> bool:
     """Whether a binding with the routing key `pattern` gets a message."""
     if exchange_type == "topic":
         return _compiled(pattern).fullmatch(f".{routing_key}") is not None
+    if exchange_type == GLOB:
+        return fnmatchcase(routing_key, pattern) if routing_key and pattern else routing_key == pattern
     return exchange_type == "fanout" or pattern == routing_key
 
 

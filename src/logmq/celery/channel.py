@@ -17,15 +17,13 @@ from kombu.exceptions import ChannelError
 from kombu.transport import base
 
 import logmq
-from logmq.celery.bindings import EXCHANGE_TYPES, TEMPORARY, Binding, Bindings
-from logmq.celery.consuming import JobTaker
+from logmq.celery.bindings import EXCHANGE_TYPES, GLOB, TEMPORARY, Binding, Bindings
 from logmq.celery.descriptions import with_secrets_hidden
 from logmq.celery.durable import DurableQueues
 from logmq.celery.errors import ConnectionFailed, translating_errors
 from logmq.celery.expiry import QueueExpiry
 from logmq.celery.messages import Outgoing
 from logmq.celery.publishing import Publisher
-from logmq.celery.reporting import Report
 from logmq.celery.revocations import Verdict, tell_worker
 from logmq.celery.temporary import (
     Broadcasts,
@@ -35,8 +33,11 @@ from logmq.celery.temporary import (
     carries_commands_or_events,
     is_temporary,
 )
+from logmq.celery.urgency import UrgentQueues
 
 if TYPE_CHECKING:
+    from logmq.celery.consuming import JobTaker
+    from logmq.celery.reporting import Report
     from logmq.celery.transport import Transport
 
 
@@ -155,8 +156,13 @@ class Channel(base.StdChannel):
         if temporary is None:
             self._bindings.add(binding, exchange_type)
         else:
-            temporary.bind(exchange, exchange_type, binding.routing_key)
+            temporary.bind(exchange, self._matching_of(exchange), binding.routing_key)
             self._bindings.add(Binding(exchange, "", TEMPORARY), exchange_type)
+
+    def _matching_of(self, exchange: str) -> str:
+        """How a temporary queue matches the routing keys of an exchange."""
+        exchange_type, redis = self._bindings.exchange_types.get(exchange, "direct"), self._transport.redis
+        return GLOB if exchange_type == "fanout" and redis is not None and redis.filters_fanout else exchange_type
 
     def _shares_fanout(self, binding: Binding) -> bool:
         """Whether each message goes to only one consumer of the queue. A stored binding says so until it is removed."""
@@ -166,7 +172,7 @@ class Channel(base.StdChannel):
     def queue_unbind(self, queue: str, exchange: str, routing_key: str = "", **_: Any) -> None:
         """Undo `queue_bind`."""
         if (temporary := self._temporary_part(queue)) is not None:
-            temporary.unbind(exchange, self._bindings.exchange_types.get(exchange, "direct"), routing_key or "")
+            temporary.unbind(exchange, self._matching_of(exchange), routing_key or "")
         if queue not in self._temporary:
             self._bindings.remove(exchange=exchange, routing_key=routing_key or "", queue=queue)
 
@@ -331,9 +337,13 @@ class Channel(base.StdChannel):
 
     def _job_taker(self) -> JobTaker:
         if self._taker is None:
+            from logmq.celery.consuming import JobTaker  # noqa: PLC0415 - most processes only send
+
             transport = self._transport
-            is_ordered = transport.redis is not None and transport.redis.orders_queues
-            self._taker = JobTaker(transport.namespace, transport.options, transport.doorbell.ring, is_ordered)
+            urgent = None
+            if transport.redis is not None:
+                urgent = UrgentQueues(transport.namespace, takes_turns=not transport.redis.orders_queues)
+            self._taker = JobTaker(transport.namespace, transport.options, transport.doorbell.ring, urgent)
             self._taker.set_limit(self._prefetch_count)
         return self._taker
 

@@ -29,6 +29,7 @@ from logmq.celery.messages import has_expired, incoming, start_now
 from logmq.celery.reporting import RunReporter
 from logmq.celery.revocations import Revocations, Verdict
 from logmq.celery.time_limits import TIME_LIMITS
+from logmq.celery.urgency import UrgentQueues
 from logmq.diagnostics.log_relay import logger
 from logmq.results.namespace import CHECK_INTERVAL_S, Namespace
 
@@ -56,14 +57,18 @@ class Taken(NamedTuple):
 class JobTaker:
     """Holds up to the prefetch count of jobs. The client renews their locks until they are acknowledged.
 
-    With `is_ordered`, it takes from a topic only while the topics before it have no ready jobs.
+    With `urgent`, that chooses among several topics instead of the broker.
     """
 
     def __init__(
-        self, namespace: Namespace, options: Mapping[str, Any], wake: Callable[[], None], is_ordered: bool = False
+        self,
+        namespace: Namespace,
+        options: Mapping[str, Any],
+        wake: Callable[[], None],
+        urgent: UrgentQueues | None = None,
     ) -> None:
         self._namespace = namespace
-        self._is_ordered = is_ordered
+        self._urgent = urgent
         self._worker = namespace.log.worker(namespace.name, lock_time=options.get("lock_time"))
         self.reporter = RunReporter(self._worker)
         self._wake = wake
@@ -90,7 +95,7 @@ class JobTaker:
             self._add(list(ready))
             self._changed.notify()
             if topics and not self._is_running:
-                if self._is_ordered:
+                if self._urgent is not None:
                     self._wake()  # `pop` starts the thread, once the consumer has named all of its queues
                 else:
                     self._start()
@@ -224,9 +229,7 @@ class JobTaker:
         self._namespace.shared(Bindings).check_for_loss()
         self._namespace.shared(QueueExpiry).sweep()
         self._limit_silence()
-        jobs = self._take_in_order(count, topics) if self._is_ordered and len(topics) > 1 else []
-        if not jobs and topics is self._topics:  # a take without a wait may have used up the interruption
-            jobs = self._worker.take(count, timeout=CHECK_INTERVAL_S, topics=topics)
+        jobs = self._take_jobs(count, topics)
         try:
             taken = [self._taken(job) for job in jobs]
         except logmq.LogMQError:
@@ -243,12 +246,13 @@ class JobTaker:
         elif 0 < len(jobs) < count:
             self._give_head_start()
 
-    def _take_in_order(self, count: int, topics: list[str]) -> list[logmq.Job[bytes]]:
-        """The ready jobs of the first topic that has any."""
-        for topic in topics:
-            if jobs := self._worker.take(count, timeout=0, topics=[topic]):
+    def _take_jobs(self, count: int, topics: list[str]) -> list[logmq.Job[bytes]]:
+        """The most urgent jobs if any are ready, or else the next ones that arrive."""
+        if self._urgent is not None and len(topics) > 1 and (choice := self._urgent.choose(topics)) is not None:
+            jobs = self._worker.take(min(count, choice.ready), timeout=0, topics=[choice.topic])
+            if jobs or topics is not self._topics:  # that take may have used up the interruption
                 return jobs
-        return []
+        return self._worker.take(count, timeout=CHECK_INTERVAL_S, topics=topics)
 
     def _give_head_start(self) -> None:
         """Asking again at once would slow the start of these tasks, and get those of a busy sender one at a time."""

@@ -14,9 +14,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 import logmq
+from logmq.api.admin.topics import Admin
+from logmq.client.listings import listed_queues
 from logmq.diagnostics.log_relay import logger
 from logmq.limits import JOB_PRIORITY_MAX
 from logmq.results.namespace import NAMESPACE_SIZE_MAX, Url
+from logmq.wire.http.queues import QueueLine
 
 _log = logger(__name__)
 
@@ -56,7 +59,9 @@ class RedisConventions:
 
         self._strategy = options.get("queue_order_strategy")
         self.orders_queues = self._strategy in _ORDERED_STRATEGIES
-        """Whether a worker takes from a queue only while those before it are empty."""
+        """Whether a worker prefers the first of equally urgent queues, instead of taking from them in turn."""
+        self.filters_fanout = options.get("fanout_patterns") is None or bool(options["fanout_patterns"])
+        """Whether the bindings of a fanout exchange are patterns for its routing keys."""
         self.unrouted_queue: str | None = options.get("deadletter_queue")
         """The queue for a message that matches no binding of its direct exchange."""
 
@@ -88,6 +93,8 @@ def _ignored_options(url: Url, options: Mapping[str, Any]) -> Iterator[tuple[str
             yield "priority_steps", "tasks with priority 0 run last instead of first", _FOLLOW
         if options.get("queue_order_strategy") in _ORDERED_STRATEGIES:
             yield "queue_order_strategy", "a worker takes from its queues in turn", _FOLLOW
+        if options.get("fanout_patterns"):
+            yield "fanout_patterns", "a broadcast reaches its queues whatever their routing keys", _FOLLOW
         if options.get("deadletter_queue"):
             yield "deadletter_queue", "a task that matches no queue is discarded", _FOLLOW
 
@@ -105,9 +112,8 @@ def warn_of_tasks_left_behind(url: Url, in_use: Url, log: logmq.Client) -> None:
     """Log if `global_keyprefix` has led away from a namespace with unfinished tasks, once for each process."""
     if in_use.namespace == url.namespace or in_use.masked() in _checked_urls:
         return
-    # Asking for the group by name would put a denial into the audit log, if the user has no rights for it.
-    queues = [queue for queue in log.queues() if queue.group == url.namespace]
-    count = sum(queue.ready + queue.delayed + queue.running for queue in queues)
+    queues = log._administer(_visible_queues)
+    count = sum(queue.ready + queue.delayed + queue.running for queue in queues if queue.group == url.namespace)
     _checked_urls.add(in_use.masked())
 
     _log.info("global_keyprefix selects the namespace %r", in_use.namespace)
@@ -119,3 +125,8 @@ def warn_of_tasks_left_behind(url: Url, in_use: Url, log: logmq.Client) -> None:
             url.namespace,
             count,
         )
+
+
+async def _visible_queues(admin: Admin) -> list[QueueLine]:
+    """Asking for a group by its name would put a denial into the audit log, if the user has no rights for it."""
+    return await listed_queues(admin.caller("list queues"))

@@ -12,7 +12,8 @@ AIRFLOW__API_AUTH__JWT_SECRET=a-secret-that-is-only-for-this-test-and-long-enoug
 AIRFLOW__CELERY__SYNC_PARALLELISM=2
 set +a
 
-mkdir -p airflow/dags
+mkdir -p airflow/dags airflow/config
+mv airflow_local_settings.py airflow/config
 cat >airflow/dags/sums.py <<PYTHON
 from datetime import datetime
 from pathlib import Path

@@ -27,6 +27,6 @@ PYTHON
 
 dagster instance info >instance.log 2>&1 # or two processes would create its database at once
 dagster-celery worker start -A dagster_celery.app -y celery.yaml -- --concurrency 2 >worker.log 2>&1 &
-timeout 300 dagster job execute --python-file sums.py --config celery.yaml >job.log 2>&1
+timeout --signal KILL 300 dagster job execute --python-file sums.py --config celery.yaml >job.log 2>&1
 grep -qx 14 total
 eventually has_done dagster execute_plan 3

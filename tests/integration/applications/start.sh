@@ -23,4 +23,4 @@ PYTHON
 
 ip link set lo up
 logmq serve --port 8080 --data-dir broker >broker.log 2>&1 &
-eventually grep -q "ready" broker.log
+eventually grep -qs "ready" broker.log

@@ -19,7 +19,7 @@ superset fab create-admin --username ada --password secret --firstname A --lastn
 superset init >init.log 2>&1
 celery --app superset.tasks.celery_app:app worker --concurrency 1 --loglevel INFO >worker.log 2>&1 &
 
-timeout 300 python - >query.log 2>&1 <<'PYTHON'
+timeout --signal KILL 300 python - >query.log 2>&1 <<'PYTHON'
 import os, time
 from superset.app import create_app
 
@@ -27,7 +27,9 @@ client = create_app().test_client()
 login = client.post("/api/v1/security/login", json={"username": "ada", "password": "secret", "provider": "db"})
 client.environ_base["HTTP_AUTHORIZATION"] = f"Bearer {login.json['access_token']}"
 database = {"database_name": "shop", "sqlalchemy_uri": f"sqlite:///{os.getcwd()}/shop.db", "allow_run_async": True}
-database_id = client.post("/api/v1/database/", json=database).json["id"]
+created = client.post("/api/v1/database/", json=database)
+assert created.status_code == 201, created.text
+database_id = created.json["id"]
 
 sent = client.post("/api/v1/sqllab/execute/", json={"database_id": database_id, "sql": "SELECT 7 + 7 AS n", "runAsync": True})
 assert sent.status_code == 202, sent.text

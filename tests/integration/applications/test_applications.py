@@ -20,7 +20,7 @@ HERE = Path(__file__).parent
 PACKAGES = {
     "airflow": ["apache-airflow", "apache-airflow-providers-celery"],
     "dagster": ["dagster", "dagster-celery"],
-    "superset": ["apache-superset"],
+    "superset": ["apache-superset", "cachetools", "flask-caching<2.4"],  # Superset 6.1 needs these, but does not say so
     "wagtail": ["wagtail", "django>=6"],
 }
 ISOLATED = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import kombu
@@ -99,6 +100,48 @@ def test_queues_are_emptied_in_their_order(either_url: str, strategy: str, expec
         assert "".join(consumed(connection, ["b", "c", "a"], 9)) == expected
 
 
+@pytest.mark.parametrize("strategy", ["round_robin", "sorted"])
+def test_an_urgent_task_overtakes_those_of_other_queues(either_url: str, strategy: str) -> None:
+    with Connection(either_url, transport_options={"queue_order_strategy": strategy}) as connection:
+        for queue, priority in [("a", 9), ("a", 9), ("a", 3), ("b", 6), ("b", 0), ("b", 0)]:
+            send(connection, queue, priority, priority=priority)
+        assert consumed(connection, ["a", "b"], 6) == [0, 0, 3, 6, 9, 9]
+
+
+def test_equally_urgent_queues_take_turns(either_url: str) -> None:
+    with Connection(either_url) as connection:
+        for queue in "aaabbb":
+            send(connection, queue, queue)
+        assert "".join(consumed(connection, ["a", "b"], 6)) in {"ababab", "bababa"}
+
+
+def test_a_paused_queue_is_passed_over(url: str, namespace: str, log: logmq.Client) -> None:
+    with Connection(f"{url}?conventions=redis") as connection:
+        for queue, priority in [("a", 0), ("b", 9), ("c", 3), ("c", 3)]:
+            send(connection, queue, queue, priority=priority)
+        log.queue(namespace, f"{namespace}.queue.a").pause()
+        assert consumed(connection, ["a", "b", "c"], 3) == ["c", "c", "b"]
+
+
+@pytest.mark.parametrize(
+    ("options", "pattern", "expected"),
+    [({}, "a*", "ab"), ({}, "", ""), ({"fanout_patterns": False}, "a*", "b")],
+)
+def test_a_fanout_exchange_matches_routing_keys(either_url: str, options: dict, pattern: str, expected: str) -> None:
+    exchange = Exchange("news", type="fanout")
+    messages = []
+    with (
+        Connection(either_url, transport_options=options) as connection,
+        Consumer(connection, Queue("listener", exchange, pattern), on_message=messages.append, no_ack=True),
+    ):
+        with suppress(TimeoutError):
+            connection.drain_events(timeout=0.05)  # Redis subscribes only now
+        for key in ("b", "", "ab"):
+            connection.Producer().publish([key], exchange=exchange, routing_key=key)
+        connection.drain_events(timeout=WAIT_S)
+    assert messages[0].payload == [expected]
+
+
 @pytest.mark.filterwarnings("ignore::kombu.transport.virtual.base.UndeliverableWarning")
 def test_a_message_without_a_route_goes_to_the_deadletter_queue(either_url: str) -> None:
     with Connection(either_url, transport_options={"deadletter_queue": "lost"}) as connection:
@@ -177,6 +220,7 @@ def test_unfinished_tasks_of_the_old_namespace_are_reported_once(
         ("priority_steps", [0, 1], "conventions=redis"),
         ("queue_order_strategy", "priority", "conventions=redis"),
         ("queue_order_strategy", "sorted", "conventions=redis"),
+        ("fanout_patterns", True, "conventions=redis"),
         ("deadletter_queue", "lost", "conventions=redis"),
         ("queue_order_strategy", "shop.cycles:Weighted", "separate workers"),
         ("ack_emulation", False, "task_acks_late"),
@@ -196,7 +240,7 @@ def test_an_ignored_option_gets_one_warning_with_its_remedy(
 
 def test_options_that_change_nothing_get_no_warning(url: str, caplog: pytest.LogCaptureFixture) -> None:
     options = {"visibility_timeout": 21600, "sep": ":", "socket_timeout": 5, "global_keyprefix": ""}
-    options |= {"fanout_prefix": True, "fanout_patterns": True, "queue_order_strategy": "round_robin"}
+    options |= {"fanout_prefix": True, "fanout_patterns": False, "queue_order_strategy": "round_robin"}
     with Connection(url, transport_options=options) as connection:
         connection.connect()
     assert warnings_of(caplog) == []

@@ -66,6 +66,7 @@ SCENARIOS = {
     "fan-in": Scenario("tasks", 3, "one job after 10,000 others, against Celery's chord on Redis"),
     "schedules": Scenario("schedules", 1, "the ticks of 10,000 schedules"),
     "celery": Scenario("celery", 3, "Celery on LogMQ and on Redis"),
+    "first-send": Scenario("celery", 7, "the processor time of a process's first send, against Redis"),
     "backup": Scenario("backup", 7, "producing with a continuous backup"),
     "restore": Scenario("backup", 1, "a backup and restore of 10 GB; needs 20 GB of free space"),
     "old-broker": Scenario("old_broker", 1, "a single broker after a month and a year"),

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from logmq.api.record import GroupInfo, GroupPartitionInfo, PartitionInfo, Receipt, Record, TopicInfo
     from logmq.api.tables.asynchronous import AsyncTable
     from logmq.api.tables.blocking import Table
-    from logmq.api.task_queue.current import CurrentJob, current_job
+    from logmq.api.task_queue.current_job import CurrentJob, current_job
     from logmq.api.task_queue.enqueueing import BoundTask
     from logmq.api.task_queue.jobs import AsyncTaskJob, TaskFailed, TaskJob, TaskStatus
     from logmq.api.task_queue.middleware import Middleware, TaskCall
@@ -127,7 +127,7 @@ _MODULES = {
     "logmq.api.tables.asynchronous": "AsyncTable",
     "logmq.api.tables.blocking": "Table",
     "logmq.api.task_queue.jobs": "AsyncTaskJob TaskFailed TaskJob TaskStatus",
-    "logmq.api.task_queue.current": "CurrentJob current_job",
+    "logmq.api.task_queue.current_job": "CurrentJob current_job",
     "logmq.api.task_queue.enqueueing": "BoundTask",
     "logmq.api.task_queue.middleware": "Middleware TaskCall",
     "logmq.api.task_queue.options": "PROVIDED",

@@ -60,7 +60,7 @@ ALLOWED = {
         "nothing else tells whether the program has given its event loop a pool of its own",
     ),
     "celery/backend.py": ({"_ensure_not_eager", "_forget", "_maybe_set_cache"}, "Celery's own backends use these"),
-    "client/link.py": ({"_sock"}, "closes a socket whose event loop has been closed"),
+    "client/connecting.py": ({"_sock"}, "closes a socket whose event loop has been closed"),
     "django/backend.py": ({"_return_value"}, "Django's own backends set a task's result in this way"),
     "embedded/forks.py": ({"_socket"}, "gevent leaves it alone"),
     "embedded/loop.py": ({"_set_running_loop"}, "under gevent, several event loops take turns on one thread"),

@@ -20,9 +20,8 @@ from kombu.utils.encoding import ensure_bytes
 from kombu.utils.functional import maybe_list
 
 import logmq
-import logmq.celery.worker
+import logmq.celery.transport  # with the hooks for workers; a child that is forked later can then send at once
 from logmq.api.reading.key_watches import KeyState
-from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.celery.chords import Chord, Completion
 from logmq.celery.errors import (
     RETRY_PAUSE_S,
@@ -121,6 +120,10 @@ class Backend(KeyValueStoreBackend):
 
     def encode(self, data: Any) -> Any:
         """Serialize a result. A LogMQ job in it becomes None if the serializer refuses it."""
+        try:
+            return super().encode(data)
+        except EncodeError:
+            from logmq.api.task_queue.returned_jobs import encode_returned  # noqa: PLC0415 - it loads LogMQ's tasks
         return encode_returned(super().encode, data, EncodeError)
 
     def get(self, key: bytes) -> bytes | None:

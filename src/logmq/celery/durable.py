@@ -5,17 +5,18 @@ from __future__ import annotations
 from contextlib import suppress
 
 import logmq
-from logmq.api.admin.queues import SETTINGS
 from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS
 from logmq.results.namespace import Namespace
+from logmq.wire.http.queues import DESCRIBE_QUEUE, QueueAnswer
 
 _ATTEMPTS = 10_000
 """The highest limit there is. Celery counts retries itself, and expects a broker to deliver a task again at once."""
-_GROUP_SETTINGS = [SETTINGS[field][0] for field in ("max_attempts", "backoff")]
+_GROUP_SETTINGS = ("share.delivery.count.limit", "queue.backoff.ms")
+"""Those that `_configure_new_group` sets."""
 
 
 def _missing() -> suppress:
-    return suppress(logmq.UnknownQueue, logmq.UnknownTopic)
+    return suppress(logmq.UnknownGroup, logmq.UnknownQueue, logmq.UnknownTopic)
 
 
 class DurableQueues:
@@ -81,9 +82,11 @@ class DurableQueues:
     def _queue(self, name: str) -> logmq.Queue[bytes]:
         return self._namespace.log.queue(self._namespace.name, self._namespace.topic("queue", name).name)
 
-    def _info(self, name: str) -> logmq.QueueInfo | None:
+    def _info(self, name: str) -> QueueAnswer | None:
+        """Every sender asks this, and `Queue.info` would make it import all the code of workers."""
+        request = DESCRIBE_QUEUE(group=self._namespace.name, topic=self._namespace.topic("queue", name).name)
         with _missing():
-            return self._queue(name).info()
+            return self._namespace.log._administer(lambda admin: admin.call(f"describe queue {name}", request))
         return None
 
     def _configure_new_group(self, name: str) -> None:

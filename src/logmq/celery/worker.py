@@ -24,7 +24,6 @@ from logmq.api.jobs.reasons import printable, reason_text, with_traceback
 from logmq.celery.descriptions import HID_ARGUMENTS
 from logmq.celery.errors import waiting_out_outages
 from logmq.celery.oversized import is_too_large
-from logmq.celery.reporting import Report
 from logmq.celery.starting import Ticket, run_at_most_once
 from logmq.celery.time_limits import TIME_LIMITS
 from logmq.wire.jobs import RunOutcome
@@ -32,6 +31,8 @@ from logmq.wire.masking import MASK
 
 if TYPE_CHECKING:
     from celery.worker.request import Request
+
+    from logmq.celery.reporting import Report
 
 _LOCAL_POOLS = ("celery.concurrency.solo", "celery.concurrency.thread")
 _PROCESS_LOSSES = (WorkerLostError, SystemExit, KeyboardInterrupt)
@@ -52,7 +53,6 @@ def _enable_mingle_and_gossip(**_: Any) -> None:
 
 def _import_before_fork(**_: Any) -> None:
     """Otherwise each process of the pool imports these with its first result, and keeps a copy of its own."""
-    import_module("logmq.api.client")
     import_module("logmq.celery.backend")
 
 

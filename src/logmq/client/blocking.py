@@ -8,7 +8,8 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S, SERVER, Connection, GroupDescription, TopicDescription, connect
+from logmq.client.connecting import CONNECT_TIMEOUT_S, SERVER
+from logmq.client.connection import Connection, GroupDescription, TopicDescription, connect
 from logmq.client.replies import GroupSummary, Message, TokenSummary, TopicSummary, UserSummary
 from logmq.client.requests import Offset, Payload
 from logmq.client.streams import MessageStream

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from logmq.client import requests
 from logmq.client.address import Address, parse_address
+from logmq.client.connecting import CONNECT_TIMEOUT_S, SERVER
 from logmq.client.errors import ProduceError, ServerError
 from logmq.client.exchanges import Listing, MessageReplies, ProduceReplies, Single, unexpected
 from logmq.client.link import TextLink, open_link
@@ -46,9 +47,6 @@ if TYPE_CHECKING:
     from logmq.client.transaction import Transaction
 
 R = TypeVar("R")
-
-SERVER = "127.0.0.1:8080"
-CONNECT_TIMEOUT_S = 10.0
 
 BATCH_SIZE_MAX = 256 * 1024
 BATCH_COUNT_MAX = 8192

@@ -15,9 +15,8 @@ import httptools
 import msgspec
 
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
+from logmq.client.connecting import CONNECT_TIMEOUT_S, IDLE_MAX_S, RECONNECT_PAUSE_S, close_without_loop, reached
 from logmq.client.errors import CannotConnect, ConnectionLost, ProtocolViolation, ServerError
-from logmq.client.link import IDLE_MAX_S, RECONNECT_PAUSE_S, close_without_loop, reached
 from logmq.client.probe import NO_ROOM, connection_lost, probe
 from logmq.client.transport import open_streams
 from logmq.runtime.clock import monotonic

@@ -3,36 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import re
-import ssl
 from collections import deque
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import TypeVar, cast
 
 from logmq.client.address import Address
-from logmq.client.errors import CannotConnect, ClientError, ConnectionLost, NoBrokerBehindRouter, ProtocolViolation
+from logmq.client.connecting import reached
+from logmq.client.errors import ClientError, ConnectionLost, ProtocolViolation
 from logmq.client.exchanges import Exchange, Single, unexpected
 from logmq.client.probe import probe
 from logmq.client.replies import Failure, Goodbye, Ok, ReplyParser
-from logmq.client.tls import explain
 from logmq.client.transport import open_transport
 from logmq.runtime.background import shielded
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import Wait, Watchdog
 
 E = TypeVar("E", bound=Exchange)
-T = TypeVar("T")
-
-IDLE_MAX_S = 25.0
-"""Clients that reconnect replace a connection that was idle for longer. A firewall or a proxy may have silently
-forgotten it, and the broker closes an HTTP connection after 75 seconds, which could cross a request."""
-
-RECONNECT_PAUSE_S = 0.25
-"""Between the attempts to find a broker that serves behind one address."""
 
 _OUTGOING_SIZE_MAX = 1024 * 1024
 """Bytes that may wait to be sent before `drain` blocks: enough to keep the pipe full while the loop is busy."""
@@ -176,47 +163,3 @@ async def open_link(address: Address, timeout_s: float) -> TextLink:
             await link.close()
             raise
     return link
-
-
-async def reached(
-    address: Address, timeout_s: float, connect: Callable[[], Awaitable[T]], *, is_only_attempt: bool = False
-) -> T:
-    """Return the result of `connect`. Raises: CannotConnect; ServerError: a tunnel is refused for good.
-
-    With `is_only_attempt` the caller does not retry, so this waits for a router that has no broker at the moment.
-    """
-    refusal = None
-    try:
-        async with asyncio.timeout(timeout_s):
-            while True:
-                try:
-                    return await connect()
-                except NoBrokerBehindRouter as error:
-                    if not is_only_attempt:
-                        raise
-                    refusal = error
-                await asyncio.sleep(RECONNECT_PAUSE_S)
-    except TimeoutError:
-        raise CannotConnect(str(address), str(refusal or f"no answer within {timeout_s:g} s")) from refusal
-    except ssl.SSLError as error:
-        raise CannotConnect(str(address), explain(error)) from error
-    except (OSError, UnicodeError) as error:
-        raise CannotConnect(str(address), _reason(error)) from error
-
-
-def close_without_loop(transport: asyncio.WriteTransport) -> None:
-    """Close a connection whose event loop has been closed. uvloop has done that already, but asyncio has not."""
-    if transport.is_closing():
-        return
-    # asyncio has no public way to the socket. Without this attribute, the garbage collector closes it later.
-    connection = getattr(transport.get_extra_info("socket"), "_sock", None)
-    with suppress(RuntimeError):
-        transport.abort()
-    if connection is not None:
-        connection.close()
-
-
-def _reason(error: OSError | UnicodeError) -> str:
-    """The operating system's message, which asyncio wraps in its own, possibly for several addresses."""
-    number = re.search(r"\[Errno (\d+)\]", str(error))
-    return os.strerror(int(number[1])) if number else str(error)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from base64 import urlsafe_b64encode
 from collections.abc import AsyncGenerator, Iterable
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from logmq.client.errors import too_old
 from logmq.client.http_link import Caller, HttpLink, RequestRefused
-from logmq.client.streams import MessageStream
 from logmq.runtime.liveness import POLL_S
 from logmq.wire.conditions import LastIs
 from logmq.wire.http.records import (
@@ -28,6 +28,9 @@ from logmq.wire.http.records import (
 )
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.key_layouts import broken_history
+
+if TYPE_CHECKING:
+    from logmq.client.streams import MessageStream
 
 _PAGE_COUNT_MAX = 5_000
 

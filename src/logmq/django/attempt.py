@@ -30,6 +30,7 @@ from logmq.api.jobs import observing
 from logmq.api.jobs.bookmarks import is_stop_at_bookmark
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.task_queue import current
+from logmq.api.task_queue.current_job import CurrentJob
 from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.worker.databases.django.connections import ending_its_transactions
 from logmq.api.worker.runner import host_of, reporting
@@ -126,7 +127,7 @@ def _has_lost_saves(success: Result, job: logmq.Job[bytes]) -> bool:
     return success.job_id == job.id and success.bookmark_hash not in {None, _bookmark_hash(job)}
 
 
-class _AsyncView(current.CurrentJob, eq=False):
+class _AsyncView(CurrentJob, eq=False):
     """The blocking job of an async task."""
 
     async def _confirm(self) -> None:

@@ -9,7 +9,7 @@ from math import ceil
 from msgspec import Raw
 
 from logmq.api.arguments.settings import TIMEOUT_S
-from logmq.client.connection import CONNECT_TIMEOUT_S
+from logmq.client.connecting import CONNECT_TIMEOUT_S
 from logmq.client.http_link import HttpLink
 from logmq.client.older_brokers import refused_as_too_old
 from logmq.errors import UnknownGroup, UnknownQueue

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S, TopicDescription, connect
+from logmq.client.connecting import CONNECT_TIMEOUT_S
+from logmq.client.connection import TopicDescription, connect
 from logmq.client.errors import ClientError, ProtocolViolation, ServerError
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.records import partition_count

@@ -25,7 +25,8 @@ from msgspec import UNSET
 
 from logmq.api.record import Record
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S, TopicDescription
+from logmq.client.connecting import CONNECT_TIMEOUT_S
+from logmq.client.connection import TopicDescription
 from logmq.client.errors import ConnectionLost, ServerError
 from logmq.client.features import decodes_records
 from logmq.client.http_link import HttpLink

@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S, Connection, connect
+from logmq.client.connecting import CONNECT_TIMEOUT_S, RECONNECT_PAUSE_S
+from logmq.client.connection import Connection, connect
 from logmq.client.errors import CannotConnect, ConnectionLost, ServerError, TimedOut, Unreachable
-from logmq.client.link import RECONNECT_PAUSE_S
 from logmq.errors import LogMQError, RetriableError, Unavailable
 from logmq.runtime.clock import monotonic
 from logmq.runtime.pacing import Backoff

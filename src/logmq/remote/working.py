@@ -24,7 +24,7 @@ from logmq.api.worker.entry import sources_on_loop
 from logmq.api.worker.options import WorkOptions
 from logmq.api.worker.sources.contract import Source, SourceListener
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
+from logmq.client.connecting import CONNECT_TIMEOUT_S
 from logmq.client.errors import ServerError, too_old
 from logmq.client.features import keeps_results
 from logmq.client.http_link import HttpLink, RequestRefused

@@ -33,6 +33,7 @@ from typing import Any, NamedTuple, TypeVar
 import logmq
 from logmq.api.admin.restoring import KeptTopic, Restorer
 from logmq.api.admin.set_up import MissingSettings, as_it_is, describe_or_create
+from logmq.api.client import Client
 from logmq.api.session.runner import SessionThread
 from logmq.config.kinds import MESSAGE_SIZE
 from logmq.results.size_limits import SizeLimits
@@ -117,7 +118,7 @@ class Url(NamedTuple):
     def client(self, timeout_s: float, *, is_hurried: bool = False, compression: str | None = None) -> logmq.Client:
         """A new client. `logmq://` alone stands for the client's default, which is `LOGMQ_SERVER`."""
         server = str(self._replace(path="", follows_redis=False, message_size_max=None))
-        return logmq.Client(
+        return Client(
             None if server == "logmq://" else server,
             timeout=timeout_s,
             connect_timeout=0 if is_hurried else None,

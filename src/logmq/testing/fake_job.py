@@ -18,7 +18,8 @@ from logmq.api.jobs.handles import JobHandle, bookmark_json
 from logmq.api.jobs.reasons import reason_text
 from logmq.api.record import Record
 from logmq.api.task_queue.applications import queue_topic
-from logmq.api.task_queue.current import CurrentJob, TaskContext, task_context
+from logmq.api.task_queue.current import TaskContext, task_context
+from logmq.api.task_queue.current_job import CurrentJob
 from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.messages import checked_headers
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS

@@ -12,7 +12,6 @@ from logmq.api.admin.retrying import RetryingCaller
 from logmq.api.kafka.api_versions import announced_features
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.link import KafkaLink
-from logmq.client.older_brokers import probe_job_conditions
 from logmq.wire.features import Feature
 
 _ACTION = "ask for the broker's features"
@@ -35,8 +34,11 @@ class BrokerFeatures:
             return frozenset()
 
         link, found = await self._cluster.retry(_ACTION).run(self._ask)
-        if not found and await probe_job_conditions(RetryingCaller(self._cluster, _ACTION)):
-            found = frozenset({Feature.JOB_CONDITIONS})
+        if not found:
+            from logmq.client.older_brokers import probe_job_conditions  # noqa: PLC0415 - only for old brokers
+
+            if await probe_job_conditions(RetryingCaller(self._cluster, _ACTION)):
+                found = frozenset({Feature.JOB_CONDITIONS})
         link.features = found
         return wanted - found
 

@@ -7,14 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
-from logmq.api.admin.queues import QueueAdmin
 from logmq.api.admin.restoring import KeptTopic
 from logmq.api.admin.topics import Admin
 from logmq.api.record import TopicInfo
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidSetting, NotAuthorized, UnknownGroup, UnknownQueue, UnknownTopic
 from logmq.model import Format
+
+if TYPE_CHECKING:
+    from logmq.api.admin.queues import QueueAdmin
 
 _log = logger("logmq.jobs")
 
@@ -57,6 +60,8 @@ class MissingSettings:
         missing = {name: wanted.settings[name] for name in topic.defaulted if name in names}
         if not missing or (topic.name, topic.loss_epoch) in self._left_alone:
             return topic
+
+        from logmq.api.admin.queues import QueueAdmin  # noqa: PLC0415 - most topics have their settings already
 
         queue = None if wanted.group is None else QueueAdmin(admin, wanted.group, topic.name)
         if await _has_records_to_lose(topic, queue):

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from logmq.client.address import Address, Login, parse_several
-from logmq.client.connection import SERVER
+from logmq.client.connecting import SERVER
 from logmq.client.environment import PASSWORD, PASSWORD_FILE, SERVER_VARIABLE, USER, password_in_environment
 from logmq.records.batches import Compression
 from logmq.records.compression import CODECS

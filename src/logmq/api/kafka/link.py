@@ -22,8 +22,8 @@ from logmq.api.kafka.fields import response_reader
 from logmq.api.kafka.requests import SASL_AUTHENTICATE, RequestType, check
 from logmq.api.kafka.watchdog import BrokerWatchdog
 from logmq.client.address import Address, Login, tunnel_hint
+from logmq.client.connecting import IDLE_MAX_S, close_without_loop, reached
 from logmq.client.errors import CannotConnect, ClientError, ConnectionLost, ProtocolViolation
-from logmq.client.link import IDLE_MAX_S, close_without_loop, reached
 from logmq.client.probe import connection_lost
 from logmq.client.transport import open_transport
 from logmq.runtime.clock import monotonic

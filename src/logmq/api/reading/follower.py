@@ -17,7 +17,8 @@ from logmq.api.kafka.link import process_name
 from logmq.api.kafka.member import GroupMemberClient
 from logmq.api.waiting import Changes
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S, GroupMember, connect
+from logmq.client.connecting import CONNECT_TIMEOUT_S
+from logmq.client.connection import GroupMember, connect
 from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError
 from logmq.errors import LogMQError
 from logmq.runtime.background import Tasks

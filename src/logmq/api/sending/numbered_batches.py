@@ -22,7 +22,7 @@ from logmq.api.kafka.retry import is_in_doubt, is_transient
 from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.routing import Route
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
+from logmq.client.connecting import CONNECT_TIMEOUT_S
 from logmq.client.errors import ConnectionLost, OutcomeUnknown, ServerError
 from logmq.client.probe import SilentConnection
 from logmq.errors import LogMQError

@@ -31,7 +31,7 @@ outboxes.py        the rows of an outbox for jobs and events, and their relay
 parents.py         the jobs that the running job has waited for
 jobs.py            `TaskJob` and `AsyncTaskJob`: state, progress, result and cancelling
 merging.py         follows a unique job to the one that does its work
-current.py         `current_job`
+current.py         the running task; current_job.py has `current_job`
 
 Defining them:
 

@@ -19,7 +19,7 @@ from logmq.cli.options.parameters import CountParameter, Position, Quantity, Sep
 from logmq.cli.output.standard_output import while_output_is_read, write_all
 from logmq.cli.output.terminal import ProgressLine
 from logmq.client.address import Address
-from logmq.client.connection import CONNECT_TIMEOUT_S
+from logmq.client.connecting import CONNECT_TIMEOUT_S
 from logmq.client.replies import Message
 from logmq.remote import key_reading
 from logmq.remote.group_position import GroupPosition

@@ -13,7 +13,7 @@ from click.core import ParameterSource
 from logmq.cli.options.parameters import argument
 from logmq.cli.options.passwords import with_login
 from logmq.client.address import Address, parse_address, parse_several
-from logmq.client.connection import SERVER
+from logmq.client.connecting import SERVER
 from logmq.client.probe import probe
 from logmq.errors import InvalidTopicName, LogMQError
 from logmq.limits import PARTITION_COUNT_MAX

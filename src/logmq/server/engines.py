@@ -19,6 +19,7 @@ from logmq.storage.life import Life
 from logmq.storage.local import engine as local
 from logmq.storage.local.file_systems import shared_type
 from logmq.storage.local.files import Directory, SyncFailed
+from logmq.storage.local.foreign_files import set_foreign_files_aside
 
 if TYPE_CHECKING:
     from logmq.storage.cluster.membership.admission import Prober
@@ -60,6 +61,7 @@ def lock_directory(config: Config, stack: AsyncExitStack, descriptors: int | Non
         is_temporary=config.sync.is_temporary,
     )
     stack.callback(directory.close)
+    set_foreign_files_aside(directory)
     shared = shared_type(config.data_dir)
     if shared is not None:
         _log.warning(

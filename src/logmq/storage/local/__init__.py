@@ -21,6 +21,7 @@ store.py, maintenance.py          the asyncio interface; background work
 loss_check.py                     opening an epoch, and deciding whether the newest data may have been lost (decision
                                   18)
 confirmation.py                   suspending deletion while the settings may be outdated
+foreign_files.py                  renaming a user's files that have the names of ours
 engine.py                         opens all of it when the broker starts
 
 The decisions are in docs/adr.

@@ -36,7 +36,7 @@ from logmq.storage.producers import Remembered
 from logmq.storage.transactions import AbortEntry, LogTransactions, Undecided
 
 _HEADER = struct.Struct("<8sIIQQ")
-_MAGIC = b"LMQCHKPT"
+MAGIC = b"LMQCHKPT"
 _VERSION, _VERSION_WITH_TRANSACTIONS = 2, 3
 _LOG = struct.Struct("<QQQQQQQ")
 _PRODUCER = struct.Struct("<qhH")
@@ -81,7 +81,7 @@ def encode(checkpoint: Checkpoint) -> bytes:
         if log.transactions is not None
     ]
     version = _VERSION_WITH_TRANSACTIONS if transactions else _VERSION
-    header = _HEADER.pack(_MAGIC, version, len(checkpoint.logs), checkpoint.commit, checkpoint.timestamp_ms)
+    header = _HEADER.pack(MAGIC, version, len(checkpoint.logs), checkpoint.commit, checkpoint.timestamp_ms)
     logs = [_LOG.pack(log_id, *log[:5], len(log.producers)) for log_id, log in checkpoint.logs.items()]
     producers = [_encode_producer(*producer) for log in checkpoint.logs.values() for producer in log.producers]
     body = b"".join((header, *logs, *producers, *transactions))
@@ -107,7 +107,7 @@ def decode(data: bytes) -> Checkpoint | None:
         return None
     magic, version, log_count, commit, timestamp_ms = _HEADER.unpack_from(body)
     position = _HEADER.size + log_count * _LOG.size
-    if magic != _MAGIC or version not in (_VERSION, _VERSION_WITH_TRANSACTIONS) or len(body) < position:
+    if magic != MAGIC or version not in (_VERSION, _VERSION_WITH_TRANSACTIONS) or len(body) < position:
         return None
     try:
         logs, position = _decode_logs(body, position)

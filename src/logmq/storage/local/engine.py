@@ -15,6 +15,7 @@ from logmq.storage.epochs import ENTRY_KIND
 from logmq.storage.first_release import postpone_compaction
 from logmq.storage.local.confirmation import Confirmation, require_confirmation
 from logmq.storage.local.files import Directory, SyncFailed
+from logmq.storage.local.foreign_files import set_foreign_files_aside
 from logmq.storage.local.loss_check import LossCheck
 from logmq.storage.local.meta import SqliteMeta, finish_drops
 from logmq.storage.local.names import COMPACTED, DATE, META, RESTORING, parse_segment, stored_partition
@@ -113,6 +114,7 @@ async def open_meta(config: Config, stack: AsyncExitStack) -> SqliteMeta:
     """Open only the topics and users of a directory that no broker uses. Raises: StartupError."""
     directory = Directory(config.data_dir)
     stack.callback(directory.close)
+    set_foreign_files_aside(directory)
     meta = SqliteMeta(config.data_dir, config, SYSTEM_CLOCK)
     stack.push_async_callback(meta.close)
     return meta

@@ -45,7 +45,7 @@ from logmq.storage.local.files import File, Files
 from logmq.storage.local.names import journal_name
 
 _FILE_HEADER = struct.Struct("<8sQQI")
-_FILE_MAGIC = b"LMQJRNL1"
+FILE_MAGIC = b"LMQJRNL1"
 HEADER_SIZE = _FILE_HEADER.size + 4
 RECORD_MAGIC = b"LMQR"
 _RECORD = struct.Struct("<IIQQQ")
@@ -111,13 +111,13 @@ class FileHeader(Struct, frozen=True):
 
 def encode_header(header: FileHeader) -> bytes:
     """The first 32 bytes of a journal file."""
-    body = _FILE_HEADER.pack(_FILE_MAGIC, header.salt, header.first_commit, header.write_ahead)
+    body = _FILE_HEADER.pack(FILE_MAGIC, header.salt, header.first_commit, header.write_ahead)
     return body + _U32.pack(crc32c(body))
 
 
 def decode_header(data: bytes) -> FileHeader | None:
     """The header of a journal file; None if it has none or a damaged one."""
-    if len(data) < HEADER_SIZE or data[:8] != _FILE_MAGIC:
+    if len(data) < HEADER_SIZE or data[:8] != FILE_MAGIC:
         return None
     if crc32c(data[: HEADER_SIZE - 4]) != _U32.unpack_from(data, HEADER_SIZE - 4)[0]:
         return None

@@ -36,6 +36,8 @@ META = "meta.sqlite"
 MIRROR_NEW = "mirror.new"
 RESERVE = "reserve"
 RESTORING = "restoring"
+RESTORING_HEADING = b"LogMQ is restoring these files\n"
+"""The first line of that file."""
 SEAL = "seal"
 UNCONFIRMED = "unconfirmed"
 

@@ -14,9 +14,15 @@ from pathlib import Path
 
 from logmq.storage.local.backup.format import BackupError
 from logmq.storage.local.files import Files
-from logmq.storage.local.names import CHECKPOINT, COMPACTION, META, RESTORING, parse_journal, parse_segment
-
-_HEADING = b"LogMQ is restoring these files\n"
+from logmq.storage.local.names import (
+    CHECKPOINT,
+    COMPACTION,
+    META,
+    RESTORING,
+    RESTORING_HEADING,
+    parse_journal,
+    parse_segment,
+)
 
 
 def has_data(files: Files) -> bool:
@@ -39,7 +45,7 @@ def reserve(files: Files, path: Path, names: Collection[str]) -> set[str]:
         )
     file = files.create(RESTORING)
     if not reserved:
-        file.write_at(0, [_HEADING])
+        file.write_at(0, [RESTORING_HEADING])
         file.sync()
     if new := sorted(names - reserved):
         file.write_at(file.size(), ["".join(["\n", *(f"{name}\n" for name in new)]).encode()])
@@ -58,6 +64,8 @@ def _reserved(files: Files) -> set[str] | None:
         return set()
     file = files.open(RESTORING)
     content = file.read_at(0, file.size())
-    if content.startswith(_HEADING):
-        return set(filter(None, content.removeprefix(_HEADING).decode(errors="replace").split("\n")[:-1]))
-    return set() if _HEADING.startswith(content.rstrip(b"\0")) else None  # a power cut may have torn the heading
+    if content.startswith(RESTORING_HEADING):
+        return set(filter(None, content.removeprefix(RESTORING_HEADING).decode(errors="replace").split("\n")[:-1]))
+    return (
+        set() if RESTORING_HEADING.startswith(content.rstrip(b"\0")) else None
+    )  # a power cut may have torn the heading

@@ -57,8 +57,7 @@ class PostgresAddress:
         if len(hosts) > 1:
             options.setdefault("target_session_attrs", "read-write")
             options.setdefault("connect_timeout", "2")  # the choice of a server waits this long for a dead host
-        endpoints = (f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in zip(hosts, cycle(ports)))
-        return cls(tuple(endpoints), database, schema, options)
+        return cls(tuple(map(_endpoint, hosts, cycle(ports))), database, schema, options)
 
     def servers(self) -> list[PostgresAddress]:
         """An address for each of the endpoints."""
@@ -77,6 +76,12 @@ class PostgresAddress:
         """The address for messages, without the login and libpq's parameters."""
         query = "" if self.schema == _DEFAULT_SCHEMA else f"?schema={self.schema}"
         return f"postgresql://{','.join(self.endpoints)}/{self.database}{query}"
+
+
+def _endpoint(host: str, port: str) -> str:
+    """The directory of a socket may have colons too, as Cloud SQL's `/cloudsql/project:region:instance`."""
+    is_ipv6 = ":" in host and not host.startswith("/")
+    return f"[{host}]:{port}" if is_ipv6 else f"{host}:{port}"
 
 
 def _split_off_schema(url: str) -> tuple[str, str]:

@@ -30,6 +30,14 @@ def test_the_limit_is_that_of_the_control_group(tmp_path, groups, files, limit):
     assert memory_limit(tmp_path) == limit
 
 
+def test_version_1_reports_the_limit_of_an_ecs_task_only_in_its_statistics(tmp_path):
+    files = {
+        "memory/memory.limit_in_bytes": 9223372036854771712,
+        "memory/memory.stat": "cache 1\nhierarchical_memory_limit 512\nhierarchical_memsw_limit 7\ntotal_cache 1",
+    }
+    test_the_limit_is_that_of_the_control_group(tmp_path, "9:memory:/ecs/task/container", files, 512)
+
+
 def test_queues_shrink_with_the_container_unless_they_are_set(monkeypatch):
     monkeypatch.setattr(loading, "memory_limit", lambda: 256 * MIB)
     config = config_of({"kafka_receive_queue_size_bytes": "256MiB"})

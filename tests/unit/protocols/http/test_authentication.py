@@ -122,6 +122,46 @@ async def test_login_cookie_is_secure_over_tls(http: HttpStage) -> None:
     assert "; Secure" in answer.headers["set-cookie"]
 
 
+async def new_cookie(http: HttpStage, **headers: str) -> str:
+    """Log in, and return the cookie as a browser would send it."""
+    answer = await log_in(http, headers=OWN | headers)
+    http.client.cookies.clear()
+    return answer.headers.get_list("set-cookie")[0].partition(";")[0]
+
+
+async def status_with(http: HttpStage, *cookies: str, **headers: str) -> int:
+    return (await http.client.get("/whoami", headers={"cookie": "; ".join(cookies), **headers})).status_code
+
+
+async def test_a_login_with_tls_replaces_the_cookie_from_before(http: HttpStage) -> None:
+    old = await new_cookie(http)
+    answer = await log_in(http, headers={"origin": "https://localhost", "cookie": old})
+    new, removal = [one.partition(";")[0] for one in answer.headers.get_list("set-cookie")]
+    assert removal == old.partition("=")[0] + "="
+    assert [await status_with(http, *cookies) for cookies in ([old, new], [new, old], [old])] == [200, 200, 401]
+
+
+async def test_the_cookie_of_a_broker_under_another_path_does_not_hide_the_login(http: HttpStage) -> None:
+    own = await new_cookie(http, **{"x-forwarded-prefix": "/staging"})
+    other = own.partition("=")[0] + "=other"
+    assert [await status_with(http, *cookies) for cookies in ([own, other], [other, own])] == [200, 200]
+    split = await http.client.get("/whoami", headers=[("cookie", other), ("cookie", own), ("cookie", "a")])
+    assert split.json()["expires_ms"]
+
+
+async def test_a_logout_ends_every_login_of_the_browser(http: HttpStage) -> None:
+    cookies = [await new_cookie(http), await new_cookie(http), await new_cookie(http, origin="https://localhost")]
+    await http.client.post("/logout", headers={"origin": "https://localhost", "cookie": "; ".join(cookies)})
+    assert [await status_with(http, cookie) for cookie in cookies] == [401] * 3
+
+
+async def test_containers_with_the_same_inner_port_have_cookies_of_their_own(http: HttpStage) -> None:
+    for host in ("localhost:8081", "localhost:8082"):
+        cookie = await new_cookie(http, host=host, origin=f"http://{host}")
+        assert cookie.startswith(f"logmq-{host[-4:]}=")
+        assert await status_with(http, cookie, host=host) == 200
+
+
 async def test_cookie_does_not_authorize_changes_from_other_origins(http: HttpStage) -> None:
     """This covers other sites, requests without an Origin, and origins allowed by CORS."""
     await log_in(http)

@@ -3,14 +3,18 @@
 A login ends when it expires, by a logout, and when the user is changed in any way, such as by a new password. None
 survives the process. In a cluster, the other brokers accept it too (cluster_logins.py).
 
-The cookie is sent only by this broker's pages, and inaccessible to their scripts. The port is part of its name, since
-all ports of a host share cookies. With TLS, browsers send it only over TLS and accept it only from this host
-(`__Host-`, RFC 6265bis). Behind a proxy it is limited to the broker's path instead, which that prefix forbids.
+The cookie is sent only by this broker's pages, and inaccessible to their scripts. Its name has the port that the
+browser uses, since a host's ports share cookies. With TLS, browsers send it only over TLS and accept it only from this
+host (`__Host-`, RFC 6265bis). Behind a proxy it is limited to the broker's path instead, which that prefix forbids.
 SameSite=Strict keeps it out of requests made by other sites' pages; guard.py checks those as well.
+
+A request may have several such cookies: one from before TLS was turned on, or that of a broker under a shorter path.
+The first that names a login counts, and a login or a logout ends them all.
 """
 
 from __future__ import annotations
 
+import re
 import secrets
 from collections import OrderedDict
 from collections.abc import Callable
@@ -19,7 +23,9 @@ from hashlib import sha256
 from math import inf
 
 from starlette.requests import HTTPConnection
+from starlette.responses import Response
 
+from logmq.errors import LogMQError
 from logmq.limits import HTTP_LOGINS_A_USER_MAX, HTTP_LOGINS_MAX
 from logmq.protocols.http.access.public_url import prefix_of
 from logmq.runtime.clock import Clock
@@ -27,6 +33,9 @@ from logmq.security.users import User
 
 _NAME_SIZE = 32
 """Random bytes: 256 bits cannot be guessed."""
+_COOKIES_MAX = 8
+"""How many cookies of a request are tried. In a cluster, each may cost a request to another broker."""
+_PORT = re.compile(r":([0-9]{1,5})$")
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,24 +101,59 @@ class Logins:
 
     # -- the cookie --------------------------------------------------------------------------------------------------
 
-    def name_in(self, connection: HTTPConnection) -> str:
-        """The value of a request's cookie; empty without one."""
-        plain, prefixed = self._cookie_names(connection)
-        return connection.cookies.get(plain, connection.cookies.get(prefixed, ""))
+    async def find_in(self, connection: HTTPConnection) -> tuple[str, BrowserLogin] | None:
+        """The login of a request, and its name. Raises: as `find`, unless another cookie has a login."""
+        failure = None
+        for name in self._names_in(connection):
+            try:
+                if (login := await self.find(name)) is not None:
+                    return name, login
+            except LogMQError as error:
+                failure = error
+        if failure is not None:
+            raise failure
+        return None
 
-    def cookie(self, connection: HTTPConnection, name: str) -> str:
-        """The header that sets the cookie to the name of a login, or removes it if that is empty."""
-        secure = _is_secure(connection)
+    async def end_in(self, connection: HTTPConnection) -> None:
+        """End all logins of a request. Raises: as `end`, after it has tried them all."""
+        failure = None
+        for name in self._names_in(connection):
+            try:
+                await self.end(name)
+            except LogMQError as error:
+                failure = error
+        if failure is not None:
+            raise failure
+
+    def set_cookie(self, connection: HTTPConnection, response: Response, name: str) -> None:
+        """Set the cookie to the name of a login, or remove it if that is empty. A cookie from before TLS is removed."""
         plain, prefixed = self._cookie_names(connection)
-        lifetime_s = int(self._lifetime_s) if name else 0
-        attributes = f"Path={prefix_of(connection)}/; Max-Age={lifetime_s}; HttpOnly; SameSite=Strict"
-        return f"{prefixed}={name}; {attributes}; Secure" if secure else f"{plain}={name}; {attributes}"
+
+        def add(cookie: str, value: str, more: str = "") -> None:
+            lifetime_s = int(self._lifetime_s) if value else 0
+            attributes = f"Path={prefix_of(connection)}/; Max-Age={lifetime_s}; HttpOnly; SameSite=Strict"
+            response.headers.append("Set-Cookie", f"{cookie}={value}; {attributes}{more}")
+
+        if not _is_secure(connection):
+            add(plain, name)
+            return
+        add(prefixed, name, "; Secure")
+        if _values_of(connection, plain):
+            add(plain, "")
+
+    def _names_in(self, connection: HTTPConnection) -> list[str]:
+        """The secure cookies come first, since anyone on the network can plant the others."""
+        plain, prefixed = self._cookie_names(connection)
+        return [*_values_of(connection, prefixed), *_values_of(connection, plain)][:_COOKIES_MAX]
 
     def _cookie_names(self, connection: HTTPConnection) -> tuple[str, str]:
         name = self._plain_cookie_name(connection)
         return name, ("__Secure-" if prefix_of(connection) else "__Host-") + name
 
     def _plain_cookie_name(self, connection: HTTPConnection) -> str:
+        """Containers that all listen on 8080 differ only in the ports under which they are published."""
+        if published := _PORT.search(connection.headers.get("host", "")):
+            return f"logmq-{published[1]}"
         server = connection.scope.get("server")
         return f"logmq-{server[1]}" if server else "logmq"
 
@@ -117,6 +161,12 @@ class Logins:
 def hash_of(name: str) -> bytes:
     """What identifies a login, but cannot be used as its cookie."""
     return sha256(name.encode()).digest()
+
+
+def _values_of(connection: HTTPConnection, cookie: str) -> list[str]:
+    """The values of all cookies with a name. Browsers send that of the longest path first (RFC 6265, 5.4)."""
+    pairs = [pair.partition("=") for header in connection.headers.getlist("cookie") for pair in header.split(";")]
+    return [value.strip() for name, _, value in pairs if name.strip() == cookie]
 
 
 def _is_secure(connection: HTTPConnection) -> bool:

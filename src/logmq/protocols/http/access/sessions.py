@@ -203,10 +203,9 @@ async def authenticate(
     if header is not None:
         await _by_header(header, session, authenticator)
         return
-    name = logins.name_in(connection)
-    login = await logins.find(name)
-    if login is None:
+    if (found := await logins.find_in(connection)) is None:
         raise NotAuthenticated(_HOW)
+    name, login = found
     _check_own_page(connection)
     session.become(Principal(login.user.name), Method.COOKIE, logins.validity(name))
 

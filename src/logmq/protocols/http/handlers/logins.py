@@ -35,29 +35,30 @@ async def log_in(request: Request) -> Response:
         answer.headers.update(challenge(request, error))
         return answer
     with suppress(LogMQError):  # the broker of the former login may just have died
-        await context.logins.end(context.logins.name_in(request))
+        await context.logins.end_in(request)
     session.become(principal, Method.COOKIE)
     context.security.audit.done(session, "login")
     name, login = context.logins.begin(user)
     answer = answer_json(_who(request, login.expires_ms))
-    answer.headers["Set-Cookie"] = context.logins.cookie(request, name)
+    context.logins.set_cookie(request, answer, name)
     return answer
 
 
 async def log_out(request: Request) -> Response:
     """End the login, if there is one, and remove the cookie."""
     logins = context_of(request).logins
-    await logins.end(logins.name_in(request))
-    return Response(status_code=204, headers={"Set-Cookie": logins.cookie(request, "")})
+    await logins.end_in(request)
+    answer = Response(status_code=204)
+    logins.set_cookie(request, answer, "")
+    return answer
 
 
 async def who_am_i(request: Request) -> Response:
     """Show the client's identity, as the broker knows it."""
     session, expires_ms = session_of(request), None
     if session.method is Method.COOKIE:
-        logins = context_of(request).logins
-        login = await logins.find(logins.name_in(request))
-        expires_ms = None if login is None else login.expires_ms
+        found = await context_of(request).logins.find_in(request)
+        expires_ms = None if found is None else found[1].expires_ms
     return answer_json(_who(request, expires_ms))
 
 

@@ -1,10 +1,11 @@
 """The setting `topics`, which declares the topics that must exist.
 
-LOGMQ_TOPICS='orders partitions=3 retention.ms=7d; audit'
+LOGMQ_TOPICS='orders partitions=3 format=batch retention.ms=7d; audit'
 
 [[topics]]                 the same in the file
 name = "orders"
 partitions = 3
+format = "batch"
 retention.ms = "7d"
 """
 

@@ -328,7 +328,7 @@ def _parse_declarations(text: str) -> tuple[str, ...]:
 
 
 TOPICS = SettingKind(
-    "semicolon-separated topics such as 'orders partitions=3 retention.ms=7d', or none",
+    "semicolon-separated topics such as 'orders partitions=3 format=batch', or none",
     _parse_declarations,
     lambda declarations: "; ".join(declarations) or "none",
     several=True,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 
 from logmq.broker.broker import BrokerCore
@@ -10,10 +11,12 @@ from logmq.config.ignored_settings import parse_overrides
 from logmq.config.topics import TOPIC_SETTINGS
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
-from logmq.errors import InvalidConfig, RequestError, TopicExists
+from logmq.errors import InvalidConfig, LogMQError, RequestError, TopicExists
 from logmq.model import TopicMetadata
 
 _log = logger("logmq.server")
+
+_PAUSE_S = 0.2
 
 
 async def create_declared_topics(broker: BrokerCore) -> None:
@@ -34,6 +37,43 @@ async def create_declared_topics(broker: BrokerCore) -> None:
     await broker.refresher.refresh()
     for declared in declarations:
         _report_differences(broker, declared)
+
+
+async def warn_of_plain_topics(broker: BrokerCore) -> None:
+    """Warn of each declared topic that has several partitions, once a first message without a key has made it plain."""
+    undecided = [one.name for one in parse_declarations(broker.config.topics) if one.format is None]
+    while True:
+        topics = [topic for name in undecided if (topic := broker.topics.by_name.get(name)) and _may_stay_plain(topic)]
+        if not topics:
+            return
+        with suppress(LogMQError):  # a topic was deleted or converted, or has no leader at the moment
+            for name in await _first_used(broker, topics):
+                undecided.remove(name)
+                if (topic := broker.topics.by_name.get(name)) and _may_stay_plain(topic):
+                    _warn_of_plain(name)
+        await asyncio.sleep(_PAUSE_S)
+
+
+def _may_stay_plain(topic: TopicMetadata) -> bool:
+    return topic.format_is_open and not topic.new_log_ids and topic.partition_count > 1
+
+
+async def _first_used(broker: BrokerCore, topics: list[TopicMetadata]) -> list[str]:
+    """Wait until some of these topics have a message, and return their names. Raises: LogMQError."""
+    partitions = [partition for topic in topics for partition in topic.partitions()]
+    await broker.records.wait_any(dict.fromkeys(partitions, 0), None, uncommitted=True)
+    await broker.refresh_bounds(partitions)
+    used = sorted({one.topic for one in partitions if broker.records.bounds(one).high_watermark})
+    await broker.refresher.refresh()  # a message with a key may have begun a conversion on another broker
+    return used
+
+
+def _warn_of_plain(name: str) -> None:
+    message = (
+        f"the first message of topic {name} had no key, so the topic refuses keys and headers; to allow them, declare"
+        f" format=batch and run `logmq topic convert {name}`; to keep it plain, declare format=plain"
+    )
+    _log.warning("a declared topic with several partitions has become plain", extra={"reason": message})
 
 
 def _report_differences(broker: BrokerCore, declared: DeclaredTopic) -> None:

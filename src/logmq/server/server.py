@@ -25,6 +25,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
+from logmq.runtime.background import Tasks
 from logmq.runtime.loading import loading
 from logmq.server.banner import clients_fact, tls_facts
 from logmq.server.clients import Clients
@@ -198,9 +199,12 @@ class Server:
         )
         stack.push_async_callback(broker.stop)
         if config.topics:
-            from logmq.server.declared_topics import create_declared_topics  # noqa: PLC0415 - most starts have none
+            from logmq.server import declared_topics  # noqa: PLC0415 - most starts have none
 
-            await create_declared_topics(broker)
+            await declared_topics.create_declared_topics(broker)
+            watching = Tasks()
+            watching.start(declared_topics.warn_of_plain_topics(broker))
+            stack.push_async_callback(watching.cancel)
 
         async def open_reception() -> Reception:
             nonlocal security

@@ -6,6 +6,7 @@ from urllib.request import urlopen
 
 import pytest
 from tests.needs import ROOT
+from tests.support.waiting import until
 
 import logmq
 from logmq.config import load_config
@@ -16,7 +17,7 @@ def test_the_two_examples_of_the_manual_say_the_same(tmp_path):
     section = (ROOT / "docs/reference/settings.md").read_text().partition("### Declared topics")[2]
     (file := tmp_path / "logmq.toml").write_text(re.search("(?s)```toml\n(.*?)```", section)[1])
     variables = {"LOGMQ_TOPICS": re.search("LOGMQ_TOPICS='(.*)'", section)[1]}
-    expected = ("shop.orders partitions=3 retention.ms=7d", "shop.prices cleanup.policy=compact")
+    expected = ("shop.orders partitions=3 format=batch retention.ms=7d", "shop.prices cleanup.policy=compact")
     assert load_config({}, {}, file).topics == load_config({}, variables).topics == expected
 
 
@@ -55,3 +56,20 @@ def test_missing_topics_are_created_and_differences_are_only_reported(tmp_path):
         assert "a has partitions=2 instead of 3, retention.ms=7d instead of 1d" in problems()
         broker.alter_topic("a", partitions=3, settings={"retention.ms": "24h"})
         assert problems() == "[]"
+
+
+@pytest.mark.slow
+def test_a_topic_with_several_partitions_that_becomes_plain_is_logged(tmp_path, caplog):
+    def warned():
+        return [one.reason for one in caplog.records if "has become plain" in one.getMessage()]
+
+    topics = "keyless partitions=3; keyed partitions=3; single; chosen partitions=3 format=plain; gone partitions=2"
+    with logmq.Broker(tmp_path, topics=topics) as broker:
+        broker.topic("keyed").send(b"x", key="k")
+        broker.delete_topic("gone")
+        for name in ("keyed", "single", "chosen", "keyless", "keyless"):
+            broker.topic(name).send(b"x")
+        until(warned)
+    with logmq.Broker(tmp_path, topics=topics):
+        until(lambda: len(warned()) > 1)
+    assert ["topic keyless had no key" in reason for reason in warned()] == [True, True]

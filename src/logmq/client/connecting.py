@@ -11,7 +11,8 @@ from contextlib import suppress
 from typing import TypeVar
 
 from logmq.client.address import Address
-from logmq.client.errors import CannotConnect, NoBrokerBehindRouter
+from logmq.client.errors import NoBrokerBehindRouter
+from logmq.client.probe import cannot_connect
 from logmq.client.tls import explain
 
 T = TypeVar("T")
@@ -46,11 +47,11 @@ async def reached(
                     refusal = error
                 await asyncio.sleep(RECONNECT_PAUSE_S)
     except TimeoutError:
-        raise CannotConnect(str(address), str(refusal or f"no answer within {timeout_s:g} s")) from refusal
+        raise cannot_connect(address, str(refusal or f"no answer within {timeout_s:g} s")) from refusal
     except ssl.SSLError as error:
-        raise CannotConnect(str(address), explain(error)) from error
+        raise cannot_connect(address, explain(error)) from error
     except (OSError, UnicodeError) as error:
-        raise CannotConnect(str(address), _reason(error)) from error
+        raise cannot_connect(address, _reason(error)) from error
 
 
 def close_without_loop(transport: asyncio.WriteTransport) -> None:

@@ -87,6 +87,8 @@ class CannotConnect(ClientError):
 
     _has_worked = False
     """Whether this client has connected before, so that even a bad certificate is an outage and no mistake."""
+    _uses_proxy = False
+    """Whether the address has the option `proxy=env`."""
 
     def __init__(self, server: str, reason: str) -> None:
         super().__init__(f"cannot reach a broker at {server}: {reason}")
@@ -106,6 +108,8 @@ def start_hint(error: CannotConnect) -> str:
     if ssl is not None and isinstance(error.__cause__, ssl.SSLCertVerificationError):
         return ""
     if "wss://" in error.server and (os.environ.get("HTTPS_PROXY") or os.environ.get("https_proxy")):
+        if error._uses_proxy:
+            return "; check HTTPS_PROXY and NO_PROXY"
         return "; to use the proxy in HTTPS_PROXY, the address needs the option ?proxy=env"
     return "; is it running? start it with: logmq serve"
 

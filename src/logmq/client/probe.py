@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from logmq.client.address import Address
-from logmq.client.errors import ConnectionLost
-from logmq.client.transport import open_streams
+from logmq.client.errors import CannotConnect, ConnectionLost
+from logmq.client.transport import check_connected, open_streams
 from logmq.runtime.liveness import DEAD
 
 NO_ROOM = b"ERR TOO_MANY_CONNECTIONS "
@@ -17,6 +17,13 @@ class SilentConnection(ConnectionLost):
     """The connection was given up because the broker has answered a probe. The broker may only have been slow."""
 
 
+def cannot_connect(address: Address, reason: str) -> CannotConnect:
+    """The error for a connection that could not be opened."""
+    error = CannotConnect(str(address), reason)
+    error._uses_proxy = address.router is not None and address.router.uses_proxy
+    return error
+
+
 def connection_lost(address: Address, reason: str) -> ConnectionLost:
     """The error for a connection that has ended or was given up."""
     kind = SilentConnection if reason == DEAD else ConnectionLost
@@ -27,6 +34,7 @@ async def probe(address: Address) -> None:
     """Return once the broker has answered. Raises: OSError, ServerError."""
     reader, writer = await open_streams(address)
     try:
+        check_connected(writer)
         writer.write(_REQUEST)
         answer = await reader.readline()
     finally:

@@ -39,14 +39,21 @@ async def open_streams(address: Address, limit: int = 64 * KIB) -> tuple[asyncio
     return reader, asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())
 
 
+def check_connected(writer: asyncio.StreamWriter) -> None:
+    """Raise ConnectionResetError for a connection that is gone: it may lack a peer, and uvloop refuses writes to it."""
+    if writer.is_closing() or writer.get_extra_info("peername") is None:
+        raise ConnectionResetError("the broker closed it")
+
+
 def socket_by_proxy(address: Address, timeout_s: float) -> socket.socket | None:
     """A blocking socket to `address.endpoint` through its proxy; None if it has none. Raises: as `open_transport`."""
     if address.router is None or not address.router.uses_proxy:
         return None
 
-    from logmq.client.proxy import connect_by_proxy  # noqa: PLC0415
+    from logmq.client.proxy import proxy_for  # noqa: PLC0415
 
-    return connect_by_proxy(address.router, timeout_s)
+    proxy = proxy_for(address.router)
+    return None if proxy is None else proxy.blocking_socket(timeout_s)
 
 
 def socket_to_broker(address: Address, connected: S) -> S | TunnelSocket:

@@ -122,10 +122,11 @@ async def open_tunnel(address: Address, inner: asyncio.Protocol, tls: ssl.SSLCon
 async def _connect(router: Router, protocol: asyncio.Protocol, tls: ssl.SSLContext | None) -> None:
     loop = asyncio.get_running_loop()
     if router.uses_proxy:
-        from logmq.client.proxy import connect_by_proxy_async  # noqa: PLC0415 - urllib is slow to import
+        from logmq.client.proxy import proxy_for  # noqa: PLC0415 - urllib is slow to import
 
-        if (connected := await connect_by_proxy_async(router)) is not None:
-            await loop.create_connection(lambda: protocol, sock=connected, ssl=tls, server_hostname=router.host)
+        if (proxy := proxy_for(router)) is not None:
+            assert tls is not None  # only wss:// has the option
+            await proxy.connect(protocol, tls)
             return
     await loop.create_connection(lambda: protocol, router.host, router.port, ssl=tls)
 

@@ -4,6 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
+import sys
+from typing import Any
+
+if sys.platform == "win32":
+    _DefaultLoop = asyncio.ProactorEventLoop
+else:
+    _DefaultLoop = asyncio.SelectorEventLoop
+
+
+class _AsyncioLoop(_DefaultLoop):
+    """asyncio looks names up in a pool of threads, which takes no work once the main thread has returned."""
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        try:
+            return await super().getaddrinfo(host, port, **options)
+        except RuntimeError:
+            return socket.getaddrinfo(host, port, **options)
 
 
 def new_loop() -> asyncio.AbstractEventLoop:
@@ -12,7 +30,7 @@ def new_loop() -> asyncio.AbstractEventLoop:
     try:
         import uvloop  # noqa: PLC0415
     except (ImportError, RuntimeError):  # it cannot be imported once the main thread has returned
-        return asyncio.new_event_loop()
+        return _AsyncioLoop()
     return uvloop.new_event_loop()
 
 

@@ -24,7 +24,7 @@ from logmq.api.kafka.watchdog import BrokerWatchdog
 from logmq.client.address import Address, Login, tunnel_hint
 from logmq.client.connecting import IDLE_MAX_S, close_without_loop, reached
 from logmq.client.errors import CannotConnect, ClientError, ConnectionLost, ProtocolViolation
-from logmq.client.probe import connection_lost
+from logmq.client.probe import cannot_connect, connection_lost
 from logmq.client.transport import open_transport
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import TIMER_MIN_S, Wait
@@ -300,7 +300,7 @@ if hasattr(os, "register_at_fork"):
 async def open_link(address: Address, client_id: str, timeout_s: float, watchdog: BrokerWatchdog) -> KafkaLink:
     """Connect, and log in if `address` has a login. Raises: CannotConnect, and as `KafkaLink.log_in`."""
     connect = partial(open_transport, address, partial(KafkaLink, address, client_id, watchdog))
-    async with watchdog.watching(address, inf, partial(CannotConnect, str(address))):
+    async with watchdog.watching(address, inf, partial(cannot_connect, address)):
         try:
             _, link = await reached(address, min(timeout_s, _CONNECT_TIMEOUT_S), connect)
         except CannotConnect as error:

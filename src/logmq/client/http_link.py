@@ -16,9 +16,9 @@ import msgspec
 
 from logmq.client.address import Address
 from logmq.client.connecting import CONNECT_TIMEOUT_S, IDLE_MAX_S, RECONNECT_PAUSE_S, close_without_loop, reached
-from logmq.client.errors import CannotConnect, ConnectionLost, ProtocolViolation, ServerError
-from logmq.client.probe import NO_ROOM, connection_lost, probe
-from logmq.client.transport import open_streams
+from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError
+from logmq.client.probe import NO_ROOM, cannot_connect, connection_lost, probe
+from logmq.client.transport import check_connected, open_streams
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import DEAD, Wait, Watchdog
 from logmq.wire.http.call import HttpRequest
@@ -210,6 +210,7 @@ class HttpLink:
         answer = _Answer()
         is_first = True
         try:
+            check_connected(writer)
             writer.write(self._head(method, target, len(body), accept, key, writer) + body)
             while True:
                 data = await reader.read(_READ_SIZE)
@@ -290,7 +291,7 @@ class HttpLink:
             address = self._address
             connect = partial(open_streams, address, _READ_SIZE)
             hold_s = inf if self._owns_watchdog else 0  # a command makes only one attempt to connect
-            async with self._watchdog.watching(address, timeout_s, partial(CannotConnect, str(address)), hold_s=hold_s):
+            async with self._watchdog.watching(address, timeout_s, partial(cannot_connect, address), hold_s=hold_s):
                 self._streams = await reached(address, self._timeout_s, connect, is_only_attempt=self._owns_watchdog)
         return self._streams
 

@@ -39,7 +39,7 @@ from logmq.api.kafka.requests import SASL_AUTHENTICATE, RequestType
 from logmq.api.kafka.watchdog import SUSPICION_S, BrokerWatchdog
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost, ServerError
-from logmq.client.probe import connection_lost
+from logmq.client.probe import cannot_connect, connection_lost
 from logmq.client.transport import socket_by_proxy, socket_to_broker
 from logmq.limits import KIB
 from logmq.runtime.clock import monotonic
@@ -159,6 +159,8 @@ class DirectLink:
     def _connect(self, timeout_s: float, fall_back_after_s: float) -> socket.socket:
         address = self.address
         try:
+            if not self._peer:
+                raise ConnectionResetError("the broker has closed the connection that tells its address")
             proxied = socket_by_proxy(address, min(timeout_s, fall_back_after_s))
             family = socket.AF_INET if len(self._peer) == 2 else socket.AF_INET6
             connection = self._socket = proxied or socket.socket(family)
@@ -180,7 +182,7 @@ class DirectLink:
         except BaseException as error:
             self.end("it could not be opened")
             if isinstance(error, OSError | ConnectionLost | ServerError) and not _is_from_the_program(error):
-                raise CannotConnect(str(address), str(error)) from None
+                raise cannot_connect(address, str(error)) from None
             raise
         return connection
 

@@ -108,6 +108,20 @@ def test_an_urgent_task_overtakes_those_of_other_queues(either_url: str, strateg
         assert consumed(connection, ["a", "b"], 6) == [0, 0, 3, 6, 9, 9]
 
 
+@pytest.mark.slow
+def test_a_worker_with_a_pool_runs_the_urgent_tasks_first(url: str, tmp_path: Path) -> None:
+    with Project(f"{url}?conventions=redis", worker_prefetch_multiplier=1, task_acks_late=True) as project:
+        results = [
+            project.task("record").apply_async([str(tmp_path / "ran"), priority], queue=queue, priority=priority)
+            for queue, priority in [("a", 9), ("a", 3), ("b", 6), ("b", 0)]
+        ]
+        project.worker("one", "--queues=a,b", "--concurrency=1", pool="prefork")
+        for result in results:
+            result.get(WAIT_S)
+        assert lines(tmp_path / "ran") == ["0", "3", "6", "9"]
+        assert project.task("echo").apply_async([1], queue="b").get(WAIT_S) == 1  # an idle worker waits for all queues
+
+
 def test_equally_urgent_queues_take_turns(either_url: str) -> None:
     with Connection(either_url) as connection:
         for queue in "aaabbb":

@@ -14,7 +14,10 @@ from msgspec.structs import replace
 from logmq.api.jobs.handles import codecs_of
 from logmq.api.outbox.testing import test_brokers
 from logmq.api.session.handles import TopicHandle
-from logmq.api.task_queue import declared
+from logmq.api.task_queue import (
+    current_job,  # noqa: F401 - tasks need it, and the package may be replaced meanwhile
+    declared,
+)
 from logmq.api.task_queue.abandoned import find_abandoned
 from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.attempt_log import AttemptLog

@@ -565,12 +565,6 @@ CONSUME_COUNT_MAX = 1_000_000
 
 # -- Kafka -------------------------------------------------------------------------------------------------------------
 
-KAFKA_SMALL_REQUEST_SIZE = 64 * KIB
-"""Requests up to this size are received without reserving memory: a transport reads as much in one go."""
-
-KAFKA_LARGE_REQUEST_SIZE = 4 * MIB
-"""Requests beyond this size share half of the memory for requests: clients' own usual limit is 1 MiB."""
-
 KAFKA_RECEIVE_SILENCE_MAX_S = 5.0
 """How long a client may pause within a request while others wait for memory."""
 
@@ -578,7 +572,7 @@ KAFKA_RECEIVE_TIME_MAX_S = 60.0
 """How long a whole request may take while others wait for memory: 100 MiB at 14 Mbit/s."""
 
 FETCH_SESSION_PARTITIONS_MIN = 16
-"""A fetch for fewer partitions gets no session. Without one, consumers of the same records share their responses."""
+"""A fetch for fewer partitions reads all of them, so that consumers of the same records can share their responses."""
 
 FETCH_SESSIONS_SIZE_MAX = 128 * MIB
 """Memory for all fetch sessions, scaled by `memory_bytes`: enough for some 130,000 partitions. Further consumers name
@@ -633,12 +627,6 @@ HTTP_BODY_SILENCE_MAX_S = 30.0
 
 HTTP_BODY_TIME_MAX_S = 300.0
 """How long a whole body may take, unless it is small: 16 MiB at half a megabit a second."""
-
-HTTP_BODIES_SIZE_MAX = 256 * MIB
-"""Bytes of bodies held in memory for all clients together."""
-
-HTTP_SMALL_BODY_SIZE = 64 * KIB
-"""Bodies up to this size do not count towards that: ten thousand, on as many connections, are 640 MiB at worst."""
 
 HTTP_QUOTA_WAIT_MAX_S = 20.0
 """How long a quota may hold up a streamed body at a time: proxies give up after 30 s or more."""
@@ -1031,11 +1019,14 @@ MEMORY_AMPLE_SIZE = 2 * GIB
 TRANSIT_SIZE_MAX = GIB
 """Memory for requests, responses and results. With `memory_bytes` it is an eighth of that, since most are copied."""
 
-TRANSIT_SMALL_SIZE = 64 * KIB
-"""Requests and results up to this size are not counted and never wait: a transport reads as much in one go."""
+TRANSIT_SMALL_SIZE = 128 * KIB
+"""Requests, responses and results up to this size are not counted and never wait: a transport buffers about as much."""
 
 TRANSIT_PATIENCE_S = 1.0
-"""How long others wait for the memory of one request or answer: a megabyte at 8 Mbit/s."""
+"""How long others wait for the memory of one read or decoded request, which usually takes some milliseconds."""
+
+TRANSIT_QUICK_UPLOAD_S = 0.1
+"""An upload that overtakes others counts as slow after this time: a megabyte at 80 Mbit/s."""
 
 MEMORY_SIZE_MIN = 64 * MIB
 """The smallest memory budget. The interpreter and its modules need most of it."""

@@ -49,9 +49,13 @@ class TopicLogs:
         """The current epoch, and where the earlier ones ended."""
         memory_size = topics.config.memory_bytes
         transit_size = TRANSIT_SIZE_MAX if memory_size is None else memory_size // 8
-        self.transit = Transit(transit_size, asyncio.get_running_loop())
+        self.transit = Transit(
+            transit_size,
+            topics.config.kafka_receive_queue_size_bytes,
+            asyncio.get_running_loop(),
+            is_storage_behind=lambda: self.records.backpressure() is not None,
+        )
         """The memory for requests, responses and results."""
-        self.transit.requests.is_backed_up = lambda: self.records.backpressure() is not None
 
     @property
     def epoch_for_event_ids(self) -> int | None:

@@ -235,7 +235,7 @@ class Config(Struct, frozen=True):
     kafka_receive_queue_size_bytes: int = _setting(
         256 * MIB,
         kinds.size(2 * MIB),
-        "memory for partly received Kafka requests, besides slow ones; when it is full, backpressure pauses clients",
+        "memory for large requests of all protocols that are being received; when it is full, slow uploads pause",
     )
     http_body_size_max_bytes: int = _setting(
         16 * MIB, kinds.size(KIB), "maximum size of an HTTP request body; does not apply to JSON Lines"

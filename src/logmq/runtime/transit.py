@@ -1,110 +1,159 @@
-"""One account for the memory of all data in transit: requests, responses and results, of every protocol.
+"""The one account for data in transit: the requests, responses and results of every protocol.
 
-    waiting --(its line has room)--> active --(TRANSIT_PATIENCE_S)--> passive        until the share is released
+Each transfer has a *share* of the account. A small transfer never waits. A large transfer waits in a *line* for its
+turn, first come, first served, and then has memory for all of its bytes. Nobody waits long for a slow holder. The
+broker's own work loses its place in the line after a second, what a client has yet to read has no place at all, and
+waiting uploads *overtake* slow uploads in spare memory. The fuller the account is, the smaller the answers become.
 
-Requests and answers each have a line, which admits shares in turn while its active ones have less than half of the
-account. All shares make answers smaller, but only active ones make others wait. So a read that hangs cannot stop a
-line, and no two shares can wait for each other. Requests stay active while the storage is backed up, since admitting
-more would not help.
+    line        has the memory of
+    uploads     large requests that are arriving
+    outcomes    the same for the outcomes of jobs and for committed offsets, which must not wait for producers
+    decoding    large HTTP bodies, from their arrival to their response
+    answers     reads, until their response is written
 
-What a client has yet to read is passive from the start. Outcomes are counted, but join no line.
+A transfer moves through the lines only from top to bottom, so no two shares can wait for each other.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Callable
-from typing import Self
+from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
+from math import inf
+from typing import Self, TypeVar
+from weakref import WeakValueDictionary
 
-from logmq.limits import MIB, READ_SIZE, TRANSIT_PATIENCE_S, TRANSIT_SMALL_SIZE
+from logmq.limits import MIB, READ_SIZE, TRANSIT_PATIENCE_S, TRANSIT_QUICK_UPLOAD_S, TRANSIT_SMALL_SIZE
 
-COPY_COUNT = 3
+T = TypeVar("T")
+
+_COPY_COUNT = 3
 """A request that has to be decoded is in memory as it came, decoded, and as it is stored."""
-
 _ANSWER_FRACTION = 8
 """One answer gets this fraction of what is free."""
 _BATCH_SIZE = MIB
-"""The estimate for a message or batch whose size is not known yet. Even the smallest answer has a whole one."""
+"""The estimate for a batch whose size is not known yet. Even the smallest read returns a whole batch."""
+_TRIALS_MAX = 4
+"""Lookups in one topic that find out at the same time whether their answers are small. Each may hold a batch."""
+
+
+def decoded_size(size: int) -> int:
+    """The memory that a request of `size` bytes takes while it is decoded and stored."""
+    return _COPY_COUNT * size
 
 
 class Transit:
     """The account of one broker. Not thread-safe."""
 
-    def __init__(self, size_max: int, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self,
+        size_max: int,
+        uploads_size_max: int,
+        loop: asyncio.AbstractEventLoop,
+        is_storage_behind: Callable[[], bool] = bool,
+    ) -> None:
         self.size_max = size_max
         self.size = 0
         self.answer_size_max = 0
         """How many bytes of records the next answer should have at most."""
-        self.requests = Line(self, loop)
-        self.answers = Line(self, loop)
-        self.count_waiting_elsewhere: Callable[[], int] = int
-        """The number of requests that have had their turn here, but wait for the memory of their protocol."""
+        self.is_scarce = False
+        """Whether data that can be read again later should be dropped instead of kept."""
+        self.results_size_max = size_max // 2
+        """For the results that one queue has yet to move, and those that it expects from its running jobs."""
+        self.uploads = UploadLine(self, uploads_size_max, loop)
+        self.outcomes = UploadLine(self, uploads_size_max, loop)
+        self.decoding = Line(self, size_max // 2, loop, is_worth_waiting=is_storage_behind)
+        self.answers = Line(self, size_max // 2, loop)
         self.count(0)
 
     @property
     def waiting_count(self) -> int:
-        """The requests and answers that wait for memory."""
-        return len(self.requests.waiting) + len(self.answers.waiting) + self.count_waiting_elsewhere()
+        """The requests and answers that wait for their turn."""
+        return sum([len(line.waiting) for line in (self.uploads, self.outcomes, self.decoding, self.answers)])
 
     def count(self, growth: int) -> None:
         """Note that a share has grown or shrunk."""
         self.size += growth
+        self.is_scarce = self.size > self.size_max // 4
         self.answer_size_max = max(READ_SIZE, (self.size_max - self.size) // _ANSWER_FRACTION)
 
 
 class Line:
-    """The shares of one kind, first come, first served."""
+    """Admits shares in turn while those that have a place in it hold less than `size_max` bytes.
 
-    def __init__(self, transit: Transit, loop: asyncio.AbstractEventLoop) -> None:
+    A share loses its place after `patience_s`, unless `is_worth_waiting` says that admitting more would not help.
+    """
+
+    def __init__(
+        self,
+        transit: Transit,
+        size_max: int,
+        loop: asyncio.AbstractEventLoop,
+        *,
+        patience_s: float = TRANSIT_PATIENCE_S,
+        is_worth_waiting: Callable[[], bool] = bool,
+    ) -> None:
         self.transit = transit
         self.is_full = False
-        """Whether another share would have to wait."""
+        """Whether another large share would have to wait."""
         self.waiting: OrderedDict[Share, tuple[int, Callable[[], object]]] = OrderedDict()
         """Each with the size that it wants, and what to call once it has that."""
-        self.is_backed_up: Callable[[], bool] = bool
-        """Whether the storage takes no more for now."""
+        self._size_max = size_max
         self._loop = loop
-        self._active: dict[Share, float] = {}
+        self._patience_s = patience_s
+        self._is_worth_waiting = is_worth_waiting
+        self._placed: dict[Share, float] = {}
         """Each with the time at which it is overdue, the earliest first."""
-        self._active_size = 0
-        self._active_size_max = transit.size_max // 2
+        self._placed_size = 0
         self._timer: asyncio.TimerHandle | None = None
+        self._trials = WeakValueDictionary[str, asyncio.Semaphore]()
 
-    def resize(self, share: Share, size: int, *, is_active: bool) -> None:
-        """Give a share a new size, whether or not there is room. An active one has its whole time ahead."""
-        self._enter(share, size, is_active=is_active)
-        if self.is_full or self._active_size >= self._active_size_max:
-            self._admit()
+    def passes(self, size: int) -> bool:
+        """Whether a transfer of this size would go ahead without waiting."""
+        return size <= TRANSIT_SMALL_SIZE or not self.is_full
 
-    def _is_overdue(self, share: Share) -> bool:
-        return self._active[share] <= self._loop.time() and not self.is_backed_up()
+    def trial_in(self, topic: str) -> asyncio.Semaphore:
+        """What a lookup holds while it reads a topic without memory. Lookups in other topics do not wait for it."""
+        return self._trials.setdefault(topic, asyncio.Semaphore(_TRIALS_MAX))
 
-    def _enter(self, share: Share, size: int, *, is_active: bool) -> None:
-        if self._active.pop(share, None) is not None:
-            self._active_size -= share.size
+    def resize(self, share: Share, size: int, *, has_place: bool) -> None:
+        """Give a share a new size, whether or not there is room. With a place, it has its whole time ahead."""
+        self._enter(share, size, has_place=has_place)
+        if self.is_full or self._placed_size >= self._size_max:
+            self._admit_waiting()
+
+    def _enter(self, share: Share, size: int, *, has_place: bool) -> None:
+        if self._placed.pop(share, None) is not None:
+            self._placed_size -= share.size
         self.transit.count(size - share.size)
         share.size = size
-        if is_active:
-            self._active[share] = self._loop.time() + TRANSIT_PATIENCE_S
-            self._active_size += size
+        if has_place:
+            self._placed[share] = self._loop.time() + self._patience_s
+            self._placed_size += size
 
-    def _admit(self) -> None:
-        while self._active and self._is_overdue(oldest := next(iter(self._active))):
-            self._enter(oldest, oldest.size, is_active=False)
+    def _admit_waiting(self) -> None:
+        while self._placed and self._is_overdue(oldest := next(iter(self._placed))):
+            self._enter(oldest, oldest.size, has_place=False)
 
-        while self.waiting and self._active_size < self._active_size_max:
+        while self.waiting and self._placed_size < self._size_max:
             share, (size, on_admitted) = self.waiting.popitem(last=False)
-            self._enter(share, size, is_active=True)
+            self._admit(share, size)
             self._loop.call_soon(on_admitted)
 
-        self.is_full = self._active_size >= self._active_size_max
-        if self.is_full and self._timer is None:
-            self._timer = self._loop.call_later(TRANSIT_PATIENCE_S / 10, self._on_timer)
+        self.is_full = self._placed_size >= self._size_max
+        if self.is_full and self._timer is None and self._patience_s < inf:
+            self._timer = self._loop.call_later(self._patience_s / 10, self._on_timer)
+
+    def _admit(self, share: Share, size: int) -> None:
+        self._enter(share, size, has_place=True)
+
+    def _is_overdue(self, share: Share) -> bool:
+        return self._placed[share] <= self._loop.time() and not self._is_worth_waiting()
 
     def _on_timer(self) -> None:
         self._timer = None
-        self._admit()
+        self._admit_waiting()
 
 
 class Share:
@@ -122,71 +171,222 @@ class Share:
     def __exit__(self, *_: object) -> None:
         self.release()
 
-    def ask(self, size: int, on_admitted: Callable[[], object]) -> bool:
-        """Take memory unless it has some, and return whether it has. If not, `on_admitted` is called in its turn."""
-        if self.size:
-            return True
-        if self.line.is_full:
-            self.line.waiting[self] = size, on_admitted
-            return False
-        self.line.resize(self, size, is_active=True)
-        return True
+    def take(self, size: int) -> bool:
+        """Take memory unless the share has some or would have to wait. Returns whether it has memory now."""
+        if not (self.size or self.line.is_full):
+            self.line.resize(self, size, has_place=True)
+        return self.size > 0
 
-    async def wait(self, size: int = 0) -> None:
-        """Take memory in its turn unless it has some, at least for a batch. Release it even if this is cancelled."""
-        size = max(size, _BATCH_SIZE)
-        if self.line.is_full:
+    async def wait(self, size: int) -> None:
+        """Take memory in turn, unless the share has some. Release the share even if this call is cancelled."""
+        if not self.take(size):
             admitted = asyncio.Event()
-            if not self.ask(size, admitted.set):
-                await admitted.wait()
-        elif not self.size:
-            self.line.resize(self, size, is_active=True)
+            self.line.waiting[self] = size, admitted.set
+            await admitted.wait()
+
+    def take_for_answer(self, size_max: int) -> int | None:
+        """As `take`, for an answer with up to `size_max` bytes of records. Returns how many bytes it may have."""
+        size = min(size_max, self.line.transit.answer_size_max)
+        return size if self.take(max(size, _BATCH_SIZE)) else None
 
     async def wait_for_answer(self, size_max: int) -> int:
-        """As `wait`, for an answer with up to `size_max` bytes of records. Returns how many it may have."""
-        size = min(size_max, self.line.transit.answer_size_max)
-        has_to_wait = self.line.is_full
-        await self.wait(size)
-        if has_to_wait:  # those before it may have used up the account
-            size = min(size, self.line.transit.answer_size_max)
-        return size
+        """As `wait`, for an answer that is known to be large. Returns how many bytes of records it may have."""
+        if (size := self.take_for_answer(size_max)) is not None:
+            return size
+
+        transit = self.line.transit
+        size = min(size_max, transit.answer_size_max)
+        await self.wait(max(size, _BATCH_SIZE))
+        return min(size, transit.answer_size_max)  # earlier answers may have used up the account
+
+    async def load(
+        self,
+        read: Callable[[int], Awaitable[T]],
+        size_of: Callable[[T], float],
+        size_max: int = _BATCH_SIZE,
+        *,
+        topic: str | None = None,
+    ) -> T:
+        """Read an answer of unknown size, and wait for memory only if the answer turns out to be large.
+
+        `read` gets the number of bytes that it may return. While the line is full, it is first asked for a small
+        answer. If it returns more, that result is dropped, and `read` is called again in the share's turn.
+        Name the `topic` if `read` awaits anything while it holds records, as the lookups of keys and jobs do.
+        """
+        if (size := self.take_for_answer(size_max)) is not None:
+            return await read(size)
+
+        async with nullcontext() if topic is None else self.line.trial_in(topic):
+            answer = await read(min(size_max, TRANSIT_SMALL_SIZE))
+        if size_of(answer) <= TRANSIT_SMALL_SIZE:
+            return answer
+
+        del answer
+        return await read(await self.wait_for_answer(size_max))
 
     def hold(self, size: int) -> None:
-        """Count memory that is in use already, in place of what it had. Small amounts do not count."""
+        """Count memory that is in use already, in place of what the share had. Small amounts do not count."""
         if size > TRANSIT_SMALL_SIZE:
-            self.line.resize(self, size, is_active=True)
+            self.line.resize(self, size, has_place=True)
         elif self.size:
             self.release()
 
     def hold_for_client(self, size: int) -> None:
-        """As `hold`, for memory that stays in use for as long as a client takes. Nobody waits for it."""
+        """As `hold`, for memory that stays in use for as long as a client takes. Nobody waits for that memory."""
         if size > TRANSIT_SMALL_SIZE:
-            self.line.resize(self, size, is_active=False)
+            self.line.resize(self, size, has_place=False)
         elif self.size:
             self.release()
 
     def release(self) -> None:
-        """Return its memory, or give up its place in the line."""
+        """Return the memory, or stop waiting for it."""
         if self.size:
-            self.line.resize(self, 0, is_active=False)
+            self.line.resize(self, 0, has_place=False)
         elif self.line.waiting:
             self.line.waiting.pop(self, None)
 
 
+class UploadLine(Line):
+    """A line whose shares keep their places for as long as their clients send. Waiting uploads overtake them.
+
+    An upload that overtakes reads into spare memory, which is half as large as the line, and is charged only for what
+    has arrived beyond the size of a small request. The upload stays in the line meanwhile, so it can always finish in
+    its turn.
+    """
+
+    def __init__(self, transit: Transit, size_max: int, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(transit, size_max, loop, patience_s=inf)
+        self.paused: dict[Upload, None] = {}
+        """The waiting uploads that may not overtake either."""
+        self._spare_size = size_max // 2
+        self._spare_used = 0
+        self._overtaking: dict[Upload, _Overtaking] = {}
+
+    def overtake(self, upload: Upload) -> bool:
+        """Charge a waiting upload for what has arrived, and return whether it may read on."""
+        if (overtaking := self._overtaking.get(upload)) is not None:
+            self._charge(overtaking, upload.received_size)
+
+        if not self._fits_spare(upload, self._spare_used):
+            self.paused[upload] = None
+            return False
+
+        self.paused.pop(upload, None)
+        if overtaking is None:
+            self._overtaking[upload] = _Overtaking(max(upload.received_size, TRANSIT_SMALL_SIZE), self._loop.time())
+        elif self._is_slow(overtaking):  # in advance, or the next chunks of many slow uploads would add up
+            self._charge(overtaking, upload.received_size + TRANSIT_SMALL_SIZE)
+        return True
+
+    def stop_overtaking(self, upload: Upload) -> None:
+        """Free the spare memory of an upload, and let paused uploads use it."""
+        self.paused.pop(upload, None)
+        if (overtaking := self._overtaking.pop(upload, None)) is None:
+            return
+        self._charge(overtaking, 0)
+
+        expected_use = self._spare_used
+        for paused in list(reversed(self.paused)):  # the newest is the least likely to be slow
+            if self._fits_spare(paused, expected_use):
+                expected_use += TRANSIT_SMALL_SIZE  # its next chunk is probably waiting
+                del self.paused[paused]
+                self._loop.call_soon(paused.on_admitted)
+
+    def _admit(self, share: Share, size: int) -> None:
+        super()._admit(share, size)
+        if isinstance(share, Upload):
+            self.stop_overtaking(share)
+
+    def _charge(self, overtaking: _Overtaking, end: int) -> None:
+        """Charge an upload for its bytes up to the position `end`."""
+        size = max(0, end - overtaking.start)
+        growth = size - overtaking.size
+        overtaking.size = size
+        self._spare_used += growth
+        self.transit.count(growth)
+
+    def _is_slow(self, overtaking: _Overtaking) -> bool:
+        return self._loop.time() - overtaking.began_s > TRANSIT_QUICK_UPLOAD_S
+
+    def _fits_spare(self, upload: Upload, used_size: int) -> bool:
+        """Whether all of an upload would fit. Slow uploads leave half of the spare memory to quick uploads."""
+        overtaking = self._overtaking.get(upload)
+        needed_size = used_size + upload.expected_size - (0 if overtaking is None else overtaking.size)
+        if overtaking is not None and self._is_slow(overtaking):
+            return needed_size <= self._spare_size // 2
+        if needed_size <= self._spare_size:
+            return True
+
+        # Uploads of twice its size never keep an upload out. Those that exceed the limit in this way halve in size
+        # from one to the next, so together they are less than twice the largest request.
+        others = (other for other in self._overtaking if other is not upload)
+        return all(other.size_max >= 2 * upload.size_max for other in others)
+
+
+class _Overtaking:
+    """What an upload has received in spare memory: `size` bytes from the position `start` on."""
+
+    __slots__ = ("began_s", "size", "start")
+
+    def __init__(self, start: int, began_s: float) -> None:
+        self.start = start
+        self.began_s = began_s
+        self.size = 0
+
+
 class Upload(Share):
-    """The message that a connection is receiving, if its size is not known in advance."""
+    """The memory for the request that a client is sending. After a pause, `on_admitted` says when to ask again."""
 
-    __slots__ = ("_received_size",)
+    __slots__ = ("expected_size", "on_admitted", "received_size", "size_max")
 
-    def __init__(self, transit: Transit) -> None:
-        super().__init__(transit.requests)
-        self._received_size = 0
+    line: UploadLine
 
-    def admits(self, received_size: int, on_admitted: Callable[[], object]) -> bool:
-        """Whether to read on after so many bytes of a message. If not, `on_admitted` is called in its turn."""
-        if received_size < self._received_size:  # this is the next message
+    def __init__(self, line: UploadLine, on_admitted: Callable[[], object]) -> None:
+        super().__init__(line)
+        self.on_admitted = on_admitted
+        self.received_size = 0
+        self.expected_size = 0
+        """The size of the request, as far as it is known. 0 while there is no large request."""
+        self.size_max = 0
+        """The largest size that the request may turn out to have."""
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the client must not be read for now."""
+        return self in self.line.paused
+
+    @property
+    def is_in_the_way(self) -> bool:
+        """Whether the upload has its turn while other uploads are paused."""
+        return self.size > 0 and bool(self.line.paused)
+
+    def admits(self, received_size: int, size: int) -> bool:
+        """Whether to read on after `received_size` bytes of a request that has announced its size."""
+        return self._admits(received_size, expected_size=size, size_max=size)
+
+    def admits_unannounced(self, received_size: int, size_max: int) -> bool:
+        """As `admits`, for a request of unknown size. Its turn gives it memory for the largest allowed size."""
+        is_large = received_size > TRANSIT_SMALL_SIZE
+        expected_size = min(2 * received_size, size_max) if is_large else 0
+        return self._admits(received_size, expected_size, size_max)
+
+    def _admits(self, received_size: int, expected_size: int, size_max: int) -> bool:
+        is_next_request = received_size < self.received_size
+        if is_next_request or 0 < self.size < size_max:
             self.release()
-        self._received_size = received_size
-        if 0 < self.size < received_size:
-            self.hold(2 * received_size)
-        return received_size <= TRANSIT_SMALL_SIZE or self.ask(_BATCH_SIZE, on_admitted)
+        if expected_size <= TRANSIT_SMALL_SIZE:
+            return True
+
+        self.received_size = received_size
+        self.expected_size = expected_size
+        self.size_max = size_max
+        if self.take(size_max):
+            return True
+        self.line.waiting[self] = size_max, self.on_admitted
+        return self.line.overtake(self)
+
+    def release(self) -> None:
+        """Return the memory, or stop waiting for it."""
+        self.received_size = self.expected_size = 0
+        super().release()
+        self.line.stop_overtaking(self)

@@ -17,7 +17,6 @@ from logmq.errors import RetriableError
 from logmq.protocols.client_identity import own_address, session_of
 from logmq.protocols.connection import ClientConnection
 from logmq.protocols.detect import Detector, WireProtocol
-from logmq.protocols.kafka.intake import Intake
 from logmq.protocols.text.connection import TextConnection
 from logmq.protocols.text.gathering import Gatherer
 from logmq.runtime.clock import Clock
@@ -31,6 +30,7 @@ if TYPE_CHECKING:
     from logmq.protocols.http.service import HttpService
     from logmq.protocols.kafka.connection import KafkaConnection
     from logmq.protocols.kafka.context import KafkaContext
+    from logmq.protocols.kafka.framing import BufferPool
     from logmq.protocols.kafka.shared_state import SharedState
     from logmq.server.tunnels import Tunnels
 
@@ -79,7 +79,6 @@ class Connections:
         }
         if peers is not None:
             self._factories[WireProtocol.BROKER] = lambda _address: peers.new()
-        self._intake = Intake(config.kafka_receive_queue_size_bytes, clock, self._loop, broker.transit)
         self._refused = Refusals(self._loop)
         """Clients that are being refused, which do not count as connections."""
         self._undecided: set[Detector] = set()
@@ -175,11 +174,18 @@ class Connections:
             self._config,
             loop=self._loop,
             clock=self._clock,
-            intake=self._intake,
+            transit=self._broker.transit,
+            buffers=self._kafka_buffers,
             on_lost=self._track(self._kafka, address),
         )
         self._kafka.add(connection)
         return cast(asyncio.Protocol, connection)  # it implements both data_received and the buffered protocol
+
+    @cached_property
+    def _kafka_buffers(self) -> BufferPool:
+        from logmq.protocols.kafka.framing import BufferPool  # noqa: PLC0415 - it is loaded with the protocol
+
+        return BufferPool()
 
     @cached_property
     def _kafka_state(self) -> SharedState:

@@ -22,7 +22,6 @@ from tests.unit.storage.cluster.brokers import Broker, settled
 
 from logmq.limits import CLUSTER_BLOCK_OBJECTS, CLUSTER_PAGE_ENTRIES, CLUSTER_TAIL_EXTENTS
 from logmq.model import TopicPartition
-from logmq.protocols.kafka.intake import Intake
 from logmq.records import frames
 from logmq.records.checksum import crc32c
 from logmq.storage.cluster.formats import Extent, Page, PagedIndex, Totals, encode_page, lane_of
@@ -188,8 +187,7 @@ async def serving(world: World) -> AsyncIterator[Stage]:
     broker = await started(world, "serving")
     clock = SplitClock()
     async with core_on(broker.member.meta, broker.member.store, CONFIG, clock) as core:
-        intake = Intake(CONFIG.kafka_receive_queue_size_bytes, clock, asyncio.get_running_loop(), core.broker.transit)
-        yield Stage(HeldBroker(core.broker), core.security, CONFIG, clock, intake)
+        yield Stage(HeldBroker(core.broker), core.security, CONFIG, clock)
     broker.crash()
 
 

@@ -57,7 +57,7 @@ ROUND_TRIP_BUDGET = {
     "broker: writes": 4,
     "broker: callbacks": 17.2,
     "broker: encodings": 11.2,
-    "broker: calls": 668,
+    "broker: calls": 672,
     "worker: writes": 1.01,  # with one heartbeat
     "worker: callbacks": 5.5,
     "worker: encodings": 6.1,

@@ -12,15 +12,14 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
-from tests.simulation.network import End
 from tests.simulation.product.brokers import PORT
 from tests.simulation.product.simulation import Simulation, on_one_broker
+from tests.simulation.product.unread import keep_responses
 from tests.support.raw_requests import METADATA, OPENINGS, SLOWLY, get
 
 ANSWER_S = 0.1
 """Enough for the simulated latencies of one request."""
 SLOW_READER_S = 2
-BUFFER_SIZE = 64 * 1024
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -72,21 +71,6 @@ async def bystanders(simulation: Simulation) -> AsyncIterator[None]:
         yield
         await asyncio.sleep(2 * ANSWER_S)
         is_over = True
-
-
-def keep_responses(end: End) -> None:
-    """Let all that the broker writes to this end stay in its buffer, as when the client does not read."""
-    size = 0
-
-    def write(data: bytes) -> None:
-        nonlocal size
-        had_room = size <= BUFFER_SIZE
-        size += len(data)
-        if had_room and size > BUFFER_SIZE:
-            end.get_protocol().pause_writing()
-
-    end.write = write
-    end.get_write_buffer_size = lambda: size
 
 
 @pytest.mark.parametrize("opening", OPENINGS.values(), ids=OPENINGS)

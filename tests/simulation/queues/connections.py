@@ -23,7 +23,7 @@ from logmq.api.worker.sources.kafka import KafkaSource
 from logmq.client.address import Address
 from logmq.protocols.kafka.connection import KafkaConnection
 from logmq.protocols.kafka.context import KafkaContext
-from logmq.protocols.kafka.intake import Intake
+from logmq.protocols.kafka.framing import BufferPool
 from logmq.protocols.kafka.shared_state import SharedState
 
 
@@ -69,8 +69,15 @@ class Network:
         context = KafkaContext(
             rig.broker, rig.config, rig.clock, "broker", 1, "c" * 22, security, session, self._shared, socket=Socket()
         )
-        intake = Intake(rig.config.kafka_receive_queue_size_bytes, rig.clock, loop, context.broker.transit)
-        server = KafkaConnection(lambda _: context, rig.config, loop=loop, clock=rig.clock, intake=intake, on_lost=id)
+        server = KafkaConnection(
+            lambda _: context,
+            rig.config,
+            loop=loop,
+            clock=rig.clock,
+            transit=context.broker.transit,
+            buffers=BufferPool(),
+            on_lost=id,
+        )
         client = new_link()
 
         near = _End(client, lambda data: self.on_request(data))  # noqa: PLW0108 - a test may replace it

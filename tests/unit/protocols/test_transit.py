@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import contextmanager
 
 import msgspec
 import pytest
@@ -22,8 +23,7 @@ from logmq.broker.queues.operations.job_watcher import JobWatcher
 from logmq.broker.queues.records.results import Results
 from logmq.limits import KIB, MIB, READ_SIZE, TRANSIT_PATIENCE_S
 from logmq.model import Format
-from logmq.protocols.kafka.intake import Intake
-from logmq.runtime.transit import Share, Transit
+from logmq.runtime.transit import Share, Transit, Upload
 from logmq.wire.job_messages import STREAM_JOBS, JobsRequest
 from logmq.wire.jobs import TakeRequest
 from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse, NewJobWatch
@@ -41,7 +41,7 @@ def time():
 
 @pytest.fixture
 def transit(time):
-    return Transit(SIZE, time.loop)
+    return Transit(SIZE, SIZE // 2, time.loop)
 
 
 @pytest.fixture
@@ -54,9 +54,9 @@ async def http(tmp_path, transit):
 
 
 @pytest.fixture
-def staged(http, time, transit):
+def staged(http):
     context = http.context
-    return Stage(http.broker, context.security, context.config, http.clock, Intake(SIZE, time, time.loop, transit))
+    return Stage(http.broker, context.security, context.config, http.clock)
 
 
 def filling(line):
@@ -65,31 +65,44 @@ def filling(line):
     return share
 
 
+@contextmanager
+def congested(line):
+    """Fill a line of uploads, and its spare memory too."""
+    with filling(line), Upload(line, bool) as overtaking:
+        overtaking.admits(0, 130 * KIB)
+        overtaking.admits(SIZE, 130 * KIB)
+        yield
+
+
+async def in_two_pieces(body):
+    yield body[:-1]
+    yield body[-1:]
+
+
 async def fetched_size(session):
     response = await session.ask("fetch", 11, **fetch_fields("t", {0: 0}, partition_max_bytes=SIZE))
     return len(response.responses[0].partitions[0].records or b"")
 
 
 async def test_shares_are_admitted_in_turn_unless_they_leave(transit):
-    admitted = []
     shares = [Share(transit.answers) for _ in range(3)]
     with filling(transit.answers):
-        for number, share in enumerate(shares):
-            assert not share.ask(10 * SIZE, lambda number=number: admitted.append(number))
+        waits = [asyncio.create_task(share.wait(10 * SIZE)) for share in shares]
+        await turns(2)
+        waits[0].cancel()
         shares[0].release()
-    await turns(2)
-    assert admitted == [1]
+    await waits[1]
+    assert not waits[2].done()
 
     shares[1].release()
-    await turns(2)
-    assert admitted == [1, 2]
+    await waits[2]
 
 
-async def test_what_waits_for_the_storage_is_never_overdue(transit, time):
-    transit.requests.is_backed_up = lambda: True
-    with filling(transit.requests), filling(transit.answers):
+async def test_what_waits_for_the_storage_is_never_overdue(time):
+    transit = Transit(SIZE, SIZE, time.loop, is_storage_behind=lambda: True)
+    with filling(transit.decoding), filling(transit.answers):
         time.advance(10 * TRANSIT_PATIENCE_S)
-        assert (transit.requests.is_full, transit.answers.is_full) == (True, False)
+        assert (transit.decoding.is_full, transit.answers.is_full) == (True, False)
 
 
 async def test_readers_that_do_not_read_get_less_and_hold_nobody_up(staged, transit):
@@ -110,24 +123,71 @@ async def test_readers_that_do_not_read_get_less_and_hold_nobody_up(staged, tran
     assert transit.size == 0
 
 
-async def test_the_readers_of_all_protocols_wait_in_one_line(http, staged, transit):
-    await send(staged, b"a", b"b")
+def read_in_every_protocol(http, staged):
+    return asyncio.gather(
+        fetched_size(staged.session()),
+        http.read("t"),
+        Nc(staged).say("CONSUME t 0\n"),
+        http.client.post(f"{QUEUE}/take"),
+        Worker(staged.session()).start(1),
+    )
+
+
+async def test_the_large_answers_of_all_protocols_wait_in_one_line(http, staged, transit):
+    await send(staged, LARGE, LARGE)
     await http.broker.queues.open("g", "t")
     with filling(transit.answers):
-        reading = asyncio.gather(
-            fetched_size(staged.session()),
-            http.read("t"),
-            Nc(staged).say("CONSUME t 0\n"),
-            http.client.post(f"{QUEUE}/take"),
-            Worker(staged.session()).start(1),
-        )
+        reading = read_in_every_protocol(http, staged)
         await eventually(lambda: len(transit.answers.waiting) == 5)
         assert (await scraped(http)).value("logmq_transit_waiting") == 5
 
     size, page, lines, taken, worker = await reading
-    assert (size, len(page["records"]), lines) == (len(batch(b"a", b"b")), 2, ["MESSAGE 0 1 a"])
+    assert (size, len(page["records"]), len(lines)) == (len(batch(LARGE, LARGE)), 2, 1)
     assert len(taken.json()["jobs"]) == len(await worker.values(1)) == 1
+    assert not transit.answers.is_full
+
+
+async def test_small_answers_never_wait(http, staged, transit):
+    await http.broker.topics.create("c", format=Format.BATCH, overrides={"cleanup.policy": "compact"})
+    await http.post("c", b'{"key": "k", "value": "v"}', headers={"content-type": "application/jsonl"})
+    await send(staged, b"a", b"b")
+    await http.broker.queues.open("g", "t")
+    with filling(transit.answers):
+        size, page, lines, taken, worker = await read_in_every_protocol(http, staged)
+        assert (size, len(page["records"]), lines) == (len(batch(b"a", b"b")), 2, ["MESSAGE 0 1 a"])
+        assert len(taken.json()["jobs"]) == len(await worker.values(1)) == 1
+        for path in ("/topics/c/keys/k", "/topics/c/keys/k/records", "/topics/t/records/0", f"{QUEUE}/jobs/0-0"):
+            assert (await http.client.get(path)).is_success
     assert transit.size == 0
+
+
+async def test_few_lookups_of_a_topic_read_without_memory_at_a_time(transit):
+    may_end = asyncio.Event()
+    topics_read = []
+
+    async def look_up(topic):
+        async def read(_size_max):
+            topics_read.append(topic)
+            await may_end.wait()
+
+        with Share(transit.answers) as share:
+            await share.load(read, lambda _: 0, topic=topic)
+
+    with filling(transit.answers):
+        lookups = asyncio.gather(*map(look_up, ["crowded"] * 100 + ["quiet"]))
+        await turns(5)
+        assert topics_read == ["crowded"] * 4 + ["quiet"]
+        may_end.set()
+        await lookups
+
+
+async def test_a_consumer_with_a_backlog_of_small_batches_waits_too(staged, transit):
+    for _ in range(10):
+        await send(staged, b"x" * 50_000)
+    with filling(transit.answers):
+        reading = asyncio.create_task(fetched_size(staged.session()))
+        await eventually(lambda: transit.answers.waiting)
+    assert await reading > 500_000
 
 
 async def test_the_history_of_a_key_gets_smaller_pages_in_turn(http, transit):
@@ -146,14 +206,14 @@ async def test_the_large_requests_of_all_protocols_wait_in_one_line(http, staged
     kafka = staged.session()
     request = encode_request("produce", 9, produce_fields("t", batch(LARGE)))
     text = Nc(staged)
-    with filling(transit.requests):
+    with congested(transit.uploads):
         kafka.receive(request[:1000])
         text.connection.data_received(b"PRODUCE t " + LARGE)
         posting = asyncio.gather(
-            http.post("t", LARGE),
-            http.post("t", b'{"value": %b}' % RESULT, headers={"content-type": "application/jsonl"}),
+            http.post("t", in_two_pieces(LARGE)),
+            http.post("t", in_two_pieces(b'{"value": %b}' % RESULT), headers={"content-type": "application/jsonl"}),
         )
-        await eventually(lambda: len(transit.requests.waiting) == 4)
+        await eventually(lambda: len(transit.uploads.paused) == 4)
         assert not kafka.transport.reading and not text.transport.reading
         await send(staged, b"small")
 
@@ -169,7 +229,7 @@ async def test_outcomes_heartbeats_and_empty_fetches_never_wait(http, staged, tr
     worker = await Worker(staged.session()).start(1)
     (job,) = (await http.client.post(f"{QUEUE}/take")).json()["jobs"]
     result = LARGE.decode() * 2
-    with filling(transit.requests), filling(transit.answers):
+    with congested(transit.uploads), filling(transit.decoding), filling(transit.answers):
         await staged.session().ask("fetch", 11, **fetch_fields("t", {0: 2}))
         await worker.ask(limit=1)
         worker.session.transport.pause_reading = lambda: pytest.fail("an outcome had to wait")
@@ -178,8 +238,7 @@ async def test_outcomes_heartbeats_and_empty_fetches_never_wait(http, staged, tr
     await eventually(lambda: transit.size == 0)
 
 
-async def test_results_that_wait_for_the_disk_hold_up_no_other_outcome(http, staged, transit, time):
-    staged.intake = Intake(600 * KIB, time, time.loop, transit)
+async def test_results_that_wait_for_the_disk_hold_up_no_other_outcome(http, staged, transit):
     await send(staged, *[b"job"] * 13)
     workers = [await Worker(staged.session()).start(1) for _ in range(12)]
     (job,) = (await http.client.post(f"{QUEUE}/take")).json()["jobs"]
@@ -220,14 +279,14 @@ async def test_few_jobs_start_until_large_results_are_moved(http, staged, monkey
     assert await taken_count(timeout_ms=20_000) == 31
 
 
-async def test_a_stream_starts_at_once_and_gets_its_jobs_in_turn(staged, transit):
-    await send(staged, b"a")
+async def test_a_stream_starts_at_once_and_gets_large_jobs_in_turn(staged, transit):
+    await send(staged, LARGE)
     worker = Worker(staged.session())
     take = TakeRequest({"t": None}, "w", 1, 3_600_000, id=1)
     with filling(transit.answers):
         worker.send(take=replace(take, profile=replace(take.profile, slots=1)))
         await worker.until(lambda: worker.answers and transit.answers.waiting)
-    assert await worker.values(1) == [b"a"]
+    assert await worker.values(1) == [LARGE]
 
 
 async def test_an_idle_producer_keeps_none_of_its_requests(staged):
@@ -261,33 +320,14 @@ async def test_a_client_gets_large_results_a_few_at_a_time(staged, transit):
     await eventually(lambda: transit.size == 0)
 
 
-async def test_slow_uploads_are_overtaken_and_still_received(http, staged, transit, time):
-    staged.clock = time
-    staged.intake = Intake(600 * KIB, time, time.loop, transit)
-    request = encode_request("produce", 9, produce_fields("t", batch(LARGE)))
-    slow, quick = staged.session(), staged.session()
-    slow.receive(request[:1000])
-    quick.receive(request[:1000])
-    waiting_count = (await scraped(http)).value("logmq_transit_waiting")
-
-    time.advance(TRANSIT_PATIENCE_S)
-    assert quick.transport.reading and slow.transport.reading
-    for session in (quick, slow):
-        session.receive(request[1000:])
-        await session.response()
-    assert (waiting_count, staged.intake.reserved_bytes, transit.size) == (1, 0, 0)
-
-
 @pytest.mark.parametrize("size", [MIB, 5 * MIB])
-async def test_any_number_of_slow_uploads_is_overtaken(staged, transit, time, size):
-    staged.clock = time
-    staged.intake = Intake(32 * MIB, time, time.loop, transit)
+async def test_any_number_of_slow_uploads_is_overtaken(staged, time, size):
+    staged.broker.broker.transit = Transit(SIZE, 32 * MIB, time.loop)
     settings = {"max.message.bytes": str(SIZE), "message.timestamp.type": "LogAppendTime"}
     await staged.broker.topics.create("u", format=Format.BATCH, overrides=settings)
     request = encode_request("produce", 9, produce_fields("u", batch(bytes(size))))
     for _ in range(200):
         staged.session().receive(request[:20_000])
-    time.advance(TRANSIT_PATIENCE_S)
 
     quick = staged.session()
     quick.transport.pause_reading = lambda: pytest.fail("it had to wait")
@@ -295,21 +335,18 @@ async def test_any_number_of_slow_uploads_is_overtaken(staged, transit, time, si
     assert not response.responses[0].partition_responses[0].error_code
 
 
-async def test_a_wait_for_memory_does_not_count_as_a_workers_silence(staged, transit, time, monkeypatch):
-    staged.intake = Intake(len(LARGE), time, time.loop, transit)
+async def test_a_wait_for_memory_does_not_count_as_a_workers_silence(staged, transit, monkeypatch):
     loop = asyncio.get_running_loop()
     real_time = loop.time
     await send(staged, b"a")
     worker = await Worker(staged.session()).start(1, wait_ms=60_000)
     body = msgspec.msgpack.encode(JobsRequest("g", [replace(worker.done(0), json=RESULT)], None, limit=1))
-    slow = staged.session()
-    for session in (slow, worker.session):
-        session.receive(framed(STREAM_JOBS, 0, 1, b"test", body)[:1000])
-    monkeypatch.setattr(loop, "time", lambda: real_time() + 61)
-    await worker.values(1)
-    assert worker.deliveries == []
+    with congested(transit.outcomes):
+        worker.session.receive(framed(STREAM_JOBS, 0, 1, b"test", body)[:1000])
+        monkeypatch.setattr(loop, "time", lambda: real_time() + 61)
+        await worker.values(1)
+        assert worker.deliveries == []
 
-    slow.transport.lose()
     await eventually(lambda: worker.session.transport.reading)
     monkeypatch.setattr(loop, "time", lambda: real_time() + 122)
     await worker.until(lambda: worker.deliveries)
@@ -339,9 +376,9 @@ async def test_a_pipelined_read_begins_once_the_last_response_is_read():
     await eventually(lambda: client.statuses == [200, 200])
 
 
-async def test_the_lookups_of_single_keys_take_turns(http, staged, transit):
+async def test_the_lookups_of_large_values_take_turns(http, staged, transit):
     await http.broker.topics.create("c", format=Format.BATCH, overrides={"cleanup.policy": "compact"})
-    await http.post("c", b'{"key": "k", "value": "v"}', headers={"content-type": "application/jsonl"})
+    await http.post("c", b'{"key": "k", "value": %b}' % RESULT, headers={"content-type": "application/jsonl"})
     kafka = staged.session()
     with filling(transit.answers):
         kafka.receive(framed(LOOK_UP_KEY, 0, 1, b"test", msgspec.msgpack.encode(KeyRequest("c", b"k"))))
@@ -350,5 +387,5 @@ async def test_the_lookups_of_single_keys_take_turns(http, staged, transit):
         await eventually(lambda: transit.answers.waiting or reading.done())
         assert not reading.done()
 
-    assert (await reading).json()["value"] == "v"
+    assert (await reading).json()["value"] == LARGE.decode()
     assert transit.size == 0

@@ -10,11 +10,12 @@ A chunk that contains the requested offset costs one comparison. Any other is ac
 from __future__ import annotations
 
 from logmq.broker.topic_logs import TopicLogs
-from logmq.errors import NotLeader
-from logmq.limits import READ_SIZE
+from logmq.errors import LogMQError, NotLeader
+from logmq.limits import READ_SIZE, TRANSIT_SMALL_SIZE
 from logmq.model import TopicPartition
 from logmq.records import batches
 from logmq.records.batches import CONTROL, TRANSACTIONAL, BatchHeader
+from logmq.runtime.transit import Share
 from logmq.storage.engine import Chunk, RecordStore
 from logmq.storage.read_checks import wrong_read
 
@@ -38,6 +39,23 @@ async def read(
     if chunk.first_offset > offset:
         await _check_gap(logs, partition, offset, chunk.first_offset, uncommitted=uncommitted)
     return chunk
+
+
+async def wait_to_read(logs: TopicLogs, share: Share, partition: TopicPartition, offset: int, size_max: int) -> int:
+    """Take memory for an answer with the records from an offset on. Returns how many bytes of them it may have.
+
+    While other answers wait for memory, a reader whose next batch is small gets a small answer at once.
+    """
+    if (size := share.take_for_answer(size_max)) is not None:
+        return size
+
+    try:
+        batch_size = len((await _read(logs.records, partition, offset, 1, uncommitted=False)).data)
+    except LogMQError:
+        batch_size = 0  # the caller's own read gets the error
+    if batch_size <= TRANSIT_SMALL_SIZE:
+        return min(size_max, TRANSIT_SMALL_SIZE)
+    return await share.wait_for_answer(size_max)
 
 
 async def _read(

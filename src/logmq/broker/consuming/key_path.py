@@ -40,6 +40,11 @@ class UnseenPage(NamedTuple):
     """False if the page is full, or an open transaction hides the next record."""
 
 
+def size_of_page(page: OrderedPage | UnseenPage | None) -> int:
+    """The bytes of a page's keys, values and headers."""
+    return 0 if page is None else sum([size_of(record) for _, records in page.runs for record in records])
+
+
 class KeyPath:
     """One look at a key of a batch topic. Its methods raise as `KeyHistory.page`."""
 

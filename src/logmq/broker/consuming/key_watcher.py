@@ -18,7 +18,7 @@ from contextlib import suppress
 
 from logmq.broker.consuming.key_feeds import KeyFeed, KeyFeeds, Run
 from logmq.broker.consuming.key_index import KeyIndexes
-from logmq.broker.consuming.newest import Newest, check_keyed, find_newest, is_surely_absent
+from logmq.broker.consuming.newest import Newest, check_keyed, is_surely_absent, look_up_for_client
 from logmq.broker.consuming.records import size_of
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import LogMQError
@@ -182,7 +182,7 @@ class KeyWatcher:
             self._unread[watch.id] = watch
         elif not watch.is_follower:
             self._report(watch, (run.partition, run.records[-1]))
-        elif watch.wants_runs and run.records and self._has_room(run.size) and not self._share.line.is_full:
+        elif watch.wants_runs and run.records and self._has_room(run.size) and self._share.line.passes(run.size):
             self._add(watch, KeyRun(watch.id, run.partition.index, run.records, run.size), run.size)
         else:
             self._report(watch, None)
@@ -237,5 +237,5 @@ class KeyWatcher:
         if watch.index is None and is_surely_absent(self._logs, self._indexes, topic, watch.key):
             return None
         with Share(self._logs.transit.answers) as share:
-            await share.wait()
-            return await find_newest(self._logs, self._indexes, topic, watch.key, watch.index)
+            lookup = await look_up_for_client(self._logs, self._indexes, share, topic, watch.key, watch.index)
+        return lookup.newest

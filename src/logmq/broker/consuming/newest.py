@@ -12,11 +12,13 @@ from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.index.entries import Hit
 from logmq.broker.consuming.key_index import KeyIndex, KeyIndexes
 from logmq.broker.consuming.keys import keys_of, records_at
+from logmq.broker.consuming.records import size_of
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, UnreadableBatch, ValuesOnly
 from logmq.limits import READ_SIZE
 from logmq.model import Bounds, Format, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
+from logmq.runtime.transit import Share
 from logmq.runtime.turns import in_turns
 from logmq.wire.partitioner import PARTITIONERS
 
@@ -60,6 +62,17 @@ async def find_newest(
     Raises: Damaged, UnreadableBatch, UnknownTopic, UnknownPartition, NotLeader, Unavailable.
     """
     return (await look_up(logs, indexes, topic, key, index)).newest
+
+
+async def look_up_for_client(
+    logs: TopicLogs, indexes: KeyIndexes, share: Share, topic: TopicMetadata, key: bytes, index: int | None = None
+) -> KeyLookup:
+    """As `look_up`, but a large record waits until `share` has memory for it."""
+    return await share.load(
+        lambda _: look_up(logs, indexes, topic, key, index),
+        lambda lookup: 0 if lookup.newest is None else size_of(lookup.newest[1]),
+        topic=topic.name,
+    )
 
 
 async def look_up(

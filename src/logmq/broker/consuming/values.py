@@ -35,6 +35,15 @@ class ChunkMessages(Protocol):
         """The payloads of the messages with these indices in `offsets`."""
         ...
 
+    @property
+    def size(self) -> int:
+        """The bytes of the chunk and of what has been decoded."""
+        ...
+
+    def count_within(self, size: int) -> int:
+        """How many of the messages found so far have `size` bytes together, on average; at least one."""
+        ...
+
 
 class PlainMessages:
     """Frames, found by walking from header to header."""
@@ -69,6 +78,15 @@ class PlainMessages:
             return [self._data[position : self._end(start)]]
         starts = [offset - first for offset in self.offsets[start:stop]] if first else self.offsets[start:stop]
         return frames.cut(self._data, starts, self._end(stop - 1))
+
+    @property
+    def size(self) -> int:
+        """The bytes of the chunk."""
+        return len(self._data)
+
+    def count_within(self, size: int) -> int:
+        """How many of the frames found so far have `size` bytes together, on average; at least one."""
+        return max(1, size * len(self.offsets) // max(1, self._found_end))
 
     def _end(self, index: int) -> int:
         """The position after a frame."""
@@ -127,6 +145,15 @@ class BatchMessages:
     def payloads(self, start: int, stop: int) -> list[bytes]:
         """See `ChunkMessages.payloads`."""
         return self._payloads[start:stop]
+
+    @property
+    def size(self) -> int:
+        """The bytes of the chunk and of its payloads, which are about as many unless they were compressed."""
+        return 2 * len(self._data) + self._size
+
+    def count_within(self, size: int) -> int:
+        """How many of the records decoded so far have `size` bytes together, on average; at least one."""
+        return max(1, size * len(self.offsets) // max(1, self._position + self._size))
 
     def _take_batch(self, offset: int) -> bool:
         """Decode the next batch, of which only messages from `offset` on are needed; False if there is none."""

@@ -7,6 +7,7 @@ from collections.abc import Coroutine
 from typing import Any, NamedTuple
 
 from logmq.broker.consuming.chunks import read as read_chunk
+from logmq.broker.consuming.chunks import wait_to_read
 from logmq.broker.consuming.records import records_in
 from logmq.broker.streams.refusals import OffsetGone
 from logmq.broker.streams.state import DurableStream
@@ -14,6 +15,7 @@ from logmq.broker.streams.streams import Streams
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import READ_SIZE
 from logmq.model import TopicPartition
+from logmq.runtime.transit import Share
 
 
 class StreamChunk(NamedTuple):
@@ -38,7 +40,9 @@ async def read(streams: Streams, stream: DurableStream, offset: int, size_max: i
     await streams.logs.refresh_bounds([partition])
     values: list[bytes | None] = []
     size, at = 0, offset - stream.row.base
+    share = Share(streams.logs.transit.answers)
     try:
+        size_max = await wait_to_read(streams.logs, share, partition, at, size_max)
         while at < records.bounds(partition).last_stable_offset and size < size_max:
             chunk = await read_chunk(streams.logs, partition, at, READ_SIZE)
             streams.topic(stream)  # it may be a new one of the same name
@@ -50,6 +54,8 @@ async def read(streams: Streams, stream: DurableStream, offset: int, size_max: i
     except Damaged:
         if not values:
             raise
+    finally:
+        share.release()
     up_to_date = at >= records.bounds(partition).last_stable_offset
     next_offset, closed = max(at + stream.row.base, offset), up_to_date and stream.row.closed
     return StreamChunk(values, next_offset, up_to_date, closed, streams.epoch_at(stream, next_offset))

@@ -26,7 +26,7 @@ from logmq.protocols.http.calls.counting import count_unmatched, counted
 from logmq.protocols.http.calls.throttling import throttled
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.problems import UNEXPECTED, answer_error, answer_problem, problem_of_status
-from logmq.protocols.http.requests.body_budget import BodyBudget
+from logmq.protocols.http.requests.body_memory import ReleasingBodies
 from logmq.protocols.http.requests.paths import Paths, route_path
 from logmq.protocols.http.routes import API_ROUTES, DURABLE_STREAM, OTHER_ROUTES
 from logmq.wire.http.registry import is_registry_path
@@ -42,7 +42,7 @@ def make_app(context: HttpContext, open_tunnel: OpenTunnel | None = None) -> ASG
     if context.broker.cluster.peering is not None:
         _serve_others(app, context, context.broker.cluster.peering.service)
 
-    guarded: ASGIApp = Paths(_sessions(BodyBudget(_WithRegistry(app)), context))
+    guarded: ASGIApp = Paths(_sessions(ReleasingBodies(_WithRegistry(app)), context))
     if open_tunnel is not None:
         guarded = TunnelHandshakes(guarded, open_tunnel)
     return Guard(guarded, context.config)
@@ -95,7 +95,7 @@ def _serve_others(app: Starlette, context: HttpContext, service: PeerService) ->
     def is_here() -> bool:
         return context.broker.leads_all([TopicPartition(TABLE, 0)])
 
-    Forwarded(BodyBudget(others), context.security, is_here).serve(service)
+    Forwarded(ReleasingBodies(others), context.security, is_here).serve(service)
 
 
 def _sessions(app: ASGIApp, context: HttpContext) -> SessionMiddleware:

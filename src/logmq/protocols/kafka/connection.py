@@ -5,8 +5,8 @@
 Produce requests overlap: they go to the broker back to back and are answered as they are committed. So do conditional
 appends, and the requests of a stream of jobs. Any other request waits until all requests before it are answered, and
 blocks those after it until it is answered itself. While a request waits, the transport is not read. So one chunk, one
-request and the queue bound what is kept for a client, and the `Intake` bounds what all clients together have sent of
-unfinished requests.
+request and the queue bound what is kept for a client. The account for data in transit bounds what all clients
+together have sent of large requests.
 
 A user that has exceeded its quota is answered at once, with the time that it has to wait. Its next Produce or Fetch is
 blocked for that time, on whichever connection it arrives (KIP-13, KIP-219).
@@ -26,7 +26,15 @@ from msgspec.structs import replace
 
 from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
-from logmq.limits import KAFKA_SMALL_REQUEST_SIZE, KIB, LOGIN_REQUEST_SIZE_MAX, LOGIN_TIME_MAX_S, READ_SIZE
+from logmq.limits import (
+    KAFKA_RECEIVE_SILENCE_MAX_S,
+    KAFKA_RECEIVE_TIME_MAX_S,
+    KIB,
+    LOGIN_REQUEST_SIZE_MAX,
+    LOGIN_TIME_MAX_S,
+    READ_SIZE,
+    TRANSIT_SMALL_SIZE,
+)
 from logmq.protocols.connection import ClientConnection, Overdue
 from logmq.protocols.kafka.api import (
     FETCH,
@@ -42,11 +50,10 @@ from logmq.protocols.kafka.api import (
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import requests_of
 from logmq.protocols.kafka.dispatch import Answer, Later, LongPoll, Response, answer
-from logmq.protocols.kafka.framing import BadFrame, Frame, Frames
-from logmq.protocols.kafka.intake import Intake, Reservation
+from logmq.protocols.kafka.framing import BadFrame, BufferPool, Frame, Frames
 from logmq.protocols.kafka.messages import MalformedKafkaRequest
 from logmq.runtime.clock import Clock
-from logmq.runtime.transit import COPY_COUNT, Share
+from logmq.runtime.transit import Share, Transit, Upload, decoded_size
 from logmq.security.buckets import Bucket
 from logmq.security.freshness import Freshness
 from logmq.wire.conditions import APPEND_IF
@@ -64,8 +71,8 @@ _ENDED_BY_NEXT_REQUEST = frozenset({TAKE_JOBS, WATCH_KEYS})
 _ENDED_BY_DRAIN = _LONG_POLLS | {JOIN_GROUP, SYNC_GROUP}
 """These wait for other clients and leave nothing half done, so a broker that stops cancels them."""
 _WITH_RESULTS = frozenset({ACKNOWLEDGE_JOBS, STREAM_JOBS})
-_URGENT = _WITH_RESULTS | {SHARE_ACKNOWLEDGE, SHARE_FETCH, OFFSET_COMMIT}
-"""These carry outcomes and renewals, and can be large enough to need a reservation."""
+_OUTCOMES = _WITH_RESULTS | {SHARE_ACKNOWLEDGE, SHARE_FETCH, OFFSET_COMMIT}
+"""These carry outcomes and renewals, and can be large enough to need memory of their own."""
 
 TURN_REQUEST_COUNT = 64
 """Requests processed before other clients get their turn: a chunk can hold ten thousand."""
@@ -82,8 +89,11 @@ _SCRATCH = memoryview(bytearray(READ_SIZE))
 _BEGINNING = _SCRATCH[: 4 * KIB]
 """For what is probably the beginning of a large request, so that little of it has to be copied."""
 
-_PIECE = _SCRATCH[:KAFKA_SMALL_REQUEST_SIZE]
+_PIECE = _SCRATCH[:TRANSIT_SMALL_SIZE]
 """For a large request that overtakes others, and so has no memory for a buffer of its whole size."""
+
+_UPLOAD_CHECK_S = 1.0
+"""How often the deadlines are checked while a large request has memory."""
 
 _QUOTA_WAIT_MAX_S = 30.0
 """The longest time before a wait for a quota is worked out again, as the quota may have changed."""
@@ -111,6 +121,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         "_context",
         "_frames",
         "_handler",
+        "_has_arrived",
         "_in_flight",
         "_in_flight_size",
         "_is_shut_down",
@@ -119,9 +130,11 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         "_quota_timer",
         "_request_size_max",
         "_requests",
-        "_reservation",
         "_results",
         "_task",
+        "_transit",
+        "_turn_began_at",
+        "_upload",
     )  # fmt: skip
 
     _context: KafkaContext
@@ -134,17 +147,24 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         *,
         loop: asyncio.AbstractEventLoop,
         clock: Clock,
-        intake: Intake,
+        transit: Transit,
+        buffers: BufferPool,
         on_lost: Callable[[KafkaConnection], None],
     ) -> None:
-        super().__init__(config, loop, clock.monotonic, on_lost, intake.transit)
+        super().__init__(config, loop, clock.monotonic, on_lost, transit)
         self._make_context = make_context
         self._queue_size_max = config.connection_queue_size_bytes
         self._request_size_max = config.kafka_request_size_max_bytes
-        self._frames = Frames(self._request_size_max, intake.buffers)
-        self._buffers = intake.buffers
-        self._reservation = Reservation(intake, self._on_admitted, self._evict, self._is_parked)
-        self._results = Share(intake.transit.requests)
+        self._frames = Frames(self._request_size_max, buffers)
+        self._buffers = buffers
+        self._transit = transit
+        self._upload = Upload(transit.uploads, self._on_admitted)
+        """The memory of a large request, until the request is passed to the broker."""
+        self._has_arrived = False
+        """Whether that request is complete."""
+        self._turn_began_at = inf
+        """When that request got its turn."""
+        self._results = Share(transit.uploads)
         """For large outcomes of jobs, until they are answered. Large requests of producers wait for these."""
         self._requests: deque[Frame] = deque()
         self._in_flight: deque[_Pending] = deque()
@@ -179,20 +199,20 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
     def get_buffer(self, sizehint: int) -> memoryview:
         """The buffer for the next bytes; those of a large request go straight to their place."""
         if self._frames.is_large and not self._closing:
-            return _PIECE if self._reservation.is_waiting else self._frames.rest()
-        may_have_to_wait = self._context.broker.transit.requests.is_full
+            return self._frames.rest() if self._upload.size else _PIECE
+        may_have_to_wait = self._transit.uploads.is_full and self._frames.is_empty
         return _BEGINNING if self._frames.expects_large or may_have_to_wait else _SCRATCH
 
     def buffer_updated(self, nbytes: int) -> None:
         """Process the bytes that were received into the buffer."""
-        if self._frames.is_large and not self._reservation.is_waiting:
+        if self._frames.is_large and self._upload.size:
             self._receive(self._frames.received, nbytes)
         else:
             self.data_received(_SCRATCH[:nbytes].tobytes())
 
     def data_received(self, data: bytes) -> None:
         """Process what the client sent; called from outside for what came before its protocol was detected."""
-        is_waiting_for_one = not (self._requests or self._closing or self._reservation.size)
+        is_waiting_for_one = not (self._requests or self._closing or self._upload.expected_size)
         if not (is_waiting_for_one and self._begin_at_once(data)):
             self._receive(self._frames.feed, data)
 
@@ -225,10 +245,10 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._finish(error)
             return
         if whole:
-            if whole[0].key in _WITH_RESULTS and len(whole[0].data) == self._reservation.size:
-                self._reservation.leave()  # or other outcomes would wait until this one is stored
-            elif self._reservation.size:
-                self._reservation.arrived()
+            if whole[0].key in _WITH_RESULTS and len(whole[0].data) == self._upload.expected_size:
+                self._end_upload()  # or other outcomes would wait until this one is stored
+            elif self._upload.expected_size:
+                self._has_arrived = True
             self._requests += whole
         if self._frames.failure is not None:
             self._finish(self._frames.failure)
@@ -255,7 +275,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._frames = Frames(self._request_size_max)
         self._closing = True
         self._requests.clear()
-        self._reservation.leave()
+        self._end_upload()
         self._results.release()
         self._cancel_blocking(_LONG_POLLS)
         self._in_flight.clear()
@@ -367,7 +387,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._task = None
         self._handler = None
         self._write_answers()
-        if self._requests or self._is_paused or self._closing or self._frames.pending_size or self._reservation.size:
+        if self._requests or self._is_paused or self._closing or self._frames.pending_size or self._has_arrived:
             self._process_requests()
 
     def _begin(self, frame: Frame, response: Answer) -> None:
@@ -396,8 +416,8 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
     def _enqueue(self, frame: Frame, response: Later | Response | None) -> None:
         size = len(frame.data)
         self._in_flight_size += size
-        if size > KAFKA_SMALL_REQUEST_SIZE and frame.key in _WITH_RESULTS:
-            self._results.hold(COPY_COUNT * self._in_flight_size)
+        if size > TRANSIT_SMALL_SIZE and frame.key in _WITH_RESULTS:
+            self._results.hold(decoded_size(self._in_flight_size))
             frame = replace(frame, data=b"")  # the response needs only its header
         self._in_flight.append(_Pending(frame, size, self._heard_at, response))
 
@@ -420,7 +440,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
                 self._in_flight.popleft()
                 self._in_flight_size -= pending.size
                 if self._results.size:
-                    self._results.hold(COPY_COUNT * self._in_flight_size)
+                    self._results.hold(decoded_size(self._in_flight_size))
                 self._write(frame, pending.began, response)
                 if frame.key == PRODUCE and type(frame.data) is bytearray:
                     self._buffers.give(frame.data)
@@ -484,18 +504,30 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._process_requests()
 
     def _may_receive(self) -> bool:
-        """Whether memory is available for the next request. If not, `_process_requests` is called once it is."""
-        if self._frames.pending_size <= KAFKA_SMALL_REQUEST_SIZE and not self._reservation.size:
-            return True
-        if self._task is not None:  # its request may be large, and keeps its reservation
-            return self._frames.pending_size <= KAFKA_SMALL_REQUEST_SIZE
+        """Whether there is memory for the next bytes. If not, `_process_requests` is called once there is."""
         frames = self._frames
-        is_admitted = self._reservation.admits(
-            frames.pending_size, frames.received_size, self._heard_at, is_urgent=frames.pending_key in _URGENT
-        )
+        if not (frames.is_large or self._upload.expected_size):
+            return True
+        if self._task is not None:  # the running request may be large, and keeps its memory
+            return not frames.is_large
+        if self._has_arrived:
+            self._end_upload()
+
+        upload = self._upload
+        if not upload.expected_size:
+            upload.line = self._transit.outcomes if frames.pending_key in _OUTCOMES else self._transit.uploads
+        is_admitted = upload.admits(frames.received_size, frames.pending_size)
+        if upload.size:
+            self._turn_began_at = min(self._turn_began_at, self._heard_at)
+
         outlet = self._context.outlet
         outlet.unheard_until_s = min(outlet.unheard_until_s, self._loop.time()) if is_admitted else inf
         return is_admitted
+
+    def _end_upload(self) -> None:
+        self._has_arrived = False
+        self._turn_began_at = inf
+        self._upload.release()
 
     # -- the end -----------------------------------------------------------------------------------------------------
 
@@ -508,10 +540,6 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
     def _is_parked(self) -> bool:
         """Whether its requests wait for other clients, for a quota, or for its client to read."""
         return self._is_blocked_by(_ENDED_BY_DRAIN) or self._quota_timer is not None or self._is_stuck
-
-    def _evict(self, reason: str) -> None:
-        """Close the connection, since others need the memory reserved for its request."""
-        self._refuse(BadFrame(reason))
 
     def _finish(self, error: BadFrame) -> None:
         """End the connection because invalid bytes follow the requests, once these are answered."""
@@ -553,6 +581,31 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         return self._task is not None and bool(self._in_flight) and self._in_flight[-1].frame.key in keys
 
     # -- deadlines ---------------------------------------------------------------------------------------------------
+
+    def _check_deadlines(self) -> None:
+        super()._check_deadlines()
+        if not self._upload.expected_size:
+            return
+        if self._upload.is_in_the_way and self._is_upload_overdue():
+            self._evict()
+        elif self._check_interval_s > _UPLOAD_CHECK_S:
+            self._set_timer(_UPLOAD_CHECK_S, self._check_deadlines)
+
+    def _is_upload_overdue(self) -> bool:
+        """Whether a large request has stalled or takes too long, or has arrived and only waits, as a long poll does."""
+        now = self._now()
+        silence_s = now - self._heard_at
+        if self._has_arrived:
+            return self._is_parked() and silence_s >= _UPLOAD_CHECK_S
+        return silence_s >= KAFKA_RECEIVE_SILENCE_MAX_S or now - self._turn_began_at >= KAFKA_RECEIVE_TIME_MAX_S
+
+    def _evict(self) -> None:
+        """Close the connection, since other clients need the memory of its request."""
+        fault = "was large and kept waiting" if self._has_arrived else "arrived too slowly"
+        reason = f"its request {fault} while other clients waited for receive memory (kafka_receive_queue_size_bytes)"
+        self._refuse(BadFrame(reason))
+        if self._has_arrived:
+            self._end_upload()
 
     def _is_busy(self) -> bool:
         return bool(self._in_flight or self._task is not None or self._requests)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
+from math import inf
 
 from kio.schema.errors import ErrorCode
 from msgspec import Struct
@@ -12,7 +13,7 @@ from msgspec.structs import replace
 
 from logmq.broker.broker import BrokerCore
 from logmq.errors import LogMQError, NotLeader, OffsetOutOfRange
-from logmq.limits import SHOWN_BATCH_SIZE_MAX
+from logmq.limits import SHOWN_BATCH_SIZE_MAX, TRANSIT_SMALL_SIZE
 from logmq.model import OFFSETS_TOPIC, Bounds, Format, TopicMetadata, TopicPartition
 from logmq.protocols.kafka.api import FETCH
 from logmq.protocols.kafka.client_context import ClientContext
@@ -54,6 +55,8 @@ class Requested(Struct, frozen=True):
     offset: int
     size_max: int
     epoch: int
+    topic_id: int | None = None
+    """Set if the request has named the topic by its id."""
 
 
 class ReadOptions(Struct, frozen=True):
@@ -63,8 +66,6 @@ class ReadOptions(Struct, frozen=True):
     committed_only: bool
     may_wait: bool
     """Whether the read may wait. If not, it raises WouldWait instead."""
-    wait_for_memory: Callable[[], Awaitable[None]] | None = None
-    """Called before the first records are read, so a request that finds none never waits."""
     wants_first_bytes: bool = False
     """Whether to show converted messages at the offsets that they have in the other protocols."""
 
@@ -78,6 +79,8 @@ class Reading(Struct):
     """Whether any record was read. Empty batches do not count."""
     is_final: bool = False
     """Whether waiting gains nothing, since there is an error, or more than fits into the response."""
+    is_cut: bool = False
+    """Whether the limit for the whole response has left records out."""
 
     def add(self, one: Fetched) -> None:
         """Add the result of the next partition."""
@@ -100,15 +103,15 @@ async def requested_partitions(request: FetchRequest, context: ClientContext) ->
     for topic in request.topics:
         await turns.next()
         if isinstance(topic.name_or_id, str):
-            name = topic.name_or_id
+            name, topic_id = topic.name_or_id, None
         elif (found := find_topic(topic.name_or_id, context.broker.topics)) is not None:
-            name = found.name
+            name, topic_id = found.name, found.id
         else:
             requested += [None] * len(topic.partitions)
             continue
         for one in topic.partitions:
             await turns.next()
-            requested.append(Requested(TopicPartition(name, one.index), one.offset, one.size_max, one.epoch))
+            requested.append(Requested(TopicPartition(name, one.index), one.offset, one.size_max, one.epoch, topic_id))
     return requested
 
 
@@ -118,17 +121,29 @@ async def read_all(
     """Read one partition after another, up to `size_max` bytes.
 
     Only the first batch of the response is included whatever its size (KIP-74). While the broker is short of memory,
-    it reads less, and waits for its turn.
+    it reads less, and a large response waits for its turn.
     """
     transit = context.broker.transit
-    size_max = min(size_max, transit.answer_size_max)
-    if not options.may_wait:  # then the response is written before anybody else needs memory
-        if transit.answers.is_full:
-            raise WouldWait
-        return await _read_each(requested, size_max, options, context)
-    with Share(transit.answers) as share:
-        options = replace(options, wait_for_memory=partial(share.wait, size_max))
-        return await _read_each(requested, size_max, options, context)
+    repeats = context.repeats
+
+    async def read(size: int) -> Reading:
+        return await _read_each(requested, size, options, context)
+
+    def size_of(reading: Reading) -> float:
+        return inf if reading.is_cut and size_max > TRANSIT_SMALL_SIZE else reading.size
+
+    if options.may_wait:
+        with Share(transit.answers) as share:
+            if repeats.has_backlog:  # which saves a read that would only show that the response is large
+                await share.wait_for_answer(size_max)
+            reading = await share.load(read, size_of, size_max)
+    elif transit.answers.is_full:
+        raise WouldWait
+    else:  # the response is written before anybody else needs memory
+        reading = await read(min(size_max, transit.answer_size_max))
+
+    repeats.has_backlog = reading.is_final and reading.size > TRANSIT_SMALL_SIZE
+    return reading
 
 
 async def _read_each(
@@ -154,8 +169,9 @@ async def _read_each(
         reading.add(read)
         if read.more and not read.records and one.size_max > 0:
             misfit_count += 1
-        is_full = read.more and left < one.size_max and not at_least_one
-        if is_full or misfit_count >= _MISFITS_MAX:
+        is_cut = read.more and left < one.size_max
+        reading.is_cut |= is_cut
+        if (is_cut and not at_least_one) or misfit_count >= _MISFITS_MAX:
             left = 0  # the bytes that remain are not worth a read for each of the other partitions
         else:
             left -= len(read.records)
@@ -193,10 +209,8 @@ async def _read(
         if size_max <= 0 and not at_least_one:
             return Fetched(b"", bounds, _NO_ERROR, more=True)
         topic = broker.topics.get(requested.partition.topic)
-        if at_least_one and options.wait_for_memory is not None:
-            await options.wait_for_memory()
-            if broker.topics.get(topic.name).id != topic.id:  # it was replaced meanwhile
-                raise NotLeader(str(requested.partition))
+        if requested.topic_id is not None and requested.topic_id != topic.id:  # it was replaced during a wait
+            raise NotLeader(str(requested.partition))
         encode: Encode = encode_payloads
         if requested.partition.topic == OFFSETS_TOPIC:
             size_max = min(size_max, LINES_SIZE_MAX)

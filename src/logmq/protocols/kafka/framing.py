@@ -19,7 +19,7 @@ from collections import deque
 from msgspec import Struct
 
 from logmq.errors import LogMQError
-from logmq.limits import KAFKA_SMALL_REQUEST_SIZE, KAFKA_TAGGED_FIELDS_MAX, KIB, MIB
+from logmq.limits import KAFKA_TAGGED_FIELDS_MAX, KIB, MIB, TRANSIT_SMALL_SIZE
 from logmq.protocols.kafka.api import API_VERSIONS, APIS, OWN_APIS, PRODUCE
 from logmq.wire.kafka_reader import KafkaReader, MalformedMessage
 
@@ -87,7 +87,7 @@ class BufferPool:
 
     def give(self, data: bytes | bytearray) -> None:
         """Take back the data of a request that is answered."""
-        if isinstance(data, bytearray) and KAFKA_SMALL_REQUEST_SIZE < len(data) <= _SPARE_SIZE_MAX:
+        if isinstance(data, bytearray) and TRANSIT_SMALL_SIZE < len(data) <= _SPARE_SIZE_MAX:
             self._spare.append(data)
 
 
@@ -141,7 +141,7 @@ class Frames:
     def whole(self, chunk: bytes) -> Frame | None:
         """The request in a chunk, if that has exactly one small and valid one, as most do. Otherwise call `feed`."""
         size = len(chunk)
-        if self._have or not _HEADER_SIZE <= size <= min(self.size_max, KAFKA_SMALL_REQUEST_SIZE):
+        if self._have or not _HEADER_SIZE <= size <= min(self.size_max, TRANSIT_SMALL_SIZE):
             return None
         if _SIZE.unpack_from(chunk)[0] != size - _SIZE.size:
             return None
@@ -222,7 +222,7 @@ class Frames:
 
     def _keep(self, chunk: bytes, pending_size: int) -> None:
         self.pending_size = pending_size
-        self.is_large = pending_size > KAFKA_SMALL_REQUEST_SIZE
+        self.is_large = pending_size > TRANSIT_SMALL_SIZE
         self._have += len(chunk)
         last = self._chunks[-1] if self._chunks else None
         if len(chunk) >= _SMALL_CHUNK_SIZE:

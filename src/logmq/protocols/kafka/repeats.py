@@ -33,7 +33,7 @@ _SAME_SIZE_MAX = 1024
 class Repeats:
     """What one client's next request probably has in common with its last one."""
 
-    __slots__ = ("_frame", "_same", "_tags", "append", "fetch")
+    __slots__ = ("_frame", "_same", "_tags", "append", "fetch", "has_backlog")
 
     def __init__(self) -> None:
         self._same = b""
@@ -44,6 +44,8 @@ class Repeats:
         """Appends the records of a repeated request; returns the response (`Later`), or None for the general path."""
         self.fetch: Any = None
         """The `FetchPlan` of the last Fetch request, if it has one."""
+        self.has_backlog = False
+        """Whether the response to the last Fetch request was large, and has left records out."""
 
     def wants_append(self, frame: Frame, records_position: int, layout_version: int = 0) -> bool:
         """Whether `append` should be set, because all before the records was the same in the last request, too."""

@@ -137,7 +137,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         gatherer: Gatherer | None = None,
     ) -> None:
         super().__init__(config, loop, clock.monotonic, on_lost, broker.transit)
-        self._upload = Upload(broker.transit)
+        self._upload = Upload(broker.transit.uploads, self._process_requests)
         self._broker = broker
         self._security = security
         self._gatherer = gatherer or Gatherer(broker, loop, clock)
@@ -175,7 +175,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         self._pipeline = Pipeline(origin, self._gatherer, self._admission, self._output, self._appended)
         self._in_flight = self._pipeline.in_flight
         self._output.open(self.transport)
-        self._reading_loop = ReadingLoop(self._broker, self._session, self._output, self._is_half_closed)
+        self._reading_loop = ReadingLoop(self._cursor, self._session, self._output, self._is_half_closed)
 
     def data_received(self, data: bytes) -> None:
         """Process what the client sent."""
@@ -219,6 +219,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         """The client reads more slowly than it is answered."""
         super().pause_writing()
         self._output.pause()
+        self._cursor.wait_for_client()
 
     def resume_writing(self) -> None:
         """The transport's write buffer has drained."""
@@ -259,7 +260,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
             self._check_follow_end()
         if self._ending is not _IN_USE:
             self._close_if_done()
-        elif self._is_paused or self._is_blocked() or self._parser.is_busy or self._upload.size:
+        elif self._is_paused or self._is_blocked() or self._parser.is_busy or self._upload.expected_size:
             self._update_reading()
 
     def _dispatch_requests(self) -> None:
@@ -495,8 +496,9 @@ class TextConnection(ClientConnection, asyncio.Protocol):
 
     def _update_reading(self) -> None:
         """Read from the transport unless requests are blocked; during a FOLLOW until a line ends it."""
+        has_memory = self._held is None and self._may_receive()  # a held message keeps its memory
         if not self._is_blocked():
-            if self._upload.admits(self._parser.pending_size, self._process_requests):
+            if has_memory:
                 self.resume_reading()
             else:
                 self.pause_reading()
@@ -504,6 +506,11 @@ class TextConnection(ClientConnection, asyncio.Protocol):
             self.resume_reading()
         elif self._held is not None or self._parser.has_input:
             self.pause_reading()
+
+    def _may_receive(self) -> bool:
+        """Whether there is memory for the next bytes. If not, `_process_requests` is called once there is."""
+        parser = self._parser
+        return self._upload.admits_unannounced(parser.pending_size, parser.pending_size_max)
 
     # -- the end -----------------------------------------------------------------------------------------------------
 
@@ -553,7 +560,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
     # -- deadlines ---------------------------------------------------------------------------------------------------
 
     def _check_deadlines(self) -> None:
-        if self._now() - self._heard_at >= self._check_interval_s:
+        if self._now() - self._heard_at >= self._check_interval_s and self._task is None:
             self._cursor.forget()  # a silent client holds no messages
         super()._check_deadlines()
 

@@ -48,8 +48,8 @@ class Parser:
     """
 
     __slots__ = (
-        "_begun_count", "_data", "_last", "_left", "_message_size_max", "_mode", "_pending", "_position", "_reach",
-        "_single_until", "_target", "is_busy",
+        "_begun_count", "_data", "_last", "_left", "_line_size_limit", "_message_size_max", "_mode", "_pending",
+        "_position", "_reach", "_single_until", "_target", "is_busy",
     )  # fmt: skip
 
     def __init__(self, message_size_max: Callable[[str], int]) -> None:
@@ -66,6 +66,8 @@ class Parser:
         """The partition or the request for the body that is being received."""
         self._left = 0
         """The size of that body; of a refused body, the bytes still to come."""
+        self._line_size_limit = 0
+        """The size that the last long line was allowed to have."""
         self._reach = REACH_MIN
         self._single_until = 0
         """CONSUME lines before this position are parsed one by one, because their run has lines of another form."""
@@ -96,6 +98,11 @@ class Parser:
     def pending_size(self) -> int:
         """Bytes of the unfinished line or body."""
         return 0 if self._pending is None else len(self._pending)
+
+    @property
+    def pending_size_max(self) -> int:
+        """The size that the unfinished line or body may reach. Only for a line that is longer than any command."""
+        return self._left if self._mode is _Mode.BODY else self._line_size_limit
 
     @property
     def begun_count(self) -> int:
@@ -211,7 +218,8 @@ class Parser:
             partition = parse_partition(rest.partition(b" ")[0])
         except LogMQError as error:
             return error.with_traceback(None)
-        if size > self._line_size_max(partition):
+        self._line_size_limit = self._line_size_max(partition)
+        if size > self._line_size_limit:
             return MessageLineTooLong(self._message_size_max(partition.topic))
         return None
 

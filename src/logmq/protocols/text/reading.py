@@ -2,7 +2,7 @@
 
     while not reading.done and (step := reading.step()) is not Step.DONE:
         bytes          write them; continue once the output has drained
-        Step.READ      `await records.read(reading.partition, reading.offset, reading.size)`, then `take` or `fail`
+        Step.READ      `await cursor.read(reading.partition, reading.offset, reading.size)`, then `take` or `fail`
         Step.UNPACK    call `unpack` in a thread
         Step.WAIT      `await records.wait_any({reading.partition: reading.offset}, None)`; call `fail` if that raises
 
@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum
+from functools import partial
 from typing import Protocol, TypeAlias
 
 from logmq.broker.broker import BrokerCore
@@ -23,6 +24,7 @@ from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.text.answers import EOF, code_of, end, error_line, messages
 from logmq.protocols.text.errors import TopicReplaced
 from logmq.protocols.text.requests import Edge, Start
+from logmq.runtime.transit import Share
 from logmq.security.access import Access, Operation, ResourceType
 from logmq.storage.engine import Chunk
 
@@ -43,6 +45,9 @@ _FEW = 8
 
 _STEP_COUNT = 4_000
 """Messages in one step, so that small ones let other clients have their turn."""
+
+_STEP_SIZE = READ_SIZE
+"""Bytes of the messages in one step, on average. A client that stops reading leaves as many in memory."""
 
 _SMALL_READ_SIZE = 4 * KIB
 _RUN_MIN = 8
@@ -84,6 +89,10 @@ class Reading(Protocol):
         """Accept the error of the read or wait that was asked for."""
         ...
 
+    def pause(self) -> None:
+        """The client has to read first. Keep no messages meanwhile, apart from those that the cursor has."""
+        ...
+
     @property
     def unpack(self) -> Callable[[], None]:
         """Decodes the batch that `ReadingStep.UNPACK` was about."""
@@ -95,15 +104,19 @@ class ChunkCursor:
 
     Committed messages never change, so a chunk is valid as long as its log is. It is not used once the partition has
     another log (its topic was dropped and created again) or begins after the start of the chunk (it was trimmed).
+
+    A large chunk has a share of the memory in transit. Other readers wait for that share only until it is set aside.
     """
 
-    __slots__ = ("_messages", "_partition", "_topic_id", "broker")
+    __slots__ = ("_is_set_aside", "_messages", "_partition", "_share", "_topic_id", "broker")
 
     def __init__(self, broker: BrokerCore) -> None:
         self.broker = broker
         self._partition: TopicPartition | None = None
         self._topic_id = -1
         self._messages: ChunkMessages | None = None
+        self._share = Share(broker.transit.answers)
+        self._is_set_aside = True
 
     def messages(self, partition: TopicPartition, offset: int, size: int) -> ChunkMessages | None:
         """The messages from the first one at or after `offset` on; None if the caller has to wait for a read.
@@ -113,8 +126,22 @@ class ChunkCursor:
         held = self._held(partition, offset)
         if held is not None:
             return held
+        self.forget()
         chunk = self.broker.records.read_nowait(partition, offset, size)
-        return None if chunk is None else self.hold(partition, chunk)
+        if chunk is None or not self._share.line.passes(len(chunk.data)):
+            return None
+        return self.hold(partition, chunk)
+
+    async def read(self, partition: TopicPartition, offset: int, size: int) -> Chunk:
+        """Read a chunk for `hold`. A large chunk waits for memory. Raises: LogMQError, as `Records.read`."""
+        self._is_set_aside = False
+        read = partial(self.broker.records.read, partition, offset)
+        return await self._share.load(read, lambda chunk: len(chunk.data), size)
+
+    async def wait_to_unpack(self) -> None:
+        """Wait for the memory to decode a large batch."""
+        self._is_set_aside = False
+        await self._share.wait_for_answer(READ_SIZE)
 
     def hold(self, partition: TopicPartition, chunk: Chunk) -> ChunkMessages:
         """Decode a chunk that was just read, and keep it. Raises: LogMQError, if the topic or partition is gone."""
@@ -124,11 +151,28 @@ class ChunkCursor:
             self._partition = partition
             self._topic_id = topic_id(topic, partition)
             self._messages = decoded
+        self._share.hold(decoded.size)
+        self._is_set_aside = False
         return decoded
+
+    def set_aside(self) -> None:
+        """Keep the chunk for the client's next request, without letting other readers wait for its memory."""
+        if not self._is_set_aside:
+            self._is_set_aside = True
+            self._share.release()
+            self._share.hold_for_client(0 if self._messages is None else self._messages.size)
+
+    def wait_for_client(self) -> None:
+        """The client has to read first, which may take long. Keep the chunk only if there is ample memory."""
+        if self._messages is not None and self.broker.transit.is_scarce:
+            self.forget()
+        elif self._messages is not None:
+            self.set_aside()
 
     def forget(self) -> None:
         """Release the chunk."""
         self._messages = None
+        self._share.release()
 
     def _held(self, partition: TopicPartition, offset: int) -> ChunkMessages | None:
         held = self._messages
@@ -229,6 +273,9 @@ class ConsumeRun:
         """See `Reading.fail`."""
         self._result = error
 
+    def pause(self) -> None:
+        """Do nothing, since only the cursor has messages between two steps."""
+
     def _next_messages(self) -> ChunkMessages | None:
         result = self._result
         self._result = None
@@ -246,6 +293,8 @@ class ConsumeRun:
             self._passed = held.next_offset
             return b""
         count = _matching(self._offsets, first, held.offsets, index)
+        if count > 1:
+            count = min(count, held.count_within(_STEP_SIZE))
         self._next_line(count)
         return messages(held.offsets[index : index + count], held.payloads(index, index + count))
 
@@ -349,6 +398,10 @@ class MessageReading:
         """See `Reading.fail`."""
         self._result = error
 
+    def pause(self) -> None:
+        """Drop the chunk. The next step gets it from the cursor, or reads it again."""
+        self._found = None
+
     def finish(self) -> bytes:
         """End it here. Returns the last line of the answer, or nothing if it has ended already."""
         if self.done:
@@ -396,7 +449,7 @@ class MessageReading:
     def _answer(self, found: ChunkMessages) -> bytes:
         count_max = _STEP_COUNT if self._left is None else min(_STEP_COUNT, self._left)
         index = found.find(self.offset, count_max + 1)
-        stop = min(len(found.offsets), index + count_max)
+        stop = min(len(found.offsets), index + min(count_max, found.count_within(_STEP_SIZE)))
         if stop < len(found.offsets):
             self.offset = found.offsets[stop]
         else:

@@ -6,11 +6,9 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from logmq.broker.broker import BrokerCore
 from logmq.errors import LogMQError
 from logmq.protocols.text.output import OUTPUT_SIZE, TextOutput
-from logmq.protocols.text.reading import Reading, ReadingStep
-from logmq.runtime.transit import Share
+from logmq.protocols.text.reading import ChunkCursor, Reading, ReadingStep
 from logmq.security.access import Operation, ResourceType
 from logmq.security.session import Session
 
@@ -25,23 +23,20 @@ class ReadingLoop:
     messages are not waited for: the caller cancels the task if it `waits` at that moment, and `run` goes on.
     """
 
-    __slots__ = ("_broker", "_is_half_closed", "_output", "_session", "_share", "waits")
+    __slots__ = ("_cursor", "_is_half_closed", "_output", "_session", "waits")
 
     def __init__(
-        self, broker: BrokerCore, session: Session, output: TextOutput, is_half_closed: Callable[[], bool]
+        self, cursor: ChunkCursor, session: Session, output: TextOutput, is_half_closed: Callable[[], bool]
     ) -> None:
-        self._broker = broker
+        self._cursor = cursor
         self._session = session
         self._output = output
         self._is_half_closed = is_half_closed
-        self._share = Share(broker.transit.answers)
         self.waits = False
         """Whether `run` is waiting for new messages."""
 
     def burst(self, reading: Reading) -> ReadingStep | None:
         """Take some steps. Returns what the next one needs; None to continue once the output has room."""
-        if self._share.line.is_full and not self._share.size:
-            return None
         size = 0
         bucket = self._session.rates.fetch
         if bucket is not None and bucket.delay() > 0:
@@ -55,6 +50,7 @@ class ReadingLoop:
             if bucket is not None:
                 bucket.spend(len(progress))
             if reading.done:
+                self._cursor.set_aside()
                 return ReadingStep.DONE
             if self._output.full or size >= OUTPUT_SIZE or (bucket is not None and bucket.delay() > 0):
                 break
@@ -62,27 +58,32 @@ class ReadingLoop:
 
     async def run(self, reading: Reading, need: ReadingStep | None) -> None:
         """Finish a reading, unless the connection is lost first. `need` is what `burst` has returned."""
-        while need is not ReadingStep.DONE and self._output.is_open:
-            self._output.flush()
-            with self._share:
+        try:
+            while need is not ReadingStep.DONE and self._output.is_open:
+                self._output.flush()
                 try:
                     await self._provide(reading, need)
                 except LogMQError as error:
                     reading.fail(error)
                 need = self.burst(reading)
+        finally:
+            if self._output.is_open:
+                self._cursor.set_aside()
+            else:
+                self._cursor.forget()
 
     async def _provide(self, reading: Reading, need: ReadingStep | None) -> None:
         """Wait for what the next step needs. Raises: LogMQError."""
         if need is None:
+            if self._output.full:
+                reading.pause()
             await self._output.drain()
             if self._session.rates.fetch is not None:
                 await self._session.rates.fetch.paid(lambda: not self._output.is_open)
-            await self._share.wait()
         elif need is ReadingStep.READ:
-            await self._share.wait()
-            reading.take(await self._broker.records.read(reading.partition, reading.offset, reading.size))
+            reading.take(await self._cursor.read(reading.partition, reading.offset, reading.size))
         elif need is ReadingStep.UNPACK:
-            await self._share.wait()
+            await self._cursor.wait_to_unpack()
             await asyncio.to_thread(reading.unpack)
         else:
             await self._wait(reading)
@@ -103,7 +104,7 @@ class ReadingLoop:
     async def _wait_for_messages(self, reading: Reading) -> None:
         """Wait until there are more messages. Raises: LogMQError, also if the client loses the right to read them."""
         access = self._session.access
-        waiting = self._broker.records.wait_any({reading.partition: reading.offset}, None)
+        waiting = self._cursor.broker.records.wait_any({reading.partition: reading.offset}, None)
         if access.limited:
             await first_of(waiting, access.revoked(Operation.READ, ResourceType.TOPIC, reading.partition.topic))
         else:

@@ -55,7 +55,7 @@ class HttpConnectionSession:
             self.time.loop,
             self.time.now_ms,
             lambda _: None,
-            Transit(1 << 30, self.time.loop),
+            Transit(1 << 30, 1 << 30, self.time.loop),
         )
         self.transport.set_protocol(self.connection)
         self.connection.connection_made(self.transport)

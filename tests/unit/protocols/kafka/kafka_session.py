@@ -27,7 +27,7 @@ from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.connection import KafkaConnection
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.encoding import encode as encode_message
-from logmq.protocols.kafka.intake import Intake
+from logmq.protocols.kafka.framing import BufferPool
 from logmq.protocols.kafka.schemas import request_schema, response_schema
 from logmq.protocols.kafka.shared_state import SharedState
 from logmq.records.records import BatchRecord, encode
@@ -163,7 +163,7 @@ class KafkaSession:
     """One client."""
 
     def __init__(
-        self, broker: HeldBroker, security: Security, config: Config, clock: SplitClock, intake: Intake
+        self, broker: HeldBroker, security: Security, config: Config, clock: SplitClock, buffers: BufferPool
     ) -> None:
         self.clock = clock
         self.lost = False
@@ -175,7 +175,8 @@ class KafkaSession:
             config,
             loop=asyncio.get_running_loop(),
             clock=clock,
-            intake=intake,
+            transit=broker.transit,
+            buffers=buffers,
             on_lost=self._on_lost,
         )
         self.transport = FakeTransport(cast(asyncio.Protocol, self.connection))
@@ -241,11 +242,11 @@ class Stage:
     security: Security
     config: Config
     clock: SplitClock
-    intake: Intake
+    buffers: BufferPool = field(default_factory=BufferPool)
 
     def session(self, security: Security | None = None) -> KafkaSession:
         """A new client, which may do everything unless `security` is given."""
-        return KafkaSession(self.broker, security or self.security, self.config, self.clock, self.intake)
+        return KafkaSession(self.broker, security or self.security, self.config, self.clock, self.buffers)
 
 
 @asynccontextmanager
@@ -254,8 +255,7 @@ async def stage(directory: Path, config: Config | None = None) -> AsyncIterator[
     config = config or Config(data_dir=directory, sync=SyncMode("never"))
     clock = SplitClock()
     async with core_in(directory, config, clock) as core:
-        intake = Intake(config.kafka_receive_queue_size_bytes, clock, asyncio.get_running_loop(), core.broker.transit)
-        yield Stage(HeldBroker(core.broker), core.security, config, clock, intake)
+        yield Stage(HeldBroker(core.broker), core.security, config, clock)
 
 
 def batch(*values: bytes | None, key: bytes | None = None, timestamp_ms: int = NOW_MS) -> bytes:

@@ -510,7 +510,7 @@ class Queue:
         size = max(map(len, filter(None, itertools.islice(values, _RESULTS_SAMPLED))), default=0)
         if size <= TRANSIT_SMALL_SIZE:
             return NEVER
-        room = self.context.logs.transit.size_max // 2 - self.state.unmoved_size
+        room = self.context.logs.transit.results_size_max - self.state.unmoved_size
         return max(1, room // size) - self._running_count()
 
     @property

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
+from math import inf
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -28,6 +30,7 @@ from logmq.broker.queues.serving.senders import Senders
 from logmq.broker.queues.serving.unknown_tasks import UnknownTasks
 from logmq.broker.queues.state.values import Lock, Range
 from logmq.errors import LogMQError
+from logmq.limits import TRANSIT_SMALL_SIZE
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import encode
 from logmq.runtime.transit import Share, Transit
@@ -77,8 +80,7 @@ class Handout:
     def turn_to_prefetch(self, prefetch: Prefetch) -> None:
         """Collect jobs that wait at the worker from now on, for the slots that will soon be free."""
         self.count_left = prefetch.count * max(0, prefetch.slots - self.slow_count) // prefetch.slots
-        has_memory = self.share.size > 0 or not self.share.line.is_full  # its own share may be what fills the line
-        self.size_left = min(self.size_left, prefetch.size_max) if has_memory else 0
+        self.size_left = min(self.size_left, prefetch.size_max)
 
     @property
     def is_full(self) -> bool:
@@ -93,9 +95,24 @@ class Handout:
         except READ_FAILURES as error:
             self.failure = error
 
+    async def load(self, select: Callable[[int], Awaitable[Selection]], *, is_first: bool, is_batch: bool) -> Selection:
+        """Select the messages of a lock within the memory that there is. Only the first lock may wait for more."""
+
+        def size_of(selection: Selection) -> float:
+            return inf if is_batch and selection.is_full else selection.size  # a batch should stay whole
+
+        if is_first:
+            return await self.share.load(select, size_of, self.size_left)
+        if self.share.take_for_answer(self.size_left) is None:
+            return await select(min(self.size_left, TRANSIT_SMALL_SIZE - self._size()))
+        return await select(self.size_left)
+
+    def _size(self) -> int:
+        return sum([len(one.data) for one in self.taken])
+
     def note_size(self) -> None:
         """Keep only the memory that its jobs have turned out to need."""
-        self.share.hold(sum([len(one.data) for one in self.taken]))
+        self.share.hold(self._size())
 
     def deliver(self) -> None:
         """Start the time of the locks, since the jobs are on their way to the worker."""
@@ -243,8 +260,6 @@ class ServedQueue:
                     await self.intake.find_priorities(topic, partitions, handout.count_left)
                 except READ_FAILURES as error:
                     handout.failure = error
-            if not handout.taken:
-                await handout.share.wait(handout.size_left)
             indexes = range(topic.partition_count) if partitions is None else partitions
             take_ready = self._take_by_priority if queue.state.has_priorities else self._take_in_turn
             await take_ready(topic, indexes, handout)
@@ -436,9 +451,8 @@ class ServedQueue:
         """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""
         queue = self.queue
         offsets = list(lock.attempts)
-        selection = await queue.context.reader.select(
-            topic, lock.partition, offsets, handout.size_left, needs_one=needs_one
-        )
+        select = partial(queue.context.reader.select, topic, lock.partition, offsets, needs_one=needs_one)
+        selection = await handout.load(select, is_first=needs_one, is_batch=topic.name in handout.request.batching)
         if selection.malformed:
             self._reject_malformed(lock, selection.malformed)
         if len(selection.missing) > len(selection.malformed):

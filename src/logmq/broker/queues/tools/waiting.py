@@ -26,8 +26,7 @@ async def wait_for_job(served: ServedQueue, id: JobId, wait_ms: int, share: Shar
     with served.queue.job_waiters.waiting([id]) as ended:
         if wait_ms and is_running(served, id):
             # It is read while the worker is busy, so that the result does not wait for it.
-            transit = share.line.transit
-            message = None if transit.size > transit.size_max // 4 else await message_of(served, id)
+            message = None if share.line.transit.is_scarce else await message_of(served, id)
         else:
             job = await _current_report(served, id, None, share, with_history=with_history)
             if job.has_ended or not wait_ms:
@@ -47,17 +46,24 @@ async def _current_report(
     if with_history or not has_unmoved_result(served, id):  # no background work changes a job that is done
         if not (served.queue.context.logs.alone and is_finished(served, id)):  # in a cluster, bounds may be stale
             await bring_up_to_date(served)  # first, since this may take so long that the share would be overdue
-        await share.wait(_REPORT_BYTES)
-        job = await find_job(served, id, with_history=with_history)
-    else:
-        if message is None or share.line.is_full:
-            await share.wait(_REPORT_BYTES)
-            if not has_unmoved_result(served, id):
-                return await _current_report(served, id, message, share, with_history=False)
+    elif message is not None and not share.line.is_full:  # nothing has to be read
         job = await find_done_job(served, id, message)
-    value = None if job.record is None else job.record.value
-    share.hold(len(value or b"") + len(job.result or b""))
+        share.hold(_size_of(job))
+        return job
+
+    async def find(_size_max: int) -> JobReport:
+        if not with_history and has_unmoved_result(served, id):
+            return await find_done_job(served, id, message)
+        return await find_job(served, id, with_history=with_history)
+
+    job = await share.load(find, _size_of, _REPORT_BYTES, topic=served.queue.state.topic)
+    share.hold(_size_of(job))
     return job
+
+
+def _size_of(job: JobReport) -> int:
+    value = None if job.record is None else job.record.value
+    return len(value or b"") + len(job.result or b"")
 
 
 async def ended_jobs(served: ServedQueue, ids: list[JobId], wait_ms: int) -> list[JobId]:

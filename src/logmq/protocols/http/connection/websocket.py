@@ -49,7 +49,7 @@ class SocketConnection(asyncio.Protocol):
         self._loop = loop
         self._on_lost = on_lost
         self._unread = Share(transit.answers)
-        self._upload = Upload(transit)
+        self._upload = Upload(transit.uploads, self._read_on)
         self._frame_size = 0
         """About the bytes that have arrived of an unfinished frame."""
         self._protocol = ServerProtocol(state=State.OPEN, max_size=HTTP_SOCKET_MESSAGE_SIZE_MAX, logger=LIBRARY_LOG)
@@ -183,7 +183,7 @@ class SocketConnection(asyncio.Protocol):
         """Read once the application has taken all messages, unless a large one has to wait for memory."""
         if self._inbox.empty() and self._is_accepted:
             received_size = len(self._fragments) + self._frame_size if self.is_open() else 0
-            self._set_reading(self._upload.admits(received_size, self._read_on))
+            self._set_reading(self._upload.admits_unannounced(received_size, HTTP_SOCKET_MESSAGE_SIZE_MAX))
 
     async def _send(self, message: Message) -> None:
         """Carry out one of the ASGI messages that LogMQ's handlers use. Does nothing once the WebSocket is closing."""
@@ -233,9 +233,9 @@ class SocketConnection(asyncio.Protocol):
         self._set_reading(False)  # until the application has taken it
 
     def _ping(self) -> None:
-        # While messages wait in the inbox, nothing is read, and so neither is a pong.
+        # While messages wait in the inbox or for memory, nothing is read, and so neither is a pong.
         is_application_behind = not self._inbox.empty() and self.writable.is_set()
-        if self._is_ping_unanswered and not is_application_behind:
+        if self._is_ping_unanswered and not (is_application_behind or self._upload.is_paused):
             self._protocol.fail(CloseCode.INTERNAL_ERROR, "keepalive ping timeout")
         else:
             self._is_ping_unanswered = True

@@ -35,7 +35,6 @@ from logmq.protocols.http.durable.calls import StreamProblem
 from logmq.protocols.http.durable.offsets import offset_text
 from logmq.protocols.http.problems import problem_of
 from logmq.protocols.http.requests.bodies import event_of
-from logmq.runtime.transit import Share
 from logmq.security.access import Access, Operation, ResourceType
 
 
@@ -51,8 +50,7 @@ class DurableReader:
     async def read(self, offset: int, size_max: int = STREAM_READ_SIZE) -> StreamChunk:
         """See `reading.read`. Raises: NotAuthorized: the right was revoked while the client waited for more."""
         self._access.require(Operation.READ, ResourceType.TOPIC, self.stream.name)
-        with Share(self.streams.logs.transit.answers) as share:
-            return await read(self.streams, self.stream, offset, await share.wait_for_answer(size_max))
+        return await read(self.streams, self.stream, offset, size_max)
 
     async def wait_for_more(self, offset: int, timeout_s: float) -> None:
         """Wait until there is more after an offset, until the stream, the client's right or the broker ends, or for

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import closing
+from functools import partial
 
 import msgspec
 from msgspec.structs import replace
@@ -11,8 +12,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.consuming.key_path import KeyPath, OrderedPage, UnseenPage
-from logmq.broker.consuming.newest import check_keyed, look_up
+from logmq.broker.consuming.key_path import KeyPath, OrderedPage, UnseenPage, size_of_page
+from logmq.broker.consuming.newest import check_keyed, look_up_for_client
 from logmq.broker.generations import Generations, Place
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.protocols.http.access.sessions import access_of
@@ -99,8 +100,7 @@ async def newest_record(request: Request) -> Response:
         raise missing
     async with cancel_on_disconnect(context, request.receive):
         with Share(broker.transit.answers) as share:
-            await share.wait()
-            lookup = await look_up(broker, broker.key_indexes, topic, key, query.partition)
+            lookup = await look_up_for_client(broker, broker.key_indexes, share, topic, key, query.partition)
             if lookup.newest is None:
                 raise missing
             partition, record = lookup.newest
@@ -133,8 +133,8 @@ async def key_history(request: Request) -> Response:
     async with cancel_on_disconnect(context, request.receive):
         seen = await _seen_at_start(broker, topic, key, query)
         with Share(broker.transit.answers) as share:
-            query = replace(query, bytes_max=await share.wait_for_answer(query.bytes_max))
-            page = await _history_page(broker, topic.name, key, query)
+            read_page = partial(_history_page, broker, topic.name, key, query)
+            page = await share.load(read_page, size_of_page, query.bytes_max, topic=topic.name)
             for index, found in page.runs:
                 records += await answers_of(context, topic, index, found, view)
 
@@ -157,9 +157,9 @@ async def _seen_at_start(broker: BrokerCore, topic: TopicMetadata, key: bytes, q
     return await read_path(broker, topic.name, key, KeyPath.contested_lasts) or ()
 
 
-async def _history_page(broker: BrokerCore, topic: str, key: bytes, query: KeyRecordsQuery) -> OrderedPage:
+async def _history_page(broker: BrokerCore, topic: str, key: bytes, query: KeyRecordsQuery, size: int) -> OrderedPage:
     """Raises: Conflict, and as `KeyPath.page`."""
-    count, size = query.count, query.bytes_max
+    count = query.count
     if query.after is None:
         start = None if query.cursor is None else Place(*map(int, split_seen(query.cursor)[0].split("-")))
         page = await read_path(broker, topic, key, lambda path: path.page(query.partition, start, count, size))

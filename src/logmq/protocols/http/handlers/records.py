@@ -8,6 +8,7 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
+from logmq.broker.consuming.chunks import wait_to_read
 from logmq.broker.consuming.reading import find_records, from_earliest
 from logmq.broker.consuming.records import NO_TIME, RecordPage
 from logmq.broker.producing.contents import Content
@@ -200,7 +201,8 @@ async def _read_records(request: Request, share: Share) -> Response:
     count = 1 if kind == BYTES else query.count
 
     async def find(start: int) -> RecordPage:
-        return await find_records(context.broker, partition, start, count, await share.wait_for_answer(query.bytes_max))
+        size_max = await wait_to_read(context.broker, share, partition, start, query.bytes_max)
+        return await find_records(context.broker, partition, start, count, size_max)
 
     found = await (from_earliest(offset, find) if query.offset == EARLIEST else find(offset))
     deadline = asyncio.get_running_loop().time() + query.timeout_ms / 1000
@@ -259,7 +261,7 @@ async def download_record(request: Request) -> Response:
     offset = _offset_in(request.path_params["offset"])
     try:
         with Share(context.broker.transit.answers) as share:
-            await share.wait()
+            await wait_to_read(context.broker, share, partition, offset, 1)
             found = await find_records(context.broker, partition, offset, 1, 1)
     except OffsetOutOfRange as error:
         raise NoRecord(str(error), "offset") from None

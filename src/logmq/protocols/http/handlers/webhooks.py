@@ -12,7 +12,7 @@ from starlette.responses import PlainTextResponse, Response
 
 from logmq.broker.producing.contents import Content, Headers
 from logmq.diagnostics.log_relay import logger
-from logmq.limits import HTTP_SMALL_BODY_SIZE, JOB_DEDUP_ID_SIZE_MAX
+from logmq.limits import JOB_DEDUP_ID_SIZE_MAX, KIB
 from logmq.model import Format, TopicMetadata
 from logmq.protocols.http.access.sessions import secret_in, session_of
 from logmq.protocols.http.context import HttpContext, context_of
@@ -30,6 +30,8 @@ _ALWAYS_STORED = ("content-type", "content-encoding")
 _QUERY_HEADER = "logmq-query"
 _OWN_PARAMETERS = frozenset(name.encode() for name in WebhookQuery.__struct_encode_fields__)
 _HEADER_NAME = re.compile(r"[a-z0-9_.-]+")
+_CHALLENGE_SIZE_MAX = 64 * KIB
+"""Larger bodies are not searched for Slack's challenge, which is short."""
 
 
 class _SlackEvent(msgspec.Struct, frozen=True):
@@ -121,7 +123,7 @@ def _dedup_header(request: Request, name: str) -> Headers:
 
 def _slack_challenge(request: Request, body: bytes) -> str:
     """The text that Slack wants back before it sends events to a new URL; empty for any other request."""
-    if "x-slack-signature" not in request.headers or len(body) > HTTP_SMALL_BODY_SIZE:
+    if "x-slack-signature" not in request.headers or len(body) > _CHALLENGE_SIZE_MAX:
         return ""
     try:
         event = msgspec.json.decode(body, type=_SlackEvent)

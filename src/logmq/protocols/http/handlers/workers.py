@@ -28,7 +28,7 @@ from logmq.protocols.http.requests.bodies import (
     query_of,
     utf8_of,
 )
-from logmq.protocols.http.requests.body_budget import claim_of
+from logmq.protocols.http.requests.body_memory import mark_as_outcome
 from logmq.protocols.http.requests.long_poll import input_ended, wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.protocols.jobs import ack_of, give_back, returns_of, take_for
@@ -174,7 +174,7 @@ def _require_upgraded(request: Request, action: str) -> None:
 
 def _urgent(request: Request) -> Request:
     """Let the request's body be read even while producers wait for memory."""
-    claim_of(request).is_urgent = True
+    mark_as_outcome(request)
     return request
 
 

@@ -6,6 +6,7 @@ import asyncio
 from collections import deque
 from collections.abc import Sequence
 
+from logmq.broker.consuming.chunks import wait_to_read
 from logmq.broker.consuming.records import page_of
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, UnknownTopic, UnreadableBatch
 from logmq.limits import LIVE_READ_SIZE
@@ -86,7 +87,7 @@ class LiveReader:
         Raises: LogMQError: the stream cannot continue.
         """
         with Share(self._broker.transit.answers) as share:
-            await share.wait()
+            await wait_to_read(self._broker, share, self.partition(index), self.positions[index], LIVE_READ_SIZE)
             return await self._read(index, until)
 
     async def _read(self, index: int, until: int | None) -> bytes:

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.key_feeds import KeyFeed
-from logmq.broker.consuming.key_path import KeyPath, UnseenPage
+from logmq.broker.consuming.key_path import KeyPath, UnseenPage, size_of_page
 from logmq.broker.consuming.newest import check_keyed
 from logmq.broker.generations import Generations
 from logmq.errors import shown
@@ -125,12 +125,15 @@ class KeyFollower:
 
     async def read(self, count: int, size: int) -> UnseenPage:
         """The next records, without moving past them. Raises also Conflict, if one in the position was lost."""
-        with Share(self._broker.transit.answers) as share:
-            size = await share.wait_for_answer(size)
+
+        async def read_page(size_max: int) -> UnseenPage | None:
             self._has_news.clear()
-            page = await read_path(
-                self._broker, self.topic, self._key, lambda path: path.unseen(self._seen, count, size)
+            return await read_path(
+                self._broker, self.topic, self._key, lambda path: path.unseen(self._seen, count, size_max)
             )
+
+        with Share(self._broker.transit.answers) as share:
+            page = await share.load(read_page, size_of_page, size, topic=self.topic)
         if page is None:
             for last in self._seen.values():
                 raise lost_message(self.topic, last.partition, last.offset)

@@ -17,12 +17,15 @@ from typing import Protocol
 from starlette.requests import ClientDisconnect, Request
 
 from logmq.errors import LogMQError
-from logmq.limits import HTTP_SLICE_SIZE, HTTP_SMALL_BODY_SIZE
+from logmq.limits import HTTP_SLICE_SIZE, TRANSIT_SMALL_SIZE
 from logmq.protocols.http.calls.throttling import wait_to_produce
 from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.requests.bodies import body_too_large, chunks_of, wrong_encoding
-from logmq.protocols.http.requests.body_budget import share_of
+from logmq.protocols.http.requests.body_memory import memory_of
 from logmq.values.utf8 import Utf8Stream, WrongEncoding
+
+_SLICES_SIZE = 4 * HTTP_SLICE_SIZE
+"""The memory for two slices, each of which may end with a whole chunk."""
 
 
 class Splitter(Protocol):
@@ -47,7 +50,7 @@ class Slices:
 
     def __init__(self, request: Request, splitter: Splitter, part_size_max: int) -> None:
         self._request = request
-        self._share = share_of(request)
+        self._memory = memory_of(request)
         self._splitter = splitter
         self._part_size_max = part_size_max
         self._parts: list[bytes] = []
@@ -65,8 +68,7 @@ class Slices:
                 self._keep(self._splitter.add(text.feed(chunk)))
                 if self._splitter.held_size > self._part_size_max:
                     raise body_too_large(self._part_size_max, "one record")
-                if self._size + self._splitter.held_size > HTTP_SMALL_BODY_SIZE:
-                    await self._share.wait(self._splitter.held_size)
+                await self._wait_for_memory()
                 while self._size >= HTTP_SLICE_SIZE:
                     self._taken.clear()
                     await self._taken.wait()
@@ -78,6 +80,14 @@ class Slices:
             self._error = wrong_encoding(error)
         self._ended = True
         self._changed.set()
+
+    async def _wait_for_memory(self) -> None:
+        """Take memory for a slice that has become large, and more if one of its parts is large by itself."""
+        size = self._size + self._splitter.held_size
+        if self._splitter.held_size > TRANSIT_SMALL_SIZE:
+            await self._memory.wait_to_receive(size, None, _SLICES_SIZE + self._part_size_max)
+        elif size > TRANSIT_SMALL_SIZE:
+            await self._memory.wait_to_receive(size, _SLICES_SIZE, _SLICES_SIZE)
 
     def _keep(self, parts: Iterator[bytes]) -> None:
         for part in parts:
@@ -91,8 +101,8 @@ class Slices:
 
         Raises: InvalidInput, BodyTooLarge, BodyTooSlow, ClientDisconnect: after all parts that came before. Throttled.
         """
-        if self._share.size:  # the last slice is with the broker, and the next one takes a new turn
-            self._share.release()
+        if self._splitter.held_size <= TRANSIT_SMALL_SIZE:
+            self._memory.release_slice()  # the last slice is with the broker, and the next slice takes a new turn
         await wait_to_produce(self._request)
         while not self._parts and not self._ended:
             self._changed.clear()

@@ -17,15 +17,14 @@ from logmq.limits import (
     HTTP_BODY_TIME_MAX_S,
     HTTP_ITEMS_MAX,
     HTTP_OBJECTS_MAX,
-    HTTP_SMALL_BODY_SIZE,
     LOGIN_REQUEST_SIZE_MAX,
+    TRANSIT_SMALL_SIZE,
 )
 from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import BodyTooLarge, BodyTooSlow, InvalidInput, invalid_input
-from logmq.protocols.http.requests.body_budget import claim_of, share_of
+from logmq.protocols.http.requests.body_memory import memory_of
 from logmq.records.json_input import syntax_problem
-from logmq.runtime.transit import COPY_COUNT
 from logmq.values.utf8 import WrongEncoding, as_utf8
 from logmq.wire.http.call import Query
 
@@ -95,7 +94,7 @@ async def chunks_of(request: Request) -> AsyncIterator[bytes]:
 
 
 async def body_of(request: Request) -> bytes:
-    """The whole body. Raises: BodyTooLarge, BodyTooSlow, Throttled, ClientDisconnect."""
+    """The whole body. Raises: BodyTooLarge, BodyTooSlow, ClientDisconnect."""
     held: bytes | None = request.scope.get(_HELD)
     return await _read(request) if held is None else held
 
@@ -107,37 +106,33 @@ async def hold_body(request: Request) -> bytes:
 
 
 async def _read(request: Request) -> bytes:
-    claim, clock = claim_of(request), context_of(request).clock
+    clock = context_of(request).clock
     deadline = clock.monotonic() + HTTP_BODY_TIME_MAX_S
     size_max = _size_max(request)
     declared = request.headers.get("content-length", "")
-    if declared.isdecimal() and int(declared) > size_max:
+    announced_size = int(declared) if declared.isdecimal() else None
+    if announced_size is not None and announced_size > size_max:
         raise _too_large(request)
+
     pieces, size = [], 0
     async for chunk in chunks_of(request):
         size += len(chunk)
         if size > size_max:
             raise _too_large(request)
-        if size > HTTP_SMALL_BODY_SIZE and clock.monotonic() > deadline:
-            raise BodyTooSlow(f"the body did not arrive within {HTTP_BODY_TIME_MAX_S:g} seconds; send less at a time")
-        claim.grow(size)
         pieces.append(chunk)
-        if size > HTTP_SMALL_BODY_SIZE:
-            began_s = clock.monotonic()
-            await _count(request, int(declared) if declared.isdecimal() else size)
+        if size <= TRANSIT_SMALL_SIZE:
+            continue
+
+        began_s = clock.monotonic()
+        if began_s > deadline:
+            raise BodyTooSlow(f"the body did not arrive within {HTTP_BODY_TIME_MAX_S:g} seconds; send less at a time")
+        if size != announced_size:
+            await memory_of(request).wait_to_receive(size, announced_size, size_max)
             deadline += clock.monotonic() - began_s
+
+    if size > TRANSIT_SMALL_SIZE:
+        await memory_of(request).wait_to_decode(size)
     return pieces[0] if len(pieces) == 1 else b"".join(pieces)
-
-
-async def _count(request: Request, size: int) -> None:
-    """Count a large body as data in transit. The first call waits for its turn, unless the body is urgent."""
-    share = share_of(request)
-    if claim_of(request).is_urgent:
-        share.hold_for_client(COPY_COUNT * size)
-        return
-    await share.wait(COPY_COUNT * size)
-    if share.size < COPY_COUNT * size // 2:
-        share.hold(COPY_COUNT * size)
 
 
 def _size_max(request: Request) -> int:

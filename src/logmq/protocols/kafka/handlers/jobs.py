@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from logmq.errors import InvalidJobRequest, LogMQError, NotAuthorized, RetriableError
-from logmq.limits import JOBS_TAKEN_MAX, KAFKA_SMALL_REQUEST_SIZE, KIB
+from logmq.limits import JOBS_TAKEN_MAX, KIB, TRANSIT_SMALL_SIZE
 from logmq.protocols.jobs import require_work, take_for
 from logmq.protocols.kafka.api import OWN_APIS
 from logmq.protocols.kafka.context import KafkaContext
@@ -120,7 +120,7 @@ def stream_jobs_frame(frame: Frame, context: KafkaContext) -> Answer:
         raise
     except LogMQError as error:
         return respond(frame, _ENCODER.encode(_failure(frame.key, context, error)))
-    if len(frame.data) > KAFKA_SMALL_REQUEST_SIZE:
+    if len(frame.data) > TRANSIT_SMALL_SIZE:
         frame = replace(frame, data=b"")  # or its results would be in memory once more until they are stored
     return stream.update(frame, request)
 
@@ -152,7 +152,7 @@ def _request(frame: Frame, ack_count_max: int) -> JobsRequest:
     """A request, without what only brokers may set or a long poll would keep in vain. Raises: InvalidJobRequest."""
     body = memoryview(frame.data)[frame.position :]
     try:
-        if len(body) > KAFKA_SMALL_REQUEST_SIZE:
+        if len(body) > TRANSIT_SMALL_SIZE:
             _check_parts(_PARTS.decode(body))
         request = _DECODER.decode(body)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:

@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from logmq.broker.consuming.key_watcher import KeyWatcher
-from logmq.broker.consuming.newest import find_newest, is_surely_absent
+from logmq.broker.consuming.newest import is_surely_absent, look_up_for_client
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicMetadata
 from logmq.protocols.kafka.api import OWN_APIS
@@ -67,13 +67,12 @@ async def _look_up(topic: TopicMetadata, request: KeyRequest, context: KafkaCont
     try:
         async with asyncio.timeout(_TIME_MAX_S):
             with Share(context.broker.transit.answers) as share:
-                await share.wait()
-                found = await find_newest(context.broker, context.broker.key_indexes, topic, request.key)
+                lookup = await look_up_for_client(context.broker, context.broker.key_indexes, share, topic, request.key)
     except (LogMQError, TimeoutError):
         return _DECLINED
-    if found is None:
+    if lookup.newest is None:
         return KeyResponse()
-    partition, record = found
+    partition, record = lookup.newest
     return KeyResponse(partition=partition.index, record=record)
 
 

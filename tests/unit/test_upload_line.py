@@ -1,0 +1,137 @@
+"""Uploads wait for their turn, and overtake in spare memory. Time stands still unless a test moves it."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+from tests.support.waiting import turns
+from tests.unit.protocols.text_session import ManualTime
+
+from logmq.limits import KIB, MIB, TRANSIT_QUICK_UPLOAD_S, TRANSIT_SMALL_SIZE
+from logmq.runtime.transit import Transit, Upload
+
+LINE_SIZE = 20 * MIB
+SPARE_SIZE = 10 * MIB
+
+
+class Client:
+    """A connection that sends one request, as the account sees it."""
+
+    def __init__(self, transit: Transit, size: int, *, is_announced: bool = True) -> None:
+        self.size = size
+        self.received_size = 0
+        self.is_announced = is_announced
+        self.upload = Upload(transit.uploads, self.ask)
+        self.ask()
+
+    def ask(self) -> None:
+        if self.received_size == self.size:
+            self.is_read = False
+            self.upload.release()
+        elif self.is_announced:
+            self.is_read = self.upload.admits(self.received_size, self.size)
+        else:
+            self.is_read = self.upload.admits_unannounced(self.received_size, 16 * MIB)
+
+    def send(self, size: int) -> None:
+        """Send up to `size` bytes, in chunks, for as long as the broker reads."""
+        end = min(self.size, self.received_size + size)
+        while self.is_read and self.received_size < end:
+            self.received_size = min(end, self.received_size + 64 * KIB)
+            self.ask()
+
+    @property
+    def has_turn(self) -> bool:
+        return self.upload.size > 0
+
+
+@pytest.fixture
+def time():
+    return ManualTime()
+
+
+@pytest.fixture
+def transit(time):
+    return Transit(8 * MIB, LINE_SIZE, time.loop)
+
+
+def begun(transit: Transit, size: int, count: int) -> list[Client]:
+    return [Client(transit, size) for _ in range(count)]
+
+
+async def test_uploads_get_their_turns_in_order_even_if_later_ones_need_less(transit):
+    first, second, third, fourth = begun(transit, 10 * MIB, 4)
+    fifth = Client(transit, MIB)
+    assert (transit.size, transit.waiting_count) == (LINE_SIZE, 3)
+
+    first.upload.release()
+    assert [client.has_turn for client in (third, fourth, fifth)] == [True, False, False]
+    fourth.upload.release()
+    second.upload.release()
+    assert (fifth.has_turn, transit.waiting_count) == (True, 0)
+
+
+async def test_a_request_that_is_larger_than_the_line_gets_its_turn(transit):
+    holders = begun(transit, 10 * MIB, 2)
+    giant = Client(transit, 5 * LINE_SIZE)
+    holders[0].upload.release()
+    assert giant.has_turn
+
+
+async def test_a_small_request_takes_no_memory(transit):
+    begun(transit, 10 * MIB, 10)
+    assert Client(transit, TRANSIT_SMALL_SIZE).is_read
+    assert (transit.size, transit.waiting_count) == (LINE_SIZE, 8)
+
+
+async def test_an_upload_that_overtakes_is_charged_for_what_has_arrived(transit):
+    begun(transit, 10 * MIB, 2)
+    announced = begun(transit, MIB, 200)
+    announced[0].send(300 * KIB)
+    assert all(client.is_read for client in announced)
+    assert transit.size == LINE_SIZE + 300 * KIB - TRANSIT_SMALL_SIZE
+
+
+async def test_slow_uploads_leave_half_of_the_spare_memory_to_quick_uploads(transit, time):
+    clients = begun(transit, MIB, 80)
+    for _ in range(50):
+        time.advance(1)
+        for client in clients:
+            client.send(20 * KIB)
+    assert SPARE_SIZE / 2 - MIB < transit.size - LINE_SIZE <= SPARE_SIZE / 2
+
+    quick = Client(transit, 4 * MIB)
+    quick.send(4 * MIB)
+    assert quick.received_size == quick.size
+
+
+async def test_stalled_uploads_do_not_keep_out_a_much_smaller_upload(transit, time):
+    for client in begun(transit, 16 * MIB, 5):
+        client.send(16 * MIB - 1)
+    time.advance(2 * TRANSIT_QUICK_UPLOAD_S)
+    assert transit.size > LINE_SIZE + SPARE_SIZE
+
+    quick = Client(transit, 8 * MIB)
+    quick.send(8 * MIB)
+    assert quick.received_size == quick.size
+
+
+async def test_outcomes_do_not_wait_for_producers(transit):
+    begun(transit, 10 * MIB, 10)
+    outcome = Upload(transit.outcomes, pytest.fail)
+    assert outcome.admits(0, MIB) and outcome.size == MIB
+
+
+@pytest.mark.parametrize("seed", range(5))
+async def test_any_uploads_are_bounded_and_all_finish(transit, time, seed):
+    random = Random(seed)
+    sizes = [random.choice([200 * KIB, MIB, 4 * MIB]) for _ in range(60)]
+    sending = [Client(transit, size, is_announced=random.random() < 0.7) for size in sizes]
+    while sending := [client for client in sending if client.received_size < client.size]:
+        await turns(2)
+        random.choice([client for client in sending if client.is_read]).send(random.choice([100 * KIB, 2 * MIB]))
+        time.advance(random.choice([0, 0, TRANSIT_QUICK_UPLOAD_S]))
+        held_size = sum(max(0, client.received_size - 256 * KIB) for client in sending)
+        assert held_size <= LINE_SIZE + SPARE_SIZE + 4 * MIB
+    assert (transit.size, transit.waiting_count) == (0, 0)

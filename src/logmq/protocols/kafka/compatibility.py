@@ -16,9 +16,8 @@ REMARKS: Mapping[str, str] = {
     " batches in the old formats (magic 0 and 1) are rejected; advertised"
     " from version 0 on, because librdkafka before 2.9 requires it for compression; in a cluster, the answer names"
     " the partition's leader from version 10 on, which librdkafka uses and the Java client ignores",
-    "fetch": "also for [plain topics](#plain-topics); a fetch for 16 or more partitions can have a session (KIP-227),"
-    " which ends with its connection; in a"
-    " cluster, names the leader as Produce does, from version 16 on",
+    "fetch": "also for [plain topics](#plain-topics); a fetch can have a session (KIP-227), which ends with its"
+    " connection; in a cluster, names the leader as Produce does, from version 16 on",
     "list_offsets": "the earliest or latest offset, or an offset by timestamp or by the largest timestamp",
     "metadata": "creates requested topics if `auto_create_topics` is on",
     "create_topics": "creates batch topics; a replication factor up to the number of brokers is accepted and ignored;"

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from logmq.model import Bounds
 from logmq.protocols.kafka.fetch_request import FLEXIBLE_SINCE, FetchTopic
-from logmq.protocols.kafka.framing import Frame, gathered
+from logmq.protocols.kafka.framing import Frame, gathered, response_header
 from logmq.storage.engine import Aborted
 from logmq.wire.kafka_writer import count_of, string_of
 
@@ -26,6 +26,8 @@ NO_TAGS = b"\x00"
 NO_SESSION = 0
 _I32 = struct.Struct(">i")
 _I16 = struct.Struct(">h")
+_SESSION_ID_POSITION = _I32.size + _I16.size
+"""In the body of a response, after the throttle time and the error code."""
 _PARTITION = struct.Struct(">ihqqq")
 _ABORTED = struct.Struct(">qq")
 """Producer id and first offset of an aborted transaction."""
@@ -73,6 +75,14 @@ def pack(
     if flexible:
         parts.append(tags)
     return gathered(frame, parts)
+
+
+def with_session_id(frame: Frame, response: bytes, session_id: int) -> list[bytes]:
+    """The response to an equal request of another session, for this request."""
+    other_header = response_header(frame, 0)
+    body = memoryview(response)[len(other_header) :]
+    before, after = body[:_SESSION_ID_POSITION], body[_SESSION_ID_POSITION + _I32.size :]
+    return [b"".join((response_header(frame, len(body)), before, _I32.pack(session_id), after))]
 
 
 def _pack_partition(parts: list[bytes], version: int, index: int, fetched: Fetched) -> None:

@@ -8,6 +8,9 @@
 An incremental response has the partitions with records, an error or new bounds. A session watches its partitions, and
 reads only those that are *due*: named by a request, changed in the store, or not read to their end.
 
+A *small* session, of a consumer that has few partitions and keeps up, only remembers the request. Its responses have
+all partitions, so consumers of the same records can share them.
+
 Unlike in Kafka, a session belongs to its connection and ends with it. So no other client can use it.
 """
 
@@ -21,10 +24,12 @@ from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from kio.schema.errors import ErrorCode
+from msgspec.structs import replace
 
 from logmq.errors import LogMQError
 from logmq.limits import FETCH_SESSION_PARTITIONS_MIN, FETCH_SESSION_UNUSED_S, FETCH_SESSIONS_SIZE_MAX
 from logmq.model import Bounds, TopicPartition
+from logmq.protocols.kafka.client_software import PYTHON_CLIENT_ID
 from logmq.protocols.kafka.fetch_request import IDS_SINCE, FetchPartition, FetchRequest, FetchTopic
 from logmq.runtime.turns import in_turns
 
@@ -32,12 +37,15 @@ if TYPE_CHECKING:
     from logmq.protocols.kafka.client_context import ClientContext
     from logmq.protocols.kafka.fetch_reading import Requested
     from logmq.protocols.kafka.fetch_response import Fetched
+    from logmq.protocols.kafka.framing import Frame
 
 _FINAL_EPOCH = -1
 _INITIAL_EPOCH = 0
 _INT32_MAX = 2**31 - 1
 _ENTRY_SIZE = 1000
 """The memory for one partition of a session, with its watch in the store, besides the name of its topic."""
+_TURN_ENTRY_COUNT = 50
+"""Partitions that are added or forgotten before other clients get their turn."""
 _EVICTION_INTERVAL_S = 1.0
 """A consumer that was declined asks again with each fetch, and must not make each look at all sessions."""
 
@@ -49,17 +57,28 @@ class SessionRefused(Exception):
         self.code = code
 
 
-def concerns_session(request: FetchRequest) -> bool:
+def concerns_session(frame: Frame, request: FetchRequest) -> bool:
     """Whether a request may open, use or close a session."""
-    return request.session_id != 0 or _is_incremental(request) or _may_open(request)
+    return request.session_id != 0 or _is_incremental(request) or _may_open(frame, request)
+
+
+def is_short(request: FetchRequest) -> bool:
+    """Whether `FetchSessions.begin` applies a request without suspending."""
+    return request.partition_count + len(request.forgotten) <= _TURN_ENTRY_COUNT
 
 
 def _is_incremental(request: FetchRequest) -> bool:
     return request.session_epoch not in (_FINAL_EPOCH, _INITIAL_EPOCH)
 
 
-def _may_open(request: FetchRequest) -> bool:
-    return request.session_epoch == _INITIAL_EPOCH and request.partition_count >= FETCH_SESSION_PARTITIONS_MIN
+def _may_open(frame: Frame, request: FetchRequest) -> bool:
+    """Whether a request should get a new session.
+
+    A fetch for few partitions is cheaper without a session. But only our own client is known to ask again once it has
+    been declined; franz-go concludes that the broker has no sessions.
+    """
+    count_min = FETCH_SESSION_PARTITIONS_MIN if frame.client_id == PYTHON_CLIENT_ID else 1
+    return request.session_epoch == _INITIAL_EPOCH and request.partition_count >= count_min
 
 
 def _size_of(name_or_id: str | bytes) -> int:
@@ -111,11 +130,19 @@ class FetchSession:
         """The entries of the current read, and those that have changed since it began."""
         self._terms: object = None
         """What the result of any partition depends on, apart from its log."""
+        self.is_behind = False
+        """Whether the last response has left records out."""
+        self._are_short_backlogs_next = False
 
     @property
     def is_empty(self) -> bool:
         """Whether the client has forgotten all partitions."""
         return not self._entries
+
+    @property
+    def is_small(self) -> bool:
+        """Whether the next response may simply have all partitions, in the order in which they were added."""
+        return len(self._entries) < FETCH_SESSION_PARTITIONS_MIN and not self.is_behind
 
     @property
     def has_changed(self) -> bool:
@@ -127,14 +154,14 @@ class FetchSession:
         self.unused_since_s = inf
         self.next_epoch = self.next_epoch % _INT32_MAX + 1
         named = ((topic.name_or_id, wanted) for topic in request.topics for wanted in topic.partitions)
-        async for name_or_id, wanted in in_turns(named):
+        async for name_or_id, wanted in in_turns(named, _TURN_ENTRY_COUNT):
             if (entry := self._entries.get((name_or_id, wanted.index))) is None:
                 charge(_size_of(name_or_id))
                 entry = self._entries[name_or_id, wanted.index] = _Entry(self, name_or_id, wanted)
             entry.wanted = wanted
             self._due[entry] = None
 
-        async for key in in_turns(request.forgotten):
+        async for key in in_turns(request.forgotten, _TURN_ENTRY_COUNT):
             if (entry := self._entries.pop(key, None)) is not None:
                 charge(-_size_of(entry.name_or_id))
                 self._forget(entry)
@@ -153,6 +180,15 @@ class FetchSession:
             self.appended.pop(entry.watched, None)
             entry.watched = None
 
+    def as_full_request(self, request: FetchRequest) -> FetchRequest:
+        """The request as it would be without a session."""
+        return replace(request, topics=_topics_of(self._entries.values()))
+
+    def note_full_response(self) -> None:
+        """End a request whose response has all partitions. A later incremental response starts afresh."""
+        self._terms = None
+        self.unused_since_s = self._context.clock.monotonic()
+
     def due_topics(self, request: FetchRequest) -> list[FetchTopic]:
         """Begin a read, and return its partitions."""
         broker = self._context.broker
@@ -165,6 +201,31 @@ class FetchSession:
         self._changed.clear()
         self._read = list(self._due)
         return _topics_of(self._read)
+
+    async def in_reading_order(self, requested: list[Requested | None]) -> list[Requested | None]:
+        """The partitions that `due_topics` has returned, in the order in which to read them.
+
+        While a consumer is behind, every other response begins with the shortest backlogs. So a new message of a quiet
+        partition arrives within two responses. The other responses take the partitions in turn, so that none starves.
+        """
+        if not self._are_short_backlogs_next:
+            return requested
+        sizes = [self._backlog_size(one) async for one in in_turns(requested)]
+        order = sorted(range(len(sizes)), key=sizes.__getitem__)
+        self._read = [self._read[number] for number in order]
+        return [requested[number] for number in order]
+
+    def _backlog_size(self, requested: Requested | None) -> float:
+        """About how many bytes the consumer has yet to read; 0 for a partition that will report an error."""
+        if requested is None:
+            return 0
+        try:
+            bounds = self._store.bounds(requested.partition)
+            log_size = self._store.statistics(requested.partition).size_bytes
+        except LogMQError:
+            return 0
+        unread_count = bounds.high_watermark - requested.offset
+        return log_size * unread_count / max(1, bounds.high_watermark - bounds.log_start_offset)
 
     async def watch(self, requested: Sequence[Requested | None], *, counts_bytes: bool) -> None:
         """Watch the partitions that `due_topics` has returned, now that their topics have been looked up."""
@@ -204,6 +265,8 @@ class FetchSession:
 
         self._due = dict(self._due.items())  # going through a dict takes as long as when it was largest
         self._read = []
+        self.is_behind = any(one.more for one in fetched)
+        self._are_short_backlogs_next = self.is_behind and not self._are_short_backlogs_next
         self.unused_since_s = self._context.clock.monotonic()
         return _topics_of(news), list(news.values())
 
@@ -223,12 +286,11 @@ class FetchSessions:
         self._last_id = 0
         self._evicted_s = -inf
 
-    async def begin(self, request: FetchRequest, version: int, context: ClientContext) -> FetchSession | None:
+    async def begin(self, frame: Frame, request: FetchRequest, context: ClientContext) -> FetchSession | None:
         """Apply a request to its session, which may be new. None if it gets none. Raises: SessionRefused."""
-        has_topic_ids = version >= IDS_SINCE
         if _is_incremental(request):
-            session = self._find(request, context, has_topic_ids)
-        elif (opened := self._open(request, context, has_topic_ids)) is not None:
+            session = self._find(request, context, has_topic_ids=frame.version >= IDS_SINCE)
+        elif (opened := self._open(frame, request, context)) is not None:
             session = opened
         else:
             return None
@@ -248,7 +310,7 @@ class FetchSessions:
             return None  # others have taken the memory meanwhile
         return session
 
-    def _find(self, request: FetchRequest, context: ClientContext, has_topic_ids: bool) -> FetchSession:
+    def _find(self, request: FetchRequest, context: ClientContext, *, has_topic_ids: bool) -> FetchSession:
         session = self._sessions.get(context)
         if session is None or session.id != request.session_id:
             raise SessionRefused(ErrorCode.fetch_session_id_not_found)
@@ -258,13 +320,14 @@ class FetchSessions:
             raise SessionRefused(ErrorCode.fetch_session_topic_id_error)
         return session
 
-    def _open(self, request: FetchRequest, context: ClientContext, has_topic_ids: bool) -> FetchSession | None:
+    def _open(self, frame: Frame, request: FetchRequest, context: ClientContext) -> FetchSession | None:
         self._close(context)
         size = sum([_size_of(topic.name_or_id) * len(topic.partitions) for topic in request.topics])
-        if not (_may_open(request) and context.outlet.is_open() and self._make_room(size, context)):
+        if not (_may_open(frame, request) and context.outlet.is_open() and self._make_room(size, context)):
             return None
 
         self._last_id = self._last_id % _INT32_MAX + 1
+        has_topic_ids = frame.version >= IDS_SINCE
         session = self._sessions[context] = FetchSession(self._last_id, context, has_topic_ids=has_topic_ids)
         context.on_close[FetchSession] = lambda _: self._close(context)
         return session

@@ -137,7 +137,7 @@ async def test_only_full_requests_are_answered(staged: Stage, topic: str, sessio
     for epoch in (-1, 0):
         fields = fetch_fields(topic, {0: 0}, session_id=session_id, session_epoch=epoch)
         response = await client.ask("fetch", 11, **fields)
-        assert (response.error_code.name, response.session_id) == ("none", 0)
+        assert (response.error_code.name, response.session_id > 0) == ("none", epoch == 0)
         assert bytes(response.responses[0].partitions[0].records) == batch(b"a")
     for epoch in (-2, 1, 4):
         fields = fetch_fields(topic, {0: 0}, session_id=session_id, session_epoch=epoch)

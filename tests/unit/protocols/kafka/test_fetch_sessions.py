@@ -182,3 +182,78 @@ async def test_a_revoked_right_is_reported_for_quiet_partitions(tmp_path: Path) 
         await staged.security.rules.remove([EVERY_RULE])
         assert {one.error_code.name for one in (await consumer.fetch({})).values()} == {"topic_authorization_failed"}
         await staged.broker.stop()
+
+
+@pytest.mark.parametrize("version", [11, 12])
+async def test_a_client_of_few_partitions_gets_a_session_that_can_grow(staged: Stage, version: int) -> None:
+    """franz-go never asks for a session again once it has been declined."""
+    await staged.broker.topics.create("wide", format=Format.BATCH, partition_count=COUNT)
+    consumer = Consumer(staged.session(), version=version)
+    await consumer.fetch({0: 0, 1: 0})
+    first_id = consumer.id
+    await put(staged, 1)
+    assert (await consumer.fetch({}))[1].records == batch(b"a")
+    assert not (await consumer.fetch({1: 1}, forgotten=(0,)))[1].records
+
+    await put(staged, 1, b"b")
+    await put(staged, 7)
+    grown = await consumer.fetch(dict.fromkeys(range(2, COUNT), 0))
+    assert [index for index, one in grown.items() if one.records] == [1, 7]
+    assert await consumer.fetch({1: 2, 7: 1}) == {}
+    assert (consumer.error, consumer.id) == ("none", first_id) != ("none", 0)
+
+
+@pytest.mark.parametrize("version", [11, 12])
+async def test_small_sessions_share_their_responses(staged: Stage, version: int) -> None:
+    await staged.broker.topics.create("wide", format=Format.BATCH, partition_count=2)
+    consumers = [Consumer(staged.session(), version=version) for _ in range(5)]
+    for consumer in consumers:
+        await consumer.fetch({0: 0, 1: 0})
+    ids = [consumer.id for consumer in consumers]
+
+    fetches = [asyncio.create_task(consumer.fetch({}, wait_ms=HOUR_MS)) for consumer in consumers]
+    await eventually(lambda: staged.broker.waits == len(consumers))
+    metrics = staged.broker.broker.led.metrics
+    before = metrics.reads
+    await put(staged, 1)
+    assert [response[1].records for response in await asyncio.gather(*fetches)] == [batch(b"a")] * len(consumers)
+    assert metrics.reads - before == 1
+    assert [consumer.id for consumer in consumers] == ids == sorted(set(ids))
+
+
+@pytest.mark.parametrize("count", [3, COUNT])
+async def test_a_partition_that_always_has_news_lets_no_other_starve(staged: Stage, count: int) -> None:
+    await staged.broker.topics.create("wide", format=Format.BATCH, partition_count=count)
+    for index in range(1, count):
+        await put(staged, index, b"x" * 1000)
+    consumer = Consumer(staged.session())
+    named = dict.fromkeys(range(count), 0)
+    served = set()
+    for _ in range(2 * count + 1):
+        await put(staged, 0)
+        response = await consumer.fetch(named, max_bytes=1)
+        named = {index: one.high_watermark for index, one in response.items() if one.records}
+        served |= named.keys()
+    assert served == set(range(count))
+
+
+@pytest.mark.parametrize("forgets", [False, True], ids=["as Java's client", "as kafka-python"])
+async def test_a_new_message_overtakes_the_backlog_of_other_partitions(staged: Stage, forgets: bool) -> None:
+    """kafka-python forgets a partition while it has records of it, and then adds the partition again."""
+    quiet = 4 * COUNT
+    await staged.broker.topics.create("wide", format=Format.BATCH, partition_count=quiet + 1)
+    for index in range(quiet):
+        await put(staged, index, b"x" * 10_000)
+    consumer = Consumer(staged.session())
+    named = dict.fromkeys(range(quiet + 1), 0)
+    for offset in range(5):
+        await put(staged, quiet)
+        if forgets and offset:
+            await consumer.fetch(named, forgotten=(quiet,), max_bytes=1)
+            named = {quiet: offset}
+        served = set()
+        for _ in range(2):
+            response = await consumer.fetch(named, max_bytes=25_000)
+            named = {index: one.high_watermark for index, one in response.items() if one.records}
+            served |= named.keys()
+        assert quiet in served

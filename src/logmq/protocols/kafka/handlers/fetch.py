@@ -4,7 +4,7 @@ A fetch that waits is demand for one response. It has no task: the commit that b
 that keep up repeat their request with new offsets, and many of them ask for the same records. So such a request is
 compared instead of decoded, and a response is built once for all who want it.
 
-A consumer of many partitions gets a session instead (fetch_sessions.py), and only those that have changed are read.
+A consumer may have a session (fetch_sessions.py). If it has many partitions, only those that have changed are read.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from logmq.protocols.kafka.api import FETCH
 from logmq.protocols.kafka.client_software import PYTHON_CLIENT_ID
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import count_error
-from logmq.protocols.kafka.dispatch import LARGE_REQUEST_SIZE, Answer, LongPoll
+from logmq.protocols.kafka.dispatch import LARGE_REQUEST_SIZE, Answer, LongPoll, Response
 from logmq.protocols.kafka.fetch_reading import (
     TURN_PARTITION_COUNT,
     ZSTD_SINCE,
@@ -40,8 +40,8 @@ from logmq.protocols.kafka.fetch_reading import (
     requested_partitions,
 )
 from logmq.protocols.kafka.fetch_request import FetchRequest, FetchShape, FetchTopic, read_fetch
-from logmq.protocols.kafka.fetch_response import NO_SESSION, NO_TAGS, Fetched, pack
-from logmq.protocols.kafka.fetch_sessions import FetchSession, SessionRefused, concerns_session
+from logmq.protocols.kafka.fetch_response import NO_SESSION, NO_TAGS, Fetched, pack, with_session_id
+from logmq.protocols.kafka.fetch_sessions import FetchSession, SessionRefused, concerns_session, is_short
 from logmq.protocols.kafka.framing import Frame, response_to
 from logmq.protocols.kafka.gaps import LATE_S
 from logmq.protocols.kafka.leader_hints import LeaderHints
@@ -67,7 +67,8 @@ consumers that do not read occupy at most 16 GiB. Larger responses do not make c
 class FetchPlan(Struct, frozen=True):
     """A valid request of a single broker for a few partitions, but for its offsets. Any record is enough for it."""
 
-    shape: FetchShape
+    shape: FetchShape | None
+    """None in a session, whose requests name only what has changed."""
     request: FetchRequest
     requested: list[Requested]
     partitions: list[TopicPartition]
@@ -85,14 +86,41 @@ def handle_frame(frame: Frame, context: KafkaContext) -> Answer:
         return _Fetch(frame, context, None).start()
 
     request = read_fetch(frame)
-    plan = context.repeats.fetch = _plan_for(frame, request, context)
-    return _Fetch(frame, context, request, plan, [] if plan is None else [one.offset for one in plan.requested]).start()
+    if concerns_session(frame, request):
+        context.repeats.fetch = None
+        return _fetch_in_session(frame, request, context)
+    plan = context.repeats.fetch = _plan_for(frame, request, context, in_session=False)
+    return _Fetch(frame, context, request, plan, _offsets_of(plan)).start()
 
 
-def _plan_for(frame: Frame, request: FetchRequest, context: KafkaContext) -> FetchPlan | None:
+def _fetch_in_session(frame: Frame, request: FetchRequest, context: KafkaContext) -> Answer:
+    """Apply a short request to its session at once, so that a small session can be served by a plan."""
+    if not is_short(request):
+        return _Fetch(frame, context, request).start()
+    try:
+        session = run_now(context.shared.fetch_sessions.begin(frame, request, context))
+    except SessionRefused as refusal:
+        return _refusal(frame, refusal, context)
+
+    plan = None
+    if session is not None and session.is_small:
+        plan = _plan_for(frame, session.as_full_request(request), context, in_session=True)
+    return _Fetch(frame, context, request, plan, _offsets_of(plan), session).start()
+
+
+def _refusal(frame: Frame, refusal: SessionRefused, context: KafkaContext) -> list[bytes]:
+    count_error(FETCH, refusal.code, context)
+    return pack(frame, refusal.code, (), iter(()))
+
+
+def _offsets_of(plan: FetchPlan | None) -> list[int]:
+    return [] if plan is None else [one.offset for one in plan.requested]
+
+
+def _plan_for(frame: Frame, request: FetchRequest, context: KafkaContext, *, in_session: bool) -> FetchPlan | None:
     broker = context.broker
     count = len(request.topics) + request.partition_count
-    is_usual = frame.version >= ZSTD_SINCE and request.size_min == 1 and not concerns_session(request)
+    is_usual = frame.version >= ZSTD_SINCE and request.size_min == 1
     if not (is_usual and broker.alone and count < TURN_PARTITION_COUNT):
         return None
     found = run_now(requested_partitions(request, context))
@@ -102,7 +130,8 @@ def _plan_for(frame: Frame, request: FetchRequest, context: KafkaContext) -> Fet
     partitions = [one.partition for one in requested]
     topics = [broker.topics.by_name.get(partition.topic) for partition in partitions]
     may_share = not any(topic is None or topic.settings.is_compacted for topic in topics)
-    return FetchPlan(FetchShape(frame, request), request, requested, partitions, broker.topics.version, may_share)
+    shape = None if in_session else FetchShape(frame, request)
+    return FetchPlan(shape, request, requested, partitions, broker.topics.version, may_share)
 
 
 class _Fetch(LongPoll):
@@ -120,6 +149,7 @@ class _Fetch(LongPoll):
         request: FetchRequest | None,
         plan: FetchPlan | None = None,
         offsets: Sequence[int] = (),
+        session: FetchSession | None = None,
     ) -> None:
         """`request` is None if it is too large to be decoded here. With a `plan`, it may have earlier `offsets`."""
         super().__init__()
@@ -131,7 +161,7 @@ class _Fetch(LongPoll):
         self._loop = asyncio.get_running_loop()
         self._deadline_s = self._loop.time() + (0 if request is None else request.wait_ms / 1000)
         self._reading: asyncio.Task[None] | None = None
-        self._session: FetchSession | None = None
+        self._session = session
         self._timer: asyncio.TimerHandle | None = None
         """Set while it waits."""
         self._watched: Sequence[TopicPartition] = ()
@@ -179,11 +209,9 @@ class _Fetch(LongPoll):
             self._watch(plan.partitions, left_s)
             return
 
-        frame = self._frame
-        shared = context.shared.fetch_responses
-        key = (frame.version, bytes(frame.data[frame.position :]), plan.topics_version, bounds, self._is_python_api)
-        if not is_at_end and (response := shared.get(key)) is not None:
-            self.finish(response_to(frame, response))
+        key = (self._frame.version, self._terms(plan), plan.topics_version, bounds, self._is_python_api)
+        if not is_at_end and (response := context.shared.fetch_responses.get(key)) is not None:
+            self._finish_in_full(self._adopt(response))
             return
 
         requested = [replace(one, offset=offset) for one, offset in zip(plan.requested, self._offsets, strict=True)]
@@ -191,7 +219,25 @@ class _Fetch(LongPoll):
         if pieces is not None:
             if plan.may_share and read.has_records and not read.is_final and read.size <= RECENT_COMMIT_SIZE_MAX:
                 self._share(key, b"".join(pieces))
-            self.finish(pieces)
+            self._finish_in_full(pieces)
+
+    def _terms(self, plan: FetchPlan) -> object:
+        """What the client wants. Requests with equal terms can get the same records in the same form."""
+        if self._session is None:
+            return bytes(self._frame.data[self._frame.position :])
+        names = tuple([topic.name_or_id for topic in plan.request.topics])
+        return plan.request.isolation_level, plan.request.size_max, names, tuple(plan.requested)
+
+    def _adopt(self, response: bytes) -> Response:
+        """The response that another consumer has got, for this request."""
+        if self._session is None:
+            return response_to(self._frame, response)
+        return with_session_id(self._frame, response, self._session.id)
+
+    def _finish_in_full(self, response: Response) -> None:
+        if self._session is not None:
+            self._session.note_full_response()
+        self.finish(response)
 
     @property
     def _is_python_api(self) -> bool:
@@ -225,13 +271,13 @@ class _Fetch(LongPoll):
         elif self._plan is not None:
             self._request = read_fetch(frame)  # the plan's may have other offsets
         request = self._request
-        if self._session is None and concerns_session(request):
+        if self._session is None and concerns_session(frame, request):
             try:
-                self._session = await context.shared.fetch_sessions.begin(request, frame.version, context)
+                self._session = await context.shared.fetch_sessions.begin(frame, request, context)
             except SessionRefused as refusal:
-                count_error(FETCH, refusal.code, context)
-                return pack(frame, refusal.code, (), iter(()))
+                return _refusal(frame, refusal, context)
         if self._session is not None:
+            self._plan = None  # from now on the session decides what is read
             request = replace(request, topics=self._session.due_topics(request))
         if not context.broker.alone:
             await look_up(map(_named, request.topics), context.broker)
@@ -239,6 +285,7 @@ class _Fetch(LongPoll):
         # Topics are looked up each time, so that an id does not lead to a new topic of the same name.
         requested = await requested_partitions(request, context)
         if self._session is not None:
+            requested = await self._session.in_reading_order(requested)
             await self._session.watch(requested, counts_bytes=request.size_min > 1)
         _, pieces = await self._read(request, requested, may_wait=True)
         return pieces
@@ -263,10 +310,10 @@ class _Fetch(LongPoll):
         if read.size and not read.has_records:
             read.size = 0
             left_s += LATE_S
-        session = self._session
+        session = self._session if self._plan is None else None
         is_empty = not requested if session is None else session.is_empty
         if read.size >= request.size_min or left_s <= 0 or read.is_final or is_empty:
-            return read, await _respond(self._frame, request, requested, read, session, context)
+            return read, await self._respond(request, requested, read)
 
         self._missing_size = request.size_min - read.size
         if session is None:
@@ -275,6 +322,37 @@ class _Fetch(LongPoll):
         else:
             self._watch_session(session, left_s)
         return read, None
+
+    async def _respond(
+        self, request: FetchRequest, requested: Sequence[Requested | None], read: Reading
+    ) -> list[bytes]:
+        frame = self._frame
+        context = self._context
+        fetched = read.fetched
+        tags = NO_TAGS
+        if frame.version >= _HINTS_SINCE and not context.broker.alone:
+            hints = LeaderHints(context, _LEADER_TAG)
+            fetched = list(map(partial(_with_hint, hints), requested, fetched))
+            tags = hints.of_response()
+
+        topics = request.topics
+        session_id = NO_SESSION
+        if (session := self._session) is not None:
+            session_id = session.id
+            if self._plan is None:
+                topics, fetched = await session.report(fetched)
+            else:
+                session.is_behind = read.is_final
+
+        throttle_time_ms = 0
+        if (bucket := context.session.rates.fetch) is not None:
+            bucket.spend(read.size)
+            throttle_time_ms = bucket.delay_ms()
+
+        packed = partial(pack, frame, _NO_ERROR, topics, iter(fetched), throttle_time_ms, tags, session_id)
+        if len(fetched) > TURN_PARTITION_COUNT:
+            return await asyncio.to_thread(packed)
+        return packed()
 
     # -- waiting -----------------------------------------------------------------------------------------------------
 
@@ -342,38 +420,6 @@ class _Fetch(LongPoll):
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-
-
-async def _respond(
-    frame: Frame,
-    request: FetchRequest,
-    requested: Sequence[Requested | None],
-    read: Reading,
-    session: FetchSession | None,
-    context: KafkaContext,
-) -> list[bytes]:
-    fetched = read.fetched
-    tags = NO_TAGS
-    if frame.version >= _HINTS_SINCE and not context.broker.alone:
-        hints = LeaderHints(context, _LEADER_TAG)
-        fetched = list(map(partial(_with_hint, hints), requested, fetched))
-        tags = hints.of_response()
-
-    topics = request.topics
-    session_id = NO_SESSION
-    if session is not None:
-        topics, fetched = await session.report(fetched)
-        session_id = session.id
-
-    throttle_time_ms = 0
-    if (bucket := context.session.rates.fetch) is not None:
-        bucket.spend(read.size)
-        throttle_time_ms = bucket.delay_ms()
-
-    packed = partial(pack, frame, _NO_ERROR, topics, iter(fetched), throttle_time_ms, tags, session_id)
-    if len(fetched) > TURN_PARTITION_COUNT:
-        return await asyncio.to_thread(packed)
-    return packed()
 
 
 def _with_hint(hints: LeaderHints, requested: Requested | None, fetched: Fetched) -> Fetched:

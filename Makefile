@@ -53,7 +53,7 @@ test-extra: $(VENV)/.installed-dev ## The rest of CI: the other short tests, opt
 # The browser tests fail if they have to wait for a processor.
 test-alone: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest --part=extra -m alone $(PYTEST_ARGS)
-test-slow: $(VENV)/.installed-dev
+test-slow: $(VENV)/.installed-extra
 	$(PYTEST) $(WATCHDOG) --part=costly --part=extra -m "not alone" $(PYTEST_ARGS)
 test-previous: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.compatibility.previous_release
@@ -122,7 +122,7 @@ format: $(VENV)/.installed-dev ## Put the code into its form
 
 lock: $(BIN)/python ## Update requirements-dev.txt from pyproject.toml; ARGS=--upgrade takes the newest versions
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check uv
-	$(BIN)/uv pip compile --quiet pyproject.toml --extra dev --universal --python-version 3.11 --no-annotate \
+	$(BIN)/uv pip compile --quiet pyproject.toml --extra dev --extra dev-extra --universal --python-version 3.11 --no-annotate \
 		--custom-compile-command "make lock" --output-file requirements-dev.txt $(ARGS)
 
 docs: $(VENV)/.installed-dev ## Build the documentation into site/; fails on broken links and anchors
@@ -154,8 +154,9 @@ clean: ## Remove what was built, never ./data
 # is installed in editable mode, so changes to the sources take effect at once.
 $(VENV)/.installed: EXTRAS := [registry]
 $(VENV)/.installed-dev: EXTRAS := [dev]
+$(VENV)/.installed-extra: EXTRAS := [dev,dev-extra]
 $(VENV)/.installed-bench: EXTRAS := [dev,bench]
-$(VENV)/.installed-dev $(VENV)/.installed-bench: requirements-dev.txt
+$(VENV)/.installed-dev $(VENV)/.installed-extra $(VENV)/.installed-bench: requirements-dev.txt
 
 PIP_INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 LOCKED := --constraint requirements-dev.txt
@@ -168,7 +169,7 @@ $(VENV)/.installed: pyproject.toml $(BIN)/python
 # uv installs the many packages of the extras in a third of pip's time. It does not read pip's settings, so pip does the work if
 # these name an index, or if uv fails. The pip that comes with Python 3.11 takes twice as long as a current one. Most modules
 # of these packages are never imported, so none is compiled.
-$(VENV)/.installed-dev $(VENV)/.installed-bench: pyproject.toml $(BIN)/python
+$(VENV)/.installed-dev $(VENV)/.installed-extra $(VENV)/.installed-bench: pyproject.toml $(BIN)/python
 	@echo "Installing LogMQ into $(VENV)"
 	@if $(BIN)/python -m pip config list | grep -q index || ! { \
 		$(PIP_INSTALL) $(LOCKED) uv && \

@@ -283,6 +283,8 @@ def described(value):
         parts = vars(value).values()
     elif isinstance(value, dict | list | tuple):
         parts = value.items() if isinstance(value, dict) else value
+    elif isinstance(value, datetime):  # each library reads an offset into its own class
+        return f"datetime {value.isoformat()} {getattr(value.tzinfo, 'key', '')}"
     else:
         return f"{type(value).__name__} {value!r}"
     return f"{type(value).__name__}({', '.join(map(described, parts))})"
@@ -293,7 +295,8 @@ def report(seed, step, call, *arguments):
     try:
         result = call(*arguments)
     except Exception as error:
-        result, outcome = None, f"raised {type(error).__name__}: {error}"
+        name = "TypeError" if isinstance(error, TypeError) else type(error).__name__
+        result, outcome = None, f"raised {name}: {error}"
     else:
         outcome = described(result)
     print(json.dumps([seed, step, re.sub(r"0x[0-9a-f]+", "", outcome)]))
@@ -319,6 +322,7 @@ def convert(seed):
     result = step("declare", ValueType, kind.annotation)
     later = step("declare", ValueType, later_kind.annotation)
     for value in values:
+        step("sent", lambda value: value, value)
         step("bookmark", bookmark_json, value)
         step("message", lambda value: json_conversions(kind.annotation, "it").encode(value), value)
         if argument is None:
@@ -334,7 +338,7 @@ def convert(seed):
             ]:
                 validated.clear()
                 step(name, receive, reader, text)
-                step("validated", validated.copy)
+                step(f"validated when {name}", validated.copy)
 
 
 if __name__ == "__main__":

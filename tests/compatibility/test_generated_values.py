@@ -1,11 +1,13 @@
-"""Generated values are stored, received and refused exactly as by 0.10.0, which checked each one without a plan.
+"""Generated values that 0.10.0 accepted are stored and received as they were then, when no plan took part.
 
-A worker's validators are also called with the same values, in the same order.
+A worker's validators are also called with the same values, in the same order. Only corrections may differ: a value that
+0.10.0 refused may be accepted, and one that it changed may arrive as it was sent, or have its change reported.
 """
 
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -36,15 +38,56 @@ EXPECTED_CASES = [
 def outcomes(sources: Path, seeds: range) -> list:
     command = [sys.executable, PROGRAM, str(seeds.start), str(seeds.stop)]
     variables = environment({"PYTHONPATH": str(sources), "PYTHONHASHSEED": "0"})  # for the order of sets
-    return [json.loads(line) for line in subprocess.check_output(command, env=variables).splitlines()]
+    values = []
+    for seed, step, outcome in map(json.loads, subprocess.check_output(command, env=variables).splitlines()):
+        if step == "sent":
+            values.append({"seed": seed})
+        if step != "declare":
+            values[-1][step] = outcome
+    return values
+
+
+def is_refusal(outcome: str) -> bool:
+    return outcome.startswith("raised")
+
+
+def bytes_of(encoding: str) -> str:
+    return re.sub(r", (NoneType None|Change\(str .*\))\)$", "", encoding)
+
+
+def compare(old: dict, new: dict) -> None:
+    for step in ("sent", "bookmark", "message"):
+        assert new[step] == old[step], old["seed"]
+    if is_refusal(old.get("argument", "raised")):
+        return
+
+    as_sent = f"tuple({old['sent']}, NoneType None)"
+    if new["received"] != old["received"]:
+        assert new["received"] == as_sent, old["seed"]
+        return
+
+    for step in ("argument", "result"):
+        if not is_refusal(old[step]):
+            assert bytes_of(new[step]) == bytes_of(old[step]), old["seed"]
+        if old["received"] == as_sent and old[step].endswith("NoneType None)"):
+            assert new[step] == old[step], old["seed"]
+
+    # 0.10.0 replaced a default under a `serialization_alias`, and took the mask of a default's secret for the secret.
+    has_corrected_default = '"out"' in old["argument"] or "**********" in old["argument"]
+    readers = ["received"] if has_corrected_default else [step for step in old if step.startswith("received")]
+    for step in readers:
+        assert new[step] == old[step] or (is_refusal(old[step]) and is_refusal(new[step])), old["seed"]
+    if not has_corrected_default:
+        for step in ["secrets", *(f"validated when {reader}" for reader in readers)]:
+            assert new[step] == old[step], old["seed"]
 
 
 @pytest.mark.parametrize("seeds", [range(200), pytest.param(range(200, 5000), marks=pytest.mark.long)], ids=str)
-def test_bytes_values_and_refusals_are_unchanged(tmp_path_factory, seeds):
+def test_bytes_and_values_are_unchanged(tmp_path_factory, seeds):
     before = outcomes(sources_of(WITHOUT_PLANS, tmp_path_factory.getbasetemp()), seeds)
     for old, new in zip(before, outcomes(ROOT / "src", seeds), strict=True):
-        assert new == old
+        compare(old, new)
 
-    arguments = "\n".join(outcome for _, step, outcome in before if step == "argument")
+    arguments = "\n".join(value.get("argument", "") for value in before)
     assert [case for case in EXPECTED_CASES if case not in arguments] == []
-    assert any("Class" in outcome for _, step, outcome in before if step == "validated")
+    assert any("Class" in value.get("validated when received", "") for value in before)

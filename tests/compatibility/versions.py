@@ -21,8 +21,8 @@ RESOLUTIONS = {"lowest": "lowest-direct", "newest": "highest"}
 
 TOOLS = (
     "aiokafka", "confluent-kafka", "cryptography", "fastavro", "freezegun", "gevent", "hypothesis", "kafka-python",
-    "lz4", "pydantic", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "pyyaml", "sentry-sdk",
-    "time-machine",
+    "lz4", "pydantic", "pydantic-extra-types", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "pyyaml",
+    "sentry-sdk", "time-machine",
 )  # fmt: skip
 UNLOCKED_TOOLS = (
     "aiosqlite>=0.20",

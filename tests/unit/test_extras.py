@@ -54,4 +54,4 @@ def test_environments_without_pip_use_their_own_tool(
 
 def test_the_page_lists_the_extras_for_users() -> None:
     page = (ROOT / "docs" / "start" / "installation.md").read_text()
-    assert {extra for extra in EXTRAS if f"\n| `{extra}` |" not in page} <= {"bench", "dev", "docs"}
+    assert {extra for extra in EXTRAS if f"\n| `{extra}` |" not in page} <= {"bench", "dev", "dev-extra", "docs"}

@@ -1,9 +1,11 @@
 """Ordinary values are converted in one pass. tests/compatibility/test_generated_values.py checks the results."""
 
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Annotated, Any
 from uuid import UUID, uuid4
+from zoneinfo import ZoneInfo
 
 import pytest
 from pydantic import AfterValidator, BaseModel, Field, field_validator
@@ -127,3 +129,61 @@ def test_unset_fields_survive_in_a_model_that_pydantic_completes_at_its_first_us
     received = ValueType(Parcel).decode(b'{"Label":{"id"\t: "00000000-0000-0000-0000-000000000001"}}')
     assert received.label.id == UUID(int=1)
     assert received.model_dump(exclude_unset=True) == {"label": {}}
+
+
+class Line(BaseModel):
+    sku: str = Field(min_length=1)
+    count: int = 1
+    price: float = 0
+    tags: list[str] = []
+
+
+@dataclass
+class Delivery:
+    line: Line
+    at: datetime | None
+    details: dict[str, Any]
+
+
+class Cart(BaseModel):
+    id: UUID = Field(default_factory=lambda: UUID(int=7))
+    lines: list[Line]
+    usual: Line = Line(sku="tea")
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "is_read_back"),
+    [
+        (Cart, Cart(lines=[Line(sku="100%", price=9.5), Line(sku="b", count=1, tags=["a"])]), False),
+        (list[Delivery], [Delivery(Line(sku="a"), datetime(2030, 1, 1, tzinfo=UTC), {"a": [1.5, None]})], False),
+        (Note, Note(content={"a": 1}, replies=[Note()]), False),
+        (Line, Line(sku='{"a":1}'), True),
+        (Note, Note(content=(1, 2)), True),
+        (Delivery, Delivery(Line(sku="a"), datetime(2030, 1, 1, tzinfo=ZoneInfo("Europe/Paris")), {}), True),
+    ],
+)
+def test_a_value_with_exactly_its_classes_is_not_read_back_and_has_the_same_bytes(kind, value, is_read_back):
+    value_type = ValueType(kind)
+    encoding = value_type.encode(value)
+    assert ("_writer" in vars(value_type)) == is_read_back
+    assert encoding == value_type._writer.encode(value)
+
+
+def nested_notes(depth):
+    return Note(replies=[nested_notes(depth - 1)] if depth else [])
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        Line.model_construct(sku=""),
+        Line.model_construct(sku="a", count="many"),
+        Line(sku="a", price=float("inf")),
+        Line(sku="a", count=10**5000),
+        nested_notes(101),
+    ],
+    ids=["constraint", "class", "infinity", "digits", "depth"],
+)
+def test_a_value_that_no_worker_could_read_is_still_refused(value):
+    with pytest.raises((TypeError, ValueError)):
+        ValueType(type(value)).encode(value)

@@ -24,7 +24,7 @@ from hypothesis import strategies as st
 from typing_extensions import TypeAliasType
 
 from logmq.api.task_queue import messages
-from logmq.api.task_queue.conversion.values import _by_name
+from logmq.api.task_queue.conversion.schemas import by_name as _by_name
 from logmq.api.task_queue.options import task_options
 from logmq.api.task_queue.signature import TaskSignature
 

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from logmq.api.arguments.plans import SCALARS, plan_of
+from logmq.api.arguments.plans import SCALARS, generic_origin, plan_of
 from logmq.values.arguments import native
 
 _UNSEEN = object()
@@ -132,7 +132,7 @@ def _paired_fields(sent: object, fields: dict[str, object], decoded: Any) -> _Pa
         return None
     if (after := fields_of(decoded)) is None:  # the topic's type does not name the object's class
         after = decoded if isinstance(decoded, dict) else {}
-    elif not isinstance(sent, type(decoded)) or not fields.keys() <= after.keys():
+    elif not isinstance(sent, generic_origin(type(decoded))) or not fields.keys() <= after.keys():
         return None
     return [(name, part, after.get(name, _UNSEEN)) for name, part in fields.items()]
 

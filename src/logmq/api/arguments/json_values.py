@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
-from functools import lru_cache, partial
-from inspect import signature
+from functools import partial
 from pathlib import PurePath
 from types import GenericAlias, UnionType
 from typing import Any, NamedTuple, Union, get_args, get_origin
@@ -18,14 +17,29 @@ import msgspec
 from msgspec import inspect
 
 from logmq.api.arguments.json_losses import Loss, fields_of, find_loss, is_secret
+from logmq.api.arguments.plans import PlanCache, generic_origin
 from logmq.values.arguments import checked, native
+
+Encoder = Callable[[Any], bytes]
+Decoder = Callable[[bytes], Any]
+
+
+class UnencodableError(TypeError):
+    """A part of a value has a class that msgspec cannot write."""
+
+    def __init__(self, message: str, part: object = None) -> None:
+        super().__init__(message)
+        self.part = part
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), self.args  # the part may refuse to be pickled too
 
 
 class Conversions(NamedTuple):
     """How the values of one type become bytes, and back."""
 
-    encode: Callable[[Any], bytes]
-    decode: Callable[[bytes], Any]
+    encode: Encoder
+    decode: Decoder
 
 
 def json_conversions(kind: Any, name: str) -> Conversions:
@@ -45,23 +59,23 @@ class ValueChecks:
     """The checks before and after a value of one type is encoded."""
 
     def __init__(self, kind: Any, name: str) -> None:
-        is_class = isinstance(kind, type) and get_origin(kind) is None and not _is_typed_dict(kind)
+        is_class = isinstance(kind, type) and get_origin(kind) is None and not is_typed_dict(kind)
         self._name = name
-        self._required = kind if is_class and kind not in (Any, float) else object
+        self._required = generic_origin(kind) if is_class and kind not in (Any, float) else object
         self._members = get_args(kind) if get_origin(kind) in (Union, UnionType) else ()
 
     def accepted(self, value: object) -> object:
         """What to encode for a value. Raises: TypeError: it has another class."""
         return value if type(value) is self._required else checked(value, self._required, "the value")
 
-    def refuse_loss(self, value: object, encoded: bytes, decode: Callable[[bytes], Any]) -> None:
+    def refuse_loss(self, value: object, encoded: bytes, decode: Decoder) -> None:
         """Raise `TypeError` unless decoding gives all of a value's information back."""
         try:
             decoded = decode(encoded)
         except (ValueError, msgspec.DecodeError) as error:  # pydantic raises a kind of ValueError
             raise TypeError(f"the value is not a valid {self._name}: {error}") from None
 
-        loss = find_loss(value, decoded, _as_json)
+        loss = find_loss(value, decoded, as_json)
         if type(value) in self._members and type(value) is not type(decoded) and fields_of(value) is not None:
             loss = Loss("", value, decoded)  # in a union, the class is information too
         if loss is not None:
@@ -71,19 +85,26 @@ class ValueChecks:
 # -- encoding and decoding ---------------------------------------------------------------------------------------------
 
 
-def json_decoder(kind: Any, name: str, **validation: Any) -> Callable[[bytes], Any]:
-    """A function that decodes the JSON of a type. `validation` are options for pydantic. Raises: TypeError."""
+def _pydantic_decoder(kind: Any) -> Decoder:
     if is_model(kind):
-        return _model_decoder(kind, validation)
-    new_decoder = partial(msgspec.json.Decoder, dec_hook=partial(_decode_nested, validation))
+        return kind.model_validate_json  # type: ignore[no-any-return]
+
+    from pydantic import TypeAdapter  # noqa: PLC0415 - the program has imported it already
+
+    return TypeAdapter(kind).validate_json
+
+
+def json_decoder(kind: Any, name: str, pydantic_decoder: Callable[[Any], Decoder] = _pydantic_decoder) -> Decoder:
+    """A function that decodes the JSON of a type. `pydantic_decoder` makes those for its models. Raises: TypeError."""
+    if is_model(kind):
+        return pydantic_decoder(kind)
+    new_decoder = partial(msgspec.json.Decoder, dec_hook=partial(_decode_nested, pydantic_decoder))
     try:
         info = inspect.type_info(kind)
         decoder = new_decoder(kind)
     except TypeError:  # msgspec allows only one type of object in a union, unless they are tagged structs
         if contains(kind, is_model):
-            from pydantic import TypeAdapter  # noqa: PLC0415 - the program has imported it already
-
-            return partial(TypeAdapter(kind).validate_json, **validation)
+            return pydantic_decoder(kind)
         if get_origin(kind) in (Union, UnionType):
             # Any string is a valid path, so a path would take the values of the members after it.
             members = sorted(get_args(kind), key=lambda member: contains(member, _is_path))
@@ -94,27 +115,24 @@ def json_decoder(kind: Any, name: str, **validation: Any) -> Callable[[bytes], A
     return decoder.decode
 
 
-def _model_decoder(model: Any, validation: dict[str, Any]) -> Callable[[bytes], Any]:
-    """A model that overrides the method does not get the options, unless it takes them."""
-    decode: Callable[[bytes], Any] = model.model_validate_json
-    return partial(decode, **validation) if validation and _takes(decode, *validation) else decode
+def dump_options(model: Any) -> dict[str, Any]:
+    """A model that does not ignore unknown fields cannot read its own computed fields, so they are left out."""
+    return {"round_trip": model.model_config.get("extra") in ("forbid", "allow"), "warnings": False}
 
 
-@lru_cache(maxsize=1024)
-def _takes(function: Callable[..., object], *options: str) -> bool:
-    try:
-        signature(function).bind_partial(**dict.fromkeys(options))
-    except TypeError:
-        return False
-    return True
+def model_encoder(kind: Any, **dumping: Any) -> Encoder:
+    """A function that encodes the instances of a pydantic model. `dumping` are options for pydantic."""
+    options = dump_options(kind) | dumping
+    return lambda model: model.model_dump_json(**options).encode()
 
 
-def json_encoder(**dumping: Any) -> Callable[[Any], bytes]:
-    """A function that encodes any value. `dumping` are options for pydantic."""
-    return msgspec.json.Encoder(enc_hook=partial(_encode_nested, dumping)).encode
+def json_encoder(new_model_encoder: Callable[..., Encoder] = model_encoder, **dumping: Any) -> Encoder:
+    """A function that encodes any value. `new_model_encoder` makes those for its models, with the options `dumping`."""
+    model_encoders = PlanCache(lambda kind: new_model_encoder(kind, **dumping) if is_model(kind) else None)
+    return msgspec.json.Encoder(enc_hook=partial(_encode_nested, model_encoders)).encode
 
 
-def _union(decoders: list[msgspec.json.Decoder[Any]]) -> Callable[[bytes], Any]:
+def _union(decoders: list[msgspec.json.Decoder[Any]]) -> Decoder:
     """A value becomes the first of the types that keep the most of its fields."""
 
     def decode(raw: bytes) -> Any:
@@ -131,7 +149,7 @@ def _union(decoders: list[msgspec.json.Decoder[Any]]) -> Callable[[bytes], Any]:
             return values[0]
 
         def mismatch(value: object) -> tuple[int, int]:
-            fields = _as_json(value)
+            fields = as_json(value)
             return len(stored.keys() - fields.keys()), len(fields_of(value) or fields)
 
         return min(values, key=mismatch)
@@ -144,9 +162,9 @@ def is_model(kind: object) -> bool:
     return isinstance(kind, type) and hasattr(kind, "model_validate_json")
 
 
-def _is_typed_dict(kind: type) -> bool:
+def is_typed_dict(kind: object) -> bool:
     """`typing.is_typeddict` does not know those of `typing_extensions`."""
-    return issubclass(kind, dict) and hasattr(kind, "__total__")
+    return isinstance(kind, type) and issubclass(kind, dict) and hasattr(kind, "__total__")
 
 
 def _is_path(kind: object) -> bool:
@@ -179,17 +197,10 @@ class EnumChoice(type):
         raise ValueError(f"{stored!r} is not a valid {cls.__name__}")
 
 
-def _dump(model: Any, dumping: dict[str, Any]) -> bytes:
-    """A model that does not ignore unknown fields cannot read its own computed fields, so they are left out."""
-    is_strict = model.model_config.get("extra") in ("forbid", "allow")
-    encoded: bytes = model.model_dump_json(round_trip=is_strict, warnings=False, **dumping).encode()
-    return encoded
-
-
-def _encode_nested(dumping: dict[str, Any], value: Any) -> object:
+def _encode_nested(model_encoders: PlanCache[Encoder | None], value: Any) -> object:
     """What to encode instead of a value that msgspec does not know."""
-    if is_model(type(value)):
-        return msgspec.Raw(_dump(value, dumping))
+    if (encode := model_encoders[type(value)]) is not None:
+        return msgspec.Raw(encode(value))
     if isinstance(value, PurePath) or is_secret(value):  # a secret is masked, as within a model
         return str(value)
     for method in ("to_pydatetime", "to_pytimedelta"):  # pandas' Timestamp and Timedelta
@@ -198,30 +209,27 @@ def _encode_nested(dumping: dict[str, Any], value: Any) -> object:
     if isinstance(value, str):  # such as Django's SafeString, whose own `__str__` returns itself
         return str.__str__(value)
     if (plain := native(value)) is value:
-        raise TypeError(f"{type(value).__name__} cannot be encoded as JSON")
+        raise UnencodableError(f"{type(value).__name__} cannot be encoded as JSON", value)
     return plain
 
 
-def _decode_nested(validation: dict[str, Any], kind: Any, value: object) -> object:
+def _decode_nested(pydantic_decoder: Callable[[Any], Decoder], kind: Any, value: object) -> object:
     """The value of a type that msgspec does not know, from its plain JSON."""
-    if is_model(kind):
-        return _model_decoder(kind, validation)(msgspec.json.encode(value))
+    if is_model(kind) or is_secret(kind):
+        return pydantic_decoder(kind)(msgspec.json.encode(value))
     if _is_path(kind):
         return kind(checked(value, str, "a path"))
-    if is_secret(kind):
-        from pydantic import TypeAdapter  # noqa: PLC0415 - the program has imported it already
-
-        return TypeAdapter(kind).validate_json(msgspec.json.encode(value))
     if isinstance(kind, EnumChoice):
         return kind.decode(value)
     if Iterable in (kind, get_origin(kind)):
         items = GenericAlias(list, get_args(kind) or Any)
-        return json_decoder(items, str(kind), **validation)(msgspec.json.encode(value))
+        return json_decoder(items, str(kind), pydantic_decoder)(msgspec.json.encode(value))
     raise TypeError(f"{kind} cannot be decoded from JSON")
 
 
 _encode = json_encoder(by_alias=True)
 
 
-def _as_json(value: object) -> Any:
+def as_json(value: object) -> Any:
+    """The dicts, lists and scalars of a value's JSON."""
     return msgspec.json.decode(_encode(value))

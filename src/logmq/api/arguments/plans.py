@@ -73,6 +73,11 @@ plan_of: Callable[[type], ClassPlan | None] = PlanCache(_new_plan).__getitem__
 """Returns the plan of a class; None if it is not of a kind that has fields. Thread-safe."""
 
 
+def generic_origin(kind: Any) -> Any:
+    """The class `Page` for a generic pydantic model `Page[Item]`. Any other class is its own origin."""
+    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+
+
 def _getter(names: tuple[str, ...]) -> Callable[[object], Iterable[Any]]:
     if len(names) > 1:  # only then does it return a tuple
         return attrgetter(*names)

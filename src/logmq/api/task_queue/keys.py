@@ -108,7 +108,7 @@ def argument_input(received: object, stored: bytes, default: object) -> object:
 def _differs_from(default: object, received: object) -> bool:
     """A tuple as the default of a sequence does not differ from the list that arrives for it."""
     with suppress(Exception):  # the user's classes may refuse to be compared
-        return not is_equal(default, received) and find_change(default, received, is_declared=True) is not None
+        return not is_equal(default, received) and find_change(default, received) is not None
     return True
 
 

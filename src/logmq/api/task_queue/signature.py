@@ -5,11 +5,18 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, lru_cache, partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, NoReturn, Protocol, TypeVar
 
 from msgspec import Raw
 
 from logmq.api.task_queue.conversion.annotations import resolved, signature_of
+from logmq.api.task_queue.conversion.refusals import (
+    fault_in_type,
+    path_of_fault,
+    reason,
+    reason_without_secrets,
+    validation_error_in,
+)
 from logmq.api.task_queue.conversion.secrets import has_secrets
 from logmq.api.task_queue.conversion.values import ValueType
 from logmq.api.task_queue.keys import argument_input
@@ -24,7 +31,6 @@ _log = logger("logmq.jobs")
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 _NAMED = (inspect.Parameter.KEYWORD_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 _RETURN = "return"
-_PROBLEMS_SHOWN_MAX = 5
 _SHAPES_MAX = 32
 """For each task, so many ways of passing its arguments are checked only once."""
 
@@ -72,13 +78,17 @@ class TaskSignature:
         """The dropped parameters that have been warned of."""
 
         self._types = {one.name: self._type_of(one.name) for one in parameters}
-        self._may_have_secrets = any(one.may_have_secrets for one in self._types.values())
+        self._takes_iterables = any(one.takes_iterable for one in self._types.values())
         self._positional = [one.name for one in parameters if one.kind in _POSITIONAL]
         self._named = {one.name for one in parameters if one.kind in _NAMED}
         self._other_positional = next((one.name for one in parameters if one.kind is one.VAR_POSITIONAL), "")
         self._other_named = next((one.name for one in parameters if one.kind is one.VAR_KEYWORD), "")
         if options.keeps_result:
             _ = self._return_type
+
+    @cached_property
+    def _may_have_secrets(self) -> bool:
+        return any(one.may_have_secrets for one in self._types.values())
 
     @cached_property
     def _return_type(self) -> ValueType:
@@ -95,12 +105,9 @@ class TaskSignature:
         try:
             return ValueType(kind, stores_secrets=parameter != _RETURN)
         except TypeError:
-            name = kind.__name__ if isinstance(kind, type) else kind
+            path, fault = fault_in_type(kind)
             other_remedy = ", or pass keep_result=False" if parameter == _RETURN else ""
-            raise TypeError(
-                f"{self._describe(parameter)} has the type {name}, which cannot be stored as JSON;"
-                f" use a string, an id, a dataclass, a msgspec struct or a pydantic model{other_remedy}"
-            ) from None
+            raise TypeError(f"{self._describe(parameter, path)} {fault}{other_remedy}") from None
 
     def _describe(self, parameter: str, path: str = "") -> str:
         what = "the return value" if parameter == _RETURN else f"the argument {parameter}"
@@ -108,11 +115,19 @@ class TaskSignature:
 
     def call_of(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Call:
         """Check and encode the arguments of a call. Raises: TypeError."""
+        if self._takes_iterables:  # encoding would use up a generator before it is searched for secrets
+            args, kwargs = self._convert(self._listed, args, kwargs)
         call = Call(self._name, *self._convert(self._encode, args, kwargs))
         call.names = self._positional[: len(args)] or None
         if self._may_have_secrets:
             call.secrets = self._secrets_of(args, kwargs, call) or None
         return call
+
+    def _listed(self, parameter: str, value: object) -> object:
+        try:
+            return self._types[parameter].listed(value)
+        except Exception as error:  # the user's generator may raise anything
+            self._refuse(parameter, value, error)
 
     def _secrets_of(self, args: Sequence[object], kwargs: Mapping[str, object], call: Call) -> list[JsonPath]:
         positional, named = self._convert(self._secret_paths, *_with_json(args, kwargs, call))
@@ -190,10 +205,7 @@ class TaskSignature:
         try:
             stored, change = kind.encode(value)
         except Exception as error:  # the user's serializers and validators may raise anything
-            problem = f"cannot store {self._describe(parameter)}"
-            if _validation_error_in(error) and (kind.declares_secrets or has_secrets(value)):
-                raise TypeError(f"{problem}: {_reason_without_secrets(error)}") from None
-            raise TypeError(f"{problem}: {_reason(error)}") from error
+            self._refuse(parameter, value, error)
 
         # Only the worker of a remote task knows the types that it will make of the JSON.
         if change is not None and not self.is_remote and parameter not in self._reported_changes:
@@ -205,13 +217,19 @@ class TaskSignature:
             _log.warning("%s; %s. A task with strict=True refuses such a value", problem, remedy)
         return Raw(stored)
 
+    def _refuse(self, parameter: str, value: object, error: Exception) -> NoReturn:
+        problem = f"cannot store {self._describe(parameter, path_of_fault(error, value))}"
+        if validation_error_in(error) and (self._type(parameter).declares_secrets or has_secrets(value)):
+            raise TypeError(f"{problem}: {reason_without_secrets(error)}") from None
+        raise TypeError(f"{problem}: {reason(error)}") from error
+
     def _decode(self, parameter: str, stored: bytes, *, hides_secrets: bool = False) -> Any:
         kind = self._type(parameter)
         try:
             return kind.decode(stored)
         except Exception as error:  # the user's validators may raise anything
-            reason = _reason_without_secrets(error) if hides_secrets else _reason(error)
-            problem = f"what was stored does not fit {kind.name}: {reason}"
+            why = reason_without_secrets(error) if hides_secrets else reason(error)
+            problem = f"what was stored does not fit {kind.name}: {why}"
             raise TypeError(f"{self._describe(parameter)} has the wrong type: {problem}") from None
 
     def _decode_argument(self, parameter: str, raw: Raw, *, hides_secrets: bool = False) -> Any:
@@ -236,33 +254,3 @@ def _with_json(
     """Each argument together with its JSON."""
     named = {name: (value, call.kwargs[name]) for name, value in kwargs.items()}
     return list(zip(args, call.args, strict=True)), named
-
-
-def _reason(error: Exception) -> str:
-    """Why a value was refused, in one line."""
-    if isinstance(error, RecursionError):
-        return "it is nested too deeply, or contains itself"
-    return _problems_of(error, "msg") if _is_validation_error(error) else str(error)
-
-
-def _reason_without_secrets(error: Exception) -> str:
-    """The same for a value with secrets, which the text of any error may quote."""
-    cause = _validation_error_in(error)
-    reason = type(error).__name__ if cause is None else _problems_of(cause, "type")
-    return f"{reason} (the details are left out, since they may quote a secret)"
-
-
-def _problems_of(error: Any, detail: str) -> str:
-    problems = error.errors()[:_PROBLEMS_SHOWN_MAX]
-    return "; ".join(f"{'.'.join(map(str, one['loc']))}: {one[detail]}".removeprefix(": ") for one in problems)
-
-
-def _is_validation_error(error: BaseException) -> bool:
-    return type(error).__module__.startswith("pydantic") and hasattr(error, "errors")
-
-
-def _validation_error_in(error: BaseException | None) -> BaseException | None:
-    """pydantic's error, which another one may have wrapped."""
-    while error is not None and not _is_validation_error(error):
-        error = error.__context__
-    return error

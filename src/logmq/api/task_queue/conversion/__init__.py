@@ -1,12 +1,20 @@
 """Converts the arguments and the results of tasks to JSON and back, by their annotations. It knows nothing of jobs.
 
-values.py          the values of one annotation
-unset_fields.py    keeps which fields of pydantic's models were set
-model_plans.py     writes and reads their marks, by a plan for each class
-marked_json.py     the JSON that says which were set
-outdated_nones.py  gives a field its new default if its unset `None` no longer fits
-secrets.py         stores the secrets among the arguments, and finds their places
-fields.py          matches JSON with the fields of a value or a type
-changes.py         finds what JSON would change about a value
-annotations.py     reads a function's annotations
+A value that has exactly the types of a lossless plan is written at once. Any other is written, read back and compared.
+
+values.py       the values of one annotation; start here
+refusals.py     says in a line why a type or a value was refused
+exact_types.py  the one walk over a value whose plan is lossless
+writing.py      tries formats until a value comes back unchanged
+reading.py      decodes a value, also with a later version of its classes
+libraries.py    chooses msgspec or pydantic for an annotation
+adapters.py     calls pydantic, and corrects what it does with an `Iterable` and a `TypedDict`
+secrets.py      stores the secrets among the arguments, and finds their places
+iterators.py    replaces iterators by lists, so that no check uses them up
+unset/          keeps which fields of pydantic's models were set
+fields.py       matches JSON with the parts of a value
+changes.py      finds what JSON has changed about a value
+plans.py        what an annotation says about each part of its values
+schemas.py      what pydantic's core schema says about a model
+annotations.py  reads annotations
 """

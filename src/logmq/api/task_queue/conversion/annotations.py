@@ -5,16 +5,25 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from enum import Enum
-from functools import lru_cache
+from pathlib import PurePath
 from types import SimpleNamespace, UnionType
-from typing import Annotated, Any, ForwardRef, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, ForwardRef, Literal, NewType, TypeVar, Union, get_args, get_origin, get_type_hints
 
-from logmq.api.arguments.json_values import EnumChoice, contains, is_model
-from logmq.api.arguments.unions import field_types
+import msgspec
+
+from logmq.api.arguments.json_losses import is_secret
+from logmq.api.arguments.json_values import EnumChoice, contains, is_model, is_typed_dict
+from logmq.api.arguments.plans import plan_of
 
 _PYDANTIC_PACKAGES = ("pydantic", "pydantic_core")
-_UNIONS = (Union, UnionType)
+_QUALIFIERS = ("Required", "NotRequired", "ReadOnly", "Final")
+"""They are known by their names, since `typing_extensions` may have its own."""
+UNIONS = (Union, UnionType)
+
+
+# -- functions ---------------------------------------------------------------------------------------------------------
 
 
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
@@ -42,9 +51,114 @@ def resolved(function: Callable[..., object], parameter: str) -> Any:
     annotation = _annotations_of(function).get(parameter, Any)
     original = inspect.unwrap(function)
     type_parameters = {one.__name__: one for one in getattr(original, "__type_params__", ())}
+    return _evaluated(annotation, getattr(original, "__globals__", {}), type_parameters)
+
+
+def _evaluated(annotation: Any, global_names: dict[str, Any], local_names: dict[str, Any]) -> Any:
     holder = SimpleNamespace(__annotations__={"value": annotation})
-    hints = get_type_hints(holder, getattr(original, "__globals__", {}), type_parameters, include_extras=True)
-    return hints["value"]
+    return get_type_hints(holder, global_names, local_names, include_extras=True)["value"]
+
+
+# -- the parts of an annotation ----------------------------------------------------------------------------------------
+
+
+def class_of(kind: Any) -> Any:
+    """`list` for `list[int]`."""
+    return get_origin(kind) or kind
+
+
+def members_in(kind: Any) -> list[Any]:
+    """The alternatives of an annotation, without aliases, metadata and qualifiers such as `Required`."""
+    if get_origin(kind) in UNIONS:
+        return [member for part in get_args(kind) for member in members_in(part)]
+    if (inner := _unwrapped(kind)) is not kind:
+        return members_in(inner)
+    return [type(None) if kind is None else kind]
+
+
+def _unwrapped(kind: Any) -> Any:
+    """What an alias, a `NewType` or a qualifier stands for. Any other annotation is returned as it is."""
+    origin = class_of(kind)
+    if _is_alias(origin):
+        return _substituted(_value_of(origin), dict(zip(origin.__type_params__, get_args(kind), strict=False)))
+    if isinstance(kind, NewType):
+        return kind.__supertype__
+    if get_args(kind) and (origin is Annotated or getattr(origin, "__name__", "") in _QUALIFIERS):
+        return get_args(kind)[0]
+    return kind
+
+
+def _value_of(alias: Any) -> Any:
+    if _has_forward_reference(alias.__value__):
+        with suppress(Exception):  # its module may lack the names, which then stay unresolved
+            return _evaluated(alias.__value__, vars(sys.modules[alias.__module__]), {alias.__name__: alias})
+    return alias.__value__
+
+
+def has_fields(kind: object) -> bool:
+    """Whether a class is a model, a dataclass, a struct, an attrs class, a `TypedDict` or a named tuple."""
+    return isinstance(kind, type) and (plan_of(kind) is not None or is_typed_dict(kind) or hasattr(kind, "_fields"))
+
+
+def field_annotations(owner: Any) -> dict[str, Any]:
+    """The annotations of a class's fields by name. Those that cannot be resolved are strings or `ForwardRef`s."""
+    if is_model(owner):
+        if not owner.__pydantic_complete__:
+            with suppress(Exception):  # pydantic reports that when it converts a value
+                owner.model_rebuild()
+        return {name: field.annotation for name, field in owner.model_fields.items()}
+
+    plan = plan_of(owner)
+    try:
+        hints = get_type_hints(owner, include_extras=True)
+    except (NameError, TypeError):
+        hints = {name: hint for base in owner.__mro__[::-1] for name, hint in _raw_annotations(base).items()}
+    return hints if plan is None else {name: hints.get(name, Any) for name in plan.names}
+
+
+def _raw_annotations(owner: type) -> dict[str, Any]:
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format, get_annotations  # noqa: PLC0415 - earlier versions lack it
+
+        return get_annotations(owner, format=Format.FORWARDREF)
+    return inspect.get_annotations(owner)
+
+
+def annotations_in(kind: Any, *, enters_models: bool = True) -> Iterator[Any]:
+    """An annotation, with its arguments and the annotations of its fields, at any depth."""
+    return (part for _, part in paths_in(kind, enters_models=enters_models))
+
+
+def paths_in(kind: Any, *, enters_models: bool = True) -> Iterator[tuple[str, Any]]:
+    """The same, each after the fields that lead to it, as in `.address.city`."""
+    pending = [("", kind)]
+    entered = set()
+    while pending:
+        path, kind = pending.pop()
+        yield path, kind
+
+        owner = class_of(kind)
+        pending += [(path, part) for part in _arguments_of(kind)]
+        if _is_alias(owner) and owner not in entered:
+            entered.add(owner)
+            pending.append((path, _value_of(owner)))
+        elif has_fields(owner) and owner not in entered and (enters_models or not is_model(owner)):
+            entered.add(owner)
+            pending += [(f"{path}.{name}", part) for name, part in field_annotations(owner).items()]
+
+
+def _arguments_of(kind: Any) -> tuple[Any, ...]:
+    """The annotations within an annotation. Metadata and the choices of a `Literal` are none."""
+    if isinstance(kind, NewType):
+        return (kind.__supertype__,)
+    if isinstance(kind, TypeVar):
+        return (kind.__bound__, *kind.__constraints__)
+    if get_origin(kind) is Literal:
+        return ()
+    return get_args(kind)[:1] if get_origin(kind) is Annotated else get_args(kind)
+
+
+# -- questions ---------------------------------------------------------------------------------------------------------
 
 
 def has_pydantic_part(kind: object) -> bool:
@@ -62,49 +176,32 @@ def is_declared_in_full(kind: object) -> bool:
     return not contains(kind, _is_open)
 
 
-def annotations_in(kind: object) -> Iterator[object]:
-    """An annotation, with its arguments and the annotations of its fields, at any depth."""
-    pending = [kind]
-    seen: set[type] = set()
-    while pending:
-        yield (kind := pending.pop())
-        pending += get_args(kind)
-        if isinstance(kind, type) and kind not in seen:
-            seen.add(kind)
-            pending += field_types(kind).values()
+def _is_open(kind: Any) -> bool:
+    is_bare_container = class_of(kind) in (dict, list, tuple, set, frozenset) and not get_args(kind)
+    return kind is Any or kind is object or isinstance(kind, TypeVar) or is_bare_container
 
 
-def declares_models(kind: object) -> bool:
-    """Whether an annotation has a pydantic model, also in a field."""
-    return any(map(is_model, annotations_in(kind)))
+def is_unresolved(kind: object) -> bool:
+    """Whether an annotation is only the name of a type, which could be any type."""
+    return isinstance(kind, str | ForwardRef)
 
 
-@lru_cache(maxsize=1024)
-def open_fields(owner: type) -> frozenset[str]:
-    """The fields of a class whose annotations are not declared in full."""
-    return frozenset(name for name, kind in field_types(owner).items() if not is_declared_in_full(kind))
+def is_foreign(kind: Any) -> bool:
+    """Whether an annotation is a class that msgspec cannot read, even with our hooks, such as `IPv4Address`."""
+    owner = class_of(kind)
+    if not isinstance(owner, type) or owner in (*UNIONS, Annotated, Iterable):
+        return False
+    if has_fields(owner) or is_secret(owner) or issubclass(owner, PurePath | Enum):
+        return False
+    return isinstance(msgspec.inspect.type_info(owner), msgspec.inspect.CustomType)
 
 
-def _is_open(kind: object) -> bool:
-    return kind is Any or isinstance(kind, TypeVar) or (_is_container(kind) and not get_args(kind))
-
-
-def _is_container(kind: Any) -> bool:
-    return (get_origin(kind) or kind) in (dict, list, tuple, set, frozenset)
-
-
-def takes_any_iterable(kind: Any) -> bool:
-    """Whether an annotation is `Iterable`, or a union with it."""
-    if get_origin(kind) is Annotated:
-        return takes_any_iterable(get_args(kind)[0])
-    if get_origin(kind) in _UNIONS:
-        return any(map(takes_any_iterable, get_args(kind)))
-    return Iterable in (kind, get_origin(kind))
+# -- rewriting ---------------------------------------------------------------------------------------------------------
 
 
 def without_aliases(kind: Any, expanding: tuple[Any, ...] = ()) -> Any:
     """An annotation with the values of the aliases that `type` statements have made, unless they are recursive."""
-    alias = get_origin(kind) or kind
+    alias = class_of(kind)
     if not _is_alias(alias):
         return _with_parts(kind, lambda part: without_aliases(part, expanding))
     if alias in expanding or _has_forward_reference(alias.__value__):  # only the alias knows the module for that
@@ -120,11 +217,7 @@ def _is_alias(kind: object) -> bool:
 
 
 def _has_forward_reference(kind: Any) -> bool:
-    origin = get_origin(kind)
-    if origin is Literal:
-        return False
-    parts = get_args(kind)[:1] if origin is Annotated else get_args(kind)
-    return isinstance(kind, str | ForwardRef) or any(map(_has_forward_reference, parts))
+    return is_unresolved(kind) or any(map(_has_forward_reference, _arguments_of(kind)))
 
 
 def _substituted(kind: Any, arguments: dict[Any, Any]) -> Any:
@@ -159,5 +252,5 @@ def _with_parts(kind: Any, change: Callable[[Any], Any]) -> Any:
     changed = (change(parts[0]), *parts[1:]) if origin is Annotated else tuple(map(change, parts))
     if all(new is old for new, old in zip(changed, parts, strict=True)):
         return kind
-    generic: Any = Union if origin in _UNIONS else origin
+    generic: Any = Union if origin in UNIONS else origin
     return generic[changed]

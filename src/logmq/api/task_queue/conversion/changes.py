@@ -1,24 +1,26 @@
-"""Finds what a task would get differently than in a direct call, although its JSON is valid.
-
-There are two causes: JSON has changed the type of a value, or the worker's version of a class lacks a field.
-"""
+"""Finds what a task would get differently than in a direct call, although its JSON is valid."""
 
 from __future__ import annotations
 
 import marshal
-from collections import deque
-from collections.abc import Iterable, Mapping, Set
-from datetime import datetime
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator, Mapping, Set
+from datetime import datetime, time
+from decimal import Decimal
 from enum import Enum
+from itertools import count
 from typing import Any, NamedTuple
 
 from logmq.api.arguments.json_losses import fields_of, is_equal
-from logmq.api.arguments.plans import SCALARS, plan_of
-from logmq.api.task_queue.conversion.annotations import open_fields
+from logmq.api.arguments.plans import SCALARS, generic_origin, plan_of
+from logmq.api.task_queue.conversion.plans import ANYTHING, UNCONSTRAINED, TypePlan, field_plans
 from logmq.values.arguments import native
 
 _SEQUENCES = (list, tuple, deque)
 _COLLECTIONS = (*_SEQUENCES, Set)
+_COMPARED_BY_EQUALITY = SCALARS - {time, Decimal}
+_WITHOUT_REFERENCES = 2
+"""The last version of `marshal` whose bytes do not depend on which parts are the same object."""
 
 
 class Change(NamedTuple):
@@ -30,65 +32,210 @@ class Change(NamedTuple):
     """Whether it is in what a model keeps beside its fields: which of them were set, or a private attribute."""
 
 
-def find_change(sent: Any, arrived: Any, *, is_declared: bool) -> Change | None:
+class _Pair(NamedTuple):
+    """A part of a value before and after JSON, with its step in a path."""
+
+    step: str
+    sent: Any
+    arrived: Any
+    plan: TypePlan
+
+
+def find_change(sent: Any, arrived: Any, plan: TypePlan = UNCONSTRAINED, *, is_private: bool = False) -> Change | None:
     """The first part of `sent` that `arrived` has in another form.
 
-    If the type `is_declared` in full, the task has asked for that form, so a subclass of `str` may become a `str`, and
-    a tuple a list.
+    Where the annotation asks for that form, a subclass of `str` may become a `str`, and a tuple a list.
     """
-    if (is_builtin(sent) and is_equal(sent, arrived)) or is_intact(sent, arrived):
+    if is_intact(sent, arrived):
         return None
 
     sent = native(sent)
-    if type(sent) is not type(arrived) and not _is_harmless(sent, arrived, is_declared=is_declared):
-        return Change("", f"changes from {type(sent).__name__} to {type(arrived).__name__}")
-    if isinstance(sent, datetime) and has_zone_rules(sent):
-        return Change("", "keeps only the current offset of its time zone")
-    if getattr(sent, "model_fields_set", None) != getattr(arrived, "model_fields_set", None):
-        return Change("", "does not keep which of its fields were set", is_hidden=True)
+    if (change := _own_change(sent, arrived, plan)) is not None:
+        return change
 
-    parts = _paired_parts(sent, arrived)
-    if parts is None:
-        return None if _is_same_scalar(sent, arrived) else Change("", "does not keep its value")
+    pairs = _paired_parts(sent, arrived, plan)
+    if pairs is None:
+        is_kept = (
+            _is_same_scalar(sent, arrived) if _has_equality(sent) else is_private or _is_same_object(sent, arrived)
+        )
+        return None if is_kept else Change("", "does not keep its value")
 
-    owner: type = type(sent)
-    open_names = frozenset() if isinstance(sent, (Mapping, *_COLLECTIONS)) else open_fields(owner)
-    for step, before, after in parts:
-        is_part_declared = is_declared and step.removeprefix(".") not in open_names
-        if (change := find_change(before, after, is_declared=is_part_declared)) is not None:
-            return change._replace(path=step + change.path, is_hidden=change.is_hidden or step.startswith("._"))
+    for pair in pairs:
+        is_part_private = pair.step.startswith("._")
+        change = find_change(pair.sent, pair.arrived, pair.plan, is_private=is_private or is_part_private)
+        if change is not None:
+            return Change(pair.step + change.path, change.what, change.is_hidden or is_part_private)
     return None
 
 
-def is_intact(sent: object, arrived: object, *, allows_models: bool = True) -> bool:
+def _own_change(sent: Any, arrived: Any, plan: TypePlan) -> Change | None:
+    """What has changed about a value, apart from its parts."""
+    if type(sent) is not type(arrived) and not _is_harmless(sent, arrived, plan):
+        return Change("", f"changes from {type(sent).__name__} to {type(arrived).__name__}")
+    if isinstance(sent, datetime | time) and (what := _time_change(sent, arrived)) is not None:
+        return Change("", what)
+    if _set_fields(sent) != _set_fields(arrived):
+        return Change("", "does not keep which of its fields were set", is_hidden=True)
+    if isinstance(sent, Mapping | list | tuple | deque | Set) and len(sent) != len(arrived):
+        return Change("", f"changes its length from {len(sent)} to {len(arrived)}")
+    if type(sent) is type(arrived) is Decimal and sent == arrived and str(sent) != str(arrived):
+        return Change("", "does not keep its digits")
+    if type(sent) is type(arrived) is deque and sent.maxlen != arrived.maxlen:
+        return Change("", "does not keep its maxlen")
+    if type(sent) is type(arrived) is defaultdict and sent.default_factory != arrived.default_factory:
+        return Change("", "does not keep its default_factory")
+    return None
+
+
+def _set_fields(value: Any) -> set[str] | None:
+    """Extra fields count as set, since pydantic always dumps them. OpenAI's client does not list them as set."""
+    names: set[str] | None = getattr(value, "model_fields_set", None)
+    return None if names is None else names.union(value.model_extra or ())
+
+
+def _time_change(sent: datetime | time, arrived: Any) -> str | None:
+    """What `==` overlooks. The class of a zone does not count, since each library reads offsets into its own."""
+    if not isinstance(arrived, datetime | time):
+        return None
+    if sent.utcoffset() != arrived.utcoffset() and is_equal(sent, arrived):
+        return "changes its time zone"
+    if has_named_zone(sent):
+        return "keeps only the current offset of its time zone"
+    is_second_hour = isinstance(sent, datetime) and sent.tzinfo is None and sent.fold
+    if is_second_hour and sent.timestamp() != arrived.timestamp():  # type: ignore[union-attr]
+        return "moves to the first of the two hours that its local time can mean"
+    return None
+
+
+def has_named_zone(moment: datetime | time) -> bool:
+    """Whether a time's zone is more than an offset: it has daylight saving time, or a name such as CET."""
+    if moment.tzinfo is None:
+        return False
+    name = moment.tzname() or "UTC"
+    return moment.tzinfo.utcoffset(None) is None or (name.isalpha() and name not in ("UTC", "GMT", "Z"))
+
+
+def _is_harmless(sent: object, arrived: object, plan: TypePlan) -> bool:
+    """Whether a task cannot mind that a value has arrived with another type."""
+    if type(sent) is int and type(arrived) is float:
+        return True
+    if fields_of(sent) is not None:
+        return type(sent) is generic_origin(type(arrived))  # `Page(...)` for `Page[Item]`
+    if plan.is_union and type(sent) in plan.classes:
+        return False
+    if plan.takes_iterable and is_only_iterable(sent) and type(arrived) is list:
+        return True
+    are_collections = isinstance(sent, _COLLECTIONS) and isinstance(arrived, _COLLECTIONS)
+    return not plan.is_open and (are_collections or isinstance(sent, type(arrived)))
+
+
+def is_only_iterable(value: object) -> bool:
+    """Whether there is nothing more to a value than its items, as with a generator or a set."""
+    return isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping) and fields_of(value) is None
+
+
+def _has_equality(value: object) -> bool:
+    return type(value).__eq__ is not vars(object)["__eq__"] or isinstance(value, Enum)
+
+
+def _is_same_scalar(sent: Any, arrived: Any) -> bool:
+    if isinstance(arrived, Set):
+        sent = set(sent)
+    elif type(sent) is type(arrived) and hasattr(sent, "tolist"):  # an array
+        sent, arrived = sent.tolist(), arrived.tolist()
+    elif type(arrived) is list and is_only_iterable(sent):
+        sent = list(sent)
+    is_nan = not is_equal(sent, sent)
+    return is_nan or is_equal(sent, arrived)
+
+
+def _is_same_object(sent: object, arrived: object) -> bool:
+    """Compares the public attributes of two objects that have no `__eq__`."""
+    before, after = [
+        {name: part for name, part in attributes_of(one).items() if not name.startswith("_")} for one in (sent, arrived)
+    ]
+    return sent is arrived or find_change(before, after, ANYTHING) is None
+
+
+def attributes_of(value: object) -> dict[str, object]:
+    """What an instance of any class has in its `__dict__` and its slots."""
+    slots = [name for base in type(value).__mro__ for name in vars(base).get("__slots__", ()) if name[:2] != "__"]
+    return {**getattr(value, "__dict__", {}), **{name: getattr(value, name, None) for name in slots}}
+
+
+# -- pairing the parts -------------------------------------------------------------------------------------------------
+
+
+def _paired_parts(sent: Any, arrived: Any, plan: TypePlan) -> Iterable[_Pair] | None:
+    """None if the value has to be compared whole."""
+    if (fields := fields_of(sent)) is not None:
+        return _paired_fields(sent, fields, arrived)
+    if isinstance(sent, Mapping):
+        return _paired_entries(sent, arrived, plan)
+    if isinstance(sent, _COLLECTIONS) and isinstance(arrived, _SEQUENCES):
+        items = zip(count(), sent, arrived, strict=False)
+        return (_Pair(f"[{index}]", before, after, plan.of_item(index)) for index, before, after in items)
+    if isinstance(sent, _COLLECTIONS) and isinstance(arrived, Set) and set(sent) == arrived:
+        members = {member: member for member in arrived}
+        return (_Pair(f"[{index}]", one, members[one], plan.of_item(index)) for index, one in enumerate(sent))
+    return None
+
+
+def _paired_fields(sent: object, fields: dict[str, object], arrived: object) -> Iterator[_Pair]:
+    plans = field_plans(type(arrived))
+    for name, part in fields.items():
+        yield _Pair(f".{name}", part, getattr(arrived, name, None), plans.get(name, ANYTHING))
+    for name, part in (getattr(sent, "__pydantic_private__", None) or {}).items():
+        yield _Pair(f".{name}", part, getattr(arrived, name, None), UNCONSTRAINED)
+
+
+def _paired_entries(sent: Mapping[Any, Any], arrived: Mapping[Any, Any], plan: TypePlan) -> Iterator[_Pair]:
+    """A key that has changed its type has kept its place."""
+    for (key, part), key_in_place in zip(sent.items(), arrived, strict=False):
+        arrived_key = key if key in arrived else key_in_place
+        if key not in arrived or key == key_in_place:
+            yield _Pair(".keys()", key, key_in_place, plan.of_keys)
+        yield _Pair(f"[{native(key)!r}]", part, arrived[arrived_key], plan.of_entry(key))
+
+
+# -- quick comparisons -------------------------------------------------------------------------------------------------
+
+
+def is_intact(sent: object, arrived: object) -> bool:
     """Whether a value has certainly arrived without any loss or change. False for parts of unknown classes."""
+    if (marshalled := _marshalled(sent)) is not None and marshalled == _marshalled(arrived) and is_equal(sent, arrived):
+        return True
     try:
-        return _are_intact((sent,), (arrived,), allows_models)
+        return _are_intact((sent,), (arrived,))
     except AttributeError:  # an object lacks one of its fields
         return False
 
 
-def _are_intact(sent: Iterable[Any], arrived: Iterable[Any], allows_models: bool) -> bool:
-    """Compare two equally long rows of values. This loop sees every part of every argument, so it avoids calls."""
+def _are_intact(sent: Iterable[Any], arrived: Iterable[Any]) -> bool:
+    """Compare two equally long rows of values. This loop sees every part of an argument, so it avoids calls."""
     for before, after in zip(sent, arrived):  # noqa: B905 - the keyword doubles the cost of a short loop
         kind = type(before)
         if kind is not type(after):
             is_same = kind is int and type(after) is float and before == after
-        elif kind in SCALARS:
+        elif kind in _COMPARED_BY_EQUALITY:
             is_same = before == after
         elif kind is list or kind is tuple:
-            is_same = len(before) == len(after) and (not before or _are_intact(before, after, allows_models))
-        elif kind is datetime:
-            is_same = before == after and not has_zone_rules(before)
+            is_same = len(before) == len(after) and (not before or _are_intact(before, after))
+        elif kind is datetime or kind is time:
+            is_same = before == after and _time_change(before, after) is None
+        elif kind is Decimal:
+            is_same = before == after and str(before) == str(after)
         elif kind is dict:
-            entries = [*before, *before.values()], [*after, *after.values()]
-            is_same = len(before) == len(after) and _are_intact(*entries, allows_models)
+            is_same = len(before) == len(after) and _are_intact([*before, *before.values()], [*after, *after.values()])
+        elif kind is set or kind is frozenset:
+            members = {member: member for member in after}
+            is_same = before == after and _are_intact(before, map(members.get, before))
         elif (plan := plan_of(kind)) is None:
-            is_same = (kind in (set, frozenset) or isinstance(before, Enum)) and before == after
-        elif plan.is_model and not (allows_models and _has_same_state(before, after)):
+            is_same = isinstance(before, Enum) and before == after
+        elif plan.is_model and not _has_same_state(before, after):
             is_same = False
         else:
-            is_same = _are_intact(plan.values_of(before), plan.values_of(after), allows_models)
+            is_same = _are_intact(plan.values_of(before), plan.values_of(after))
         if not is_same:
             return False
     return True
@@ -98,7 +245,7 @@ def _has_same_state(sent: Any, arrived: Any) -> bool:
     """Whether two models certainly agree in what they keep beside their declared fields."""
     if sent.__pydantic_extra__ or sent.__pydantic_private__:
         before, after = [(model.__pydantic_extra__, model.__pydantic_private__) for model in (sent, arrived)]
-        if not _are_intact(before, after, allows_models=True):
+        if not _are_intact(before, after):
             return False
     return bool(sent.__pydantic_fields_set__ == arrived.__pydantic_fields_set__)
 
@@ -106,86 +253,25 @@ def _has_same_state(sent: Any, arrived: Any) -> bool:
 def is_exact_copy(sent: Any, arrived: Any) -> bool:
     """Whether two values are equal, and have the same types in all their parts. Private attributes do not count."""
     if type(sent) is not type(arrived):
-        return _is_harmless(sent, arrived, is_declared=False) and is_equal(sent, arrived)
+        return _is_harmless(sent, arrived, ANYTHING) and is_equal(sent, arrived)
     if type(sent) in SCALARS:
         return bool(sent == arrived)
     if isinstance(sent, deque) and sent.maxlen != arrived.maxlen:
         return False
     if (fields := fields_of(sent)) is not None:
         return is_exact_copy(fields, fields_of(arrived))
-    if (parts := _paired_parts(sent, arrived)) is None:
+    if (pairs := _paired_parts(sent, arrived, ANYTHING)) is None:
         return is_equal(sent, arrived)
-    return len(sent) == len(arrived) and all(is_exact_copy(before, after) for _, before, after in parts)
+    return len(sent) == len(arrived) and all(is_exact_copy(pair.sent, pair.arrived) for pair in pairs)
 
 
-def find_dropped_field(stored: Any, kept: list[Any]) -> str | None:
-    """The path of the first field in the plain JSON `stored` that is in none of the JSON values `kept`."""
-    parts: list[tuple[str, Any, list[Any]]] = []
-    if isinstance(stored, dict) and (objects := [one for one in kept if isinstance(one, dict)]):
-        parts = [(f".{name}", part, [one[name] for one in objects if name in one]) for name, part in stored.items()]
-    elif isinstance(stored, list) and (lists := [one for one in kept if _is_list_like(one, stored)]):
-        parts = [(f"[{index}]", part, [one[index] for one in lists]) for index, part in enumerate(stored)]
-
-    for step, part, kept_parts in parts:
-        if not kept_parts:
-            return step
-        if (path := find_dropped_field(part, kept_parts)) is not None:
-            return step + path
-    return None
-
-
-def _is_list_like(value: object, other: list[Any]) -> bool:
-    return isinstance(value, list) and len(value) == len(other)
-
-
-def is_builtin(value: Any) -> bool:
+def is_builtin(value: object) -> bool:
     """Whether a value consists of built-in types, without subclasses. `marshal` checks that many times faster."""
+    return _marshalled(value) is not None
+
+
+def _marshalled(value: Any) -> bytes | None:
     try:
-        marshal.dumps(value)
+        return marshal.dumps(value, _WITHOUT_REFERENCES)
     except ValueError:
-        return False
-    return True
-
-
-def _is_harmless(sent: object, arrived: object, *, is_declared: bool) -> bool:
-    """Whether a task cannot mind that a value has arrived with another type."""
-    if type(sent) is int and type(arrived) is float:
-        return True
-    if not is_declared or fields_of(sent) is not None:
-        return False
-    are_collections = isinstance(sent, _COLLECTIONS) and isinstance(arrived, _COLLECTIONS)
-    return are_collections or isinstance(sent, type(arrived))
-
-
-def has_zone_rules(time: datetime) -> bool:
-    """Whether a time's zone has several offsets, such as for daylight saving time."""
-    return time.tzinfo is not None and time.tzinfo.utcoffset(None) is None
-
-
-def _paired_parts(sent: Any, arrived: Any) -> Iterable[tuple[str, Any, Any]] | None:
-    """For each part its step in a path, what was sent and what has arrived; None if it has to be compared whole."""
-    if (fields := fields_of(sent)) is not None:
-        fields.update(getattr(sent, "__pydantic_private__", None) or {})
-        return ((f".{name}", part, getattr(arrived, name, None)) for name, part in fields.items())
-    if isinstance(sent, Mapping):
-        return _paired_entries(sent, arrived)
-    if isinstance(sent, _COLLECTIONS) and isinstance(arrived, _SEQUENCES):
-        return ((f"[{index}]", *pair) for index, pair in enumerate(zip(sent, arrived, strict=False)))
-    return None
-
-
-def _paired_entries(sent: Mapping[Any, Any], arrived: Mapping[Any, Any]) -> Iterable[tuple[str, Any, Any]]:
-    """A key that has changed its type has kept its place."""
-    for (key, part), key_in_place in zip(sent.items(), arrived, strict=False):
-        arrived_key = key if key in arrived else key_in_place
-        if key not in arrived or key == key_in_place:
-            yield ".keys()", key, key_in_place
-        yield f"[{native(key)!r}]", part, arrived[arrived_key]
-
-
-def _is_same_scalar(sent: Any, arrived: Any) -> bool:
-    if isinstance(arrived, Set):
-        sent = set(sent)
-    has_no_equality = type(sent).__eq__ is vars(object)["__eq__"]
-    is_nan = not is_equal(sent, sent)
-    return has_no_equality or is_nan or is_equal(sent, arrived)
+        return None

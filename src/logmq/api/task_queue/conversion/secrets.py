@@ -6,39 +6,72 @@ A secret that a model has as its default was not passed by the caller. It stays 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Iterator, Mapping, Set
+from types import ModuleType
 from typing import Any
 
 import msgspec
 
-from logmq.api.arguments.json_losses import is_secret, values_in
-from logmq.api.task_queue.conversion.annotations import annotations_in, is_declared_in_full
-from logmq.api.task_queue.conversion.changes import is_builtin
+from logmq.api.arguments.json_losses import fields_of, is_secret
+from logmq.api.arguments.plans import SCALARS
+from logmq.api.task_queue.conversion.annotations import annotations_in, is_declared_in_full, is_foreign, is_unresolved
+from logmq.api.task_queue.conversion.changes import attributes_of, is_builtin
 from logmq.api.task_queue.conversion.fields import parts_of, without_root
-from logmq.api.task_queue.conversion.marked_json import decode_exactly
+from logmq.api.task_queue.conversion.unset.marked_json import decode_exactly, has_marks, set_part
 from logmq.wire.masking import MASK, JsonPath
+
+_MASK_IN_JSON = msgspec.json.encode(MASK)
 
 
 def declares_secrets(kind: object) -> bool:
-    """Whether an annotation has the type of a secret, also in a field."""
-    return any(map(is_secret, annotations_in(kind)))
+    """Whether an annotation has the type of a secret, also in a field, or a name that could be such a type."""
+    return any(is_secret(one) or is_unresolved(one) for one in annotations_in(kind))
 
 
 def may_have_secrets(kind: object) -> bool:
-    """The same, or whether it leaves a part of its values open."""
-    return any(is_secret(one) or not is_declared_in_full(one) for one in annotations_in(kind))
+    """The same, or whether it leaves a part of its values open, or has a class whose parts it does not name."""
+    return declares_secrets(kind) or any(
+        is_foreign(one) or not is_declared_in_full(one) for one in annotations_in(kind)
+    )
 
 
 def has_secrets(value: object) -> bool:
     """Whether a value is a secret, or has one at any depth."""
-    if "pydantic" not in sys.modules or is_builtin(value):
-        return False
-    return any(map(is_secret, values_in(value)))
+    return "pydantic" in sys.modules and not is_builtin(value) and any(True for _ in secrets_in(value))
+
+
+def secrets_in(value: object) -> Iterator[Any]:
+    """The secrets of a value, including those in the attributes of an object that has its own serializer."""
+    pending = [value]
+    seen: dict[int, object] = {}  # the value may contain itself
+    while pending:
+        value = pending.pop()
+        if type(value) in SCALARS or id(value) in seen or isinstance(value, type | ModuleType):
+            continue
+        seen[id(value)] = value
+        if is_secret(value):
+            yield value
+        elif isinstance(value, list | tuple | deque | Set):
+            pending += value
+        elif isinstance(value, Mapping):
+            pending += value.values()
+        else:
+            fields = fields_of(value)
+            pending += (attributes_of(value) if fields is None else fields).values()
 
 
 def secret_paths(value: object, stored: bytes) -> list[JsonPath]:
     """Where the JSON of a value has secrets."""
     return list(_paths_in(value, decode_exactly(stored))) if has_secrets(value) else []
+
+
+def refuse_masks(value: object, stored: bytes) -> None:
+    """Raise `ValueError` if a decoded value has a mask where the sender's default had a secret."""
+    if _MASK_IN_JSON not in stored or not has_marks(stored) or _MASK_IN_JSON in msgspec.json.encode(set_part(stored)):
+        return
+    if any(secret.get_secret_value() in (MASK, MASK.encode()) for secret in secrets_in(value)):
+        raise ValueError("a default with a secret differs from the sender's, and that secret was not stored")
 
 
 def revealed_json(value: object, encoded: bytes) -> bytes:
@@ -60,12 +93,19 @@ def revealed(value: object, tree: Any) -> Any:
 
 
 def _paths_in(value: object, tree: Any, path: JsonPath = ()) -> Iterator[JsonPath]:
-    """A value is secret as a whole if its parts cannot be matched with its JSON, as after its own serializer."""
+    """A serializer may put a secret anywhere. If its place is unknown, all that matches no other part is secret."""
     parts = list(parts_of(value, tree))
-    if not parts and has_secrets(value):
-        yield path
+    if not parts:
+        if has_secrets(value):
+            yield path
+        return
+
     for part in parts:
         yield from _paths_in(part.value, tree[part.key], (*path, part.key))
+    if isinstance(tree, dict) and (unmatched := tree.keys() - {part.key for part in parts}):
+        placed = set(map(id, secrets_in([part.value for part in parts])))
+        if not placed.issuperset(map(id, secrets_in(value))):
+            yield from ((*path, key) for key in tree if key in unmatched)
 
 
 def _content_of(secret: Any) -> object:

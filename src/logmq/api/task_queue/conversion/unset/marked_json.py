@@ -12,7 +12,7 @@ In memory it is a *tree* of dicts, lists and scalars, with an `Unset` in place o
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from enum import Enum
 from secrets import token_hex
 from typing import Any
@@ -47,6 +47,9 @@ class Unset(msgspec.Struct, array_like=True, eq=False):
 
 BRANCHES = frozenset({dict, list, Unset})
 """The classes of those parts of a tree that may have marks."""
+
+NO_MARK = b'":'
+"""What stands between any other key and its value."""
 
 _START_OF_MARKS = bytes(Mark.DEFAULT.value)
 _MARKS_BY_OPENING = {b'":[%b,' % bytes(mark.value): bytes(mark.value) for mark in Mark}
@@ -92,27 +95,31 @@ def marked_json(tree: Any) -> bytes:
     return stored
 
 
+def with_marks(whole: bytes, marks: list[bytes]) -> bytes | None:
+    """Put a mark, or `NO_MARK`, after each key of some JSON. None if a string has what looks like the end of a key."""
+    if marks.count(NO_MARK) == len(marks):
+        return whole
+    template = whole.replace(b"%", b"%%").replace(NO_MARK, b"%b")
+    try:
+        return template % tuple(marks)
+    except TypeError:  # there are more places than marks
+        return None
+
+
 def plain_json(tree: Any) -> bytes:
     """Encode a tree with all its fields, and without marks."""
     return _OPENINGS.sub(b"", msgspec.json.encode(tree)).replace(_CLOSING, b"")
 
 
-def with_only(tree: Any, is_wanted: Callable[[Unset], bool]) -> Any:
-    """A tree without marks, and without the unset fields that are not wanted."""
-    if isinstance(tree, dict):
-        return {
-            key: with_only(part, is_wanted) if type(part) in BRANCHES else part
-            for key, part in tree.items()
-            if not isinstance(part, Unset) or is_wanted(part)
-        }
-    if isinstance(tree, list):
-        return [with_only(part, is_wanted) for part in tree]
-    return with_only(tree.tree, is_wanted) if isinstance(tree, Unset) else tree
-
-
 def set_part(stored: bytes) -> Any:
     """Decode JSON without its marked fields."""
-    return with_only(tree_of(stored), lambda _: False) if has_marks(stored) else decode_exactly(stored)
+    return _without_unset(tree_of(stored)) if has_marks(stored) else decode_exactly(stored)
+
+
+def _without_unset(tree: Any) -> Any:
+    if isinstance(tree, dict):
+        return {key: _without_unset(part) for key, part in tree.items() if not isinstance(part, Unset)}
+    return list(map(_without_unset, tree)) if isinstance(tree, list) else tree
 
 
 def unset_in(tree: Any) -> Iterator[tuple[str, Unset]]:

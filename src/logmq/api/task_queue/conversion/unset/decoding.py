@@ -1,4 +1,4 @@
-"""Keeps which fields of a pydantic model were set, as `model_dump(exclude_unset=True)` needs it, and all their values.
+"""Decodes JSON with marks, so that the unset fields have their stored values, but do not count as set.
 
 pydantic validates its input, but not defaults. So a constant default is left out of the input, as in the caller's code,
 and the value of a default factory is put in, so that the factory does not run again. Whatever was left out is compared
@@ -18,77 +18,54 @@ from typing import Any
 import msgspec
 
 from logmq.api.arguments.json_losses import fields_of
-from logmq.api.arguments.plans import FieldPlan
-from logmq.api.task_queue.conversion.changes import is_exact_copy
-from logmq.api.task_queue.conversion.fields import (
-    Place,
-    has_factory,
-    is_constant_default,
-    parts_of,
+from logmq.api.arguments.plans import SCALARS, FieldPlan
+from logmq.api.task_queue.conversion.fields import has_factory, is_constant_default, parts_of
+from logmq.api.task_queue.conversion.unset.marked_fields import (
+    encode_by_alias,
+    invalid_keys,
+    marked_fields,
+    refused_keys,
 )
-from logmq.api.task_queue.conversion.marked_json import (
+from logmq.api.task_queue.conversion.unset.marked_json import (
     BRANCHES,
     Mark,
     Unset,
     decode_exactly,
-    marked_json,
+    mark_count,
     plain_json,
+    tree_of,
     unset_in,
-    with_only,
     without_marks,
 )
-from logmq.api.task_queue.conversion.model_plans import Marking, encode_by_alias, invalid_keys, marked_fields
+from logmq.api.task_queue.conversion.unset.places import Place
 
-_REFUSALS = (ValueError, msgspec.ValidationError)
 _MASKED_SECRET = b'"**********"'
 _MISSING = object()
 _OWN = Mark.OWN  # looking up a member of an enum is slow
 
 
-# -- encoding ----------------------------------------------------------------------------------------------------------
+def restore_unset(value: object, stored: bytes) -> bool:
+    """Unset the marked fields of a value that was decoded from all of `stored`. False if a default is not the same."""
+    fields = marked_fields(value, tree_of(stored))
+    for unset, model, _, (name, _, info) in fields:
+        part = model.__dict__[name]
+        if unset.mark is not Mark.DEFAULT:
+            if unset.mark is not Mark.OWN:
+                return False
+        elif part is not info.default:
+            if not _is_plain_default(info, part):
+                return False
+            if type(part) not in (list, dict, set) and str(part) == str(info.default):
+                model.__dict__[name] = info.default  # a task may test for a sentinel with `is`
+        model.__pydantic_fields_set__.discard(name)
+    return len(fields) == mark_count(stored)
 
 
-def with_inexact_marks(marking: Marking, decode: Callable[[bytes], Any]) -> bytes:
-    """The JSON of a value that has not come back intact. Trials show which of its unset fields cannot be input."""
-    tree = marking.tree
-    own_values = dict(marking.own_values)
-    stored = marked_json(tree)
-    while own_values and (inexact := _inexact(tree, own_values, stored, decode)):
-        for unset in inexact:
-            unset.mark = Mark.INEXACT
-            del own_values[unset]
-        stored = marked_json(tree)
-    return stored
-
-
-def as_inexact(stored: bytes) -> bytes:
-    """The same JSON for a model that does not accept its own defaults as input. Decoding it runs their factories."""
-    return stored.replace(bytes(Mark.OWN.value), bytes(Mark.INEXACT.value))
-
-
-def _inexact(tree: Any, own_values: dict[Unset, object], stored: bytes, decode: Callable[[bytes], Any]) -> list[Unset]:
-    """The given fields that validation refuses or changes. The innermost are blamed first."""
-    try:
-        arrived = decode(stored)
-    except Exception as error:  # the user's validators may raise anything
-        keys = _refused_keys(error)
-        found = {unset for key, unset in unset_in(tree) if unset in own_values and key in keys}
-    else:
-        copies = [(unset, getattr(model, field.name, None)) for unset, model, _, field in marked_fields(arrived, tree)]
-        found = {unset for unset, copy in copies if unset in own_values and not is_exact_copy(own_values[unset], copy)}
-    return [unset for unset in found if not any(inner in found for _, inner in unset_in(unset))]
-
-
-def _refused_keys(error: BaseException | None) -> set[object]:
-    """The steps of the paths in pydantic's error, which msgspec may have wrapped."""
-    from pydantic import ValidationError  # noqa: PLC0415 - it is optional
-
-    while error is not None and not isinstance(error, ValidationError):
-        error = error.__cause__
-    return set() if error is None else {step for problem in error.errors() for step in problem["loc"]}
-
-
-# -- decoding ----------------------------------------------------------------------------------------------------------
+def _is_plain_default(info: Any, value: object) -> bool:
+    """Whether a value without parts can stand for a field's constant default."""
+    if type(value) in SCALARS:
+        return type(value) is type(info.default) and value == info.default
+    return type(value) in (dict, list, tuple, set, frozenset) and not value and is_constant_default(info, value)
 
 
 class Decoding:
@@ -98,9 +75,20 @@ class Decoding:
     """
 
     def __init__(
-        self, stored: bytes, tree: Any, place: Place, decode: Callable[[bytes], Any], encode: Callable[[Any], bytes]
+        self,
+        stored: bytes,
+        tree: Any,
+        place: Place,
+        decode: Callable[[bytes], Any],
+        encode: Callable[[Any], bytes],
+        *,
+        renames: bool,
     ) -> None:
-        """`tree` is that of `stored`. It may get more marks."""
+        """`tree` is that of `stored`. It may get more marks.
+
+        If it `renames`, a stored default also arrives if its key is one that the model only writes.
+        """
+        self._renames = renames
         self._stored = stored
         self._tree = tree
         self._place = place
@@ -112,6 +100,8 @@ class Decoding:
         self._unchecked: set[Unset] = set()
         """These have factories, but their sender has not checked that they can be input."""
         self._given: set[Unset] = set()
+        self._outdated: set[Unset] = set()
+        """The reader's defaults for these have turned out to differ from what is stored."""
         self._usual_input = self._classify(tree, place)
 
     def value(self) -> Any:
@@ -119,10 +109,12 @@ class Decoding:
         first = value = self._first_value()
         replaced: set[Unset] = set()
         while differing := self._differing_in(value) - self._given - replaced:
+            if self._renames:
+                self._outdated |= differing
             try:
                 value = self._decode_with(self._given | differing)
-            except _REFUSALS as error:
-                invalid = differing & self._never_valid(value, _refused_keys(error))
+            except (ValueError, msgspec.ValidationError) as error:
+                invalid = differing & self._never_valid(value, refused_keys(error))
                 if not invalid:
                     raise
                 replaced |= invalid
@@ -170,18 +162,42 @@ class Decoding:
         return self._decode_with_at_least(self._own)
 
     def _decode_with_at_least(self, needed: set[Unset]) -> Any:
-        with suppress(*_REFUSALS):
+        with suppress(Exception):  # the user's validators and discriminators may raise anything
             return self._decode_with(needed)
         # The tag of a union is needed even if it was not set. It is not null, as most invalid defaults are.
-        with suppress(*_REFUSALS):
+        with suppress(Exception):
             return self._decode_with(needed | {unset for unset in self._allowed if unset.tree is not None})
         return self._decode_with(self._allowed)
 
     def _decode_with(self, given: set[Unset]) -> Any:
-        tree = self._usual_input if given is self._own else with_only(self._tree, given.__contains__)
+        tree = self._usual_input if given is self._own else self._input(self._tree, self._place, given)
         value = self._decode(msgspec.json.encode(tree))
         self._given = given
         return value
+
+    def _input(self, tree: Any, place: Place, given: set[Unset], *, is_outdated: bool = False) -> Any:
+        """A tree without marks, and with only the given unset fields.
+
+        A default may be stored under a key that its model only writes. If the default is outdated, it is renamed.
+        """
+        if isinstance(tree, Unset):
+            return self._input(tree.tree, place, given, is_outdated=tree in self._outdated and tree.mark is not _OWN)
+        if isinstance(tree, list):
+            return [self._input(part, place, given, is_outdated=is_outdated) for part in tree]
+        if not isinstance(tree, dict):
+            return tree
+
+        fields = {}
+        for key, part in tree.items():
+            is_unset = isinstance(part, Unset)
+            if is_unset and part not in given:
+                continue
+            content = self._input(part, place.at(key), given, is_outdated=is_outdated)
+            needs_name = is_outdated or (is_unset and part in self._outdated)
+            for name in place.input_keys(key) if needs_name else [key]:
+                if name == key or name not in tree:
+                    fields[name] = content
+        return fields
 
     def _never_valid(self, value: object, keys: set[object]) -> set[Unset]:
         """The constants under these keys that their sender's model would have refused too."""

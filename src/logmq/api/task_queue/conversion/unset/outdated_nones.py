@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterator, Set
 from contextlib import suppress
 from typing import Any
 
-from logmq.api.task_queue.conversion.fields import Place, parts_of, without_root
-from logmq.api.task_queue.conversion.marked_json import Mark, Unset, has_marks, marked_json, tree_of
+from logmq.api.task_queue.conversion.fields import parts_of, without_root
+from logmq.api.task_queue.conversion.unset.marked_json import Mark, Unset, has_marks, marked_json, tree_of
+from logmq.api.task_queue.conversion.unset.places import Place
 
 
 class UnsetNones:

@@ -1,0 +1,194 @@
+"""Chooses the libraries that convert an annotation: msgspec if it can, and pydantic for what msgspec does not know.
+
+The order of the libraries and of their formats is part of the stored data. A value is stored in the first format from
+which it can be read back, and earlier releases know only the first of each type.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import is_dataclass
+from functools import cached_property, partial
+from types import NoneType
+from typing import Any, NamedTuple, Protocol, get_args
+
+from logmq.api.arguments.json_losses import find_loss
+from logmq.api.arguments.json_values import (
+    Decoder,
+    Encoder,
+    ValueChecks,
+    as_json,
+    contains,
+    is_model,
+    json_decoder,
+    json_encoder,
+)
+from logmq.api.task_queue.conversion.adapters import Adapter, pydantic_decoder, pydantic_encoder
+from logmq.api.task_queue.conversion.annotations import (
+    UNIONS,
+    annotations_in,
+    class_of,
+    has_pydantic_part,
+    is_foreign,
+    with_enum_choices,
+)
+from logmq.api.task_queue.conversion.fields import reads_key
+from logmq.api.task_queue.conversion.schemas import built, has_node, nodes_in
+from logmq.api.task_queue.conversion.secrets import has_secrets, secrets_in
+
+_NO_DATA = ("any", "callable", "generator", "is-instance", "is-subclass")
+"""The core schemas of `object`, `Callable` and the like, which pydantic accepts although JSON cannot carry them."""
+
+
+class Format(NamedTuple):
+    """One way to write values, such as with the fields of pydantic's models by their aliases."""
+
+    whole: Encoder
+    only_set: Encoder
+    """Leaves out the unset fields of models."""
+
+
+class Library(Protocol):
+    """What msgspec or pydantic does with one annotation."""
+
+    @property
+    def formats(self) -> list[Format]:
+        """The ways to write a value, in the order in which they are tried."""
+
+    @property
+    def load(self) -> Decoder:
+        """Reads all of those formats."""
+
+    def accepted(self, value: object) -> object:
+        """Check that a value has the type, and return what to encode."""
+
+    def refuse_loss(self, value: object, valid: object, stored: bytes, decode: Decoder) -> None:
+        """Raise unless the JSON can be read back. `valid` is what `accepted` has made of the value."""
+
+
+def libraries_for(kind: Any, name: str, *, stores_secrets: bool) -> list[Library]:
+    """The libraries to try, in order. Raises: TypeError: there is none."""
+    libraries: list[Library] = []
+    if has_pydantic_part(kind):
+        with suppress(Exception):  # pydantic does not know one of the types
+            libraries.append(Pydantic(kind))
+    else:
+        with suppress(TypeError):
+            libraries.append(Msgspec(kind, name))
+        with suppress(Exception):  # pydantic is missing, or does not know the types either
+            libraries += _fallbacks(kind, has_msgspec=bool(libraries), stores_secrets=stores_secrets)
+    if not libraries:
+        raise TypeError(f"{name} cannot be stored as JSON")
+    return libraries
+
+
+def _fallbacks(kind: Any, *, has_msgspec: bool, stores_secrets: bool) -> list[Library]:
+    if contains(kind, _is_pydantic_dataclass) or (not has_msgspec and contains(kind, is_dataclass)):
+        return [Pydantic(kind, strict=True)]  # as msgspec is for other dataclasses
+    if has_msgspec and not any(map(_may_need_pydantic, annotations_in(kind, enters_models=False))):
+        return []
+    return [Pydantic(kind, refuses_secrets=not stores_secrets)] if is_known_to_pydantic(kind) else []
+
+
+def _may_need_pydantic(kind: Any) -> bool:
+    """Whether msgspec accepts an annotation, but may fail on its values."""
+    if class_of(kind) in UNIONS:  # pydantic reads a union with a model, and expects other JSON for bytes than msgspec
+        members = [member for member in get_args(kind) if member is not NoneType]
+        return len(members) > 1 and any(map(is_model, members))
+    has_bool_keys = class_of(kind) in (dict, Mapping) and get_args(kind)[:1] == (bool,)
+    return has_bool_keys or is_foreign(kind)
+
+
+def _is_pydantic_dataclass(kind: object) -> bool:
+    return is_dataclass(kind) and hasattr(kind, "__pydantic_validator__")
+
+
+def is_known_to_pydantic(kind: Any) -> bool:
+    """Whether pydantic is installed, and can carry the values of an annotation through JSON."""
+    try:
+        return Adapter(kind).schema["type"] not in _NO_DATA
+    except Exception:  # a class's own schema may raise anything
+        return False
+
+
+def _formats(encoder: Callable[..., Encoder], *options: dict[str, bool]) -> list[Format]:
+    return [Format(encoder(**one), encoder(**one, exclude_unset=True)) for one in options]
+
+
+_BY_ALIAS = {"by_alias": True}
+_BY_NAME = {"by_alias": False}
+
+
+def _in_order(schemas: list[Any]) -> tuple[dict[str, bool], ...]:
+    """Aliases come first, unless a dataclass would ignore one. No mark shows a reader that it has missed a value."""
+    for field in nodes_in(schemas):
+        alias = field.get("serialization_alias") if field["type"] == "dataclass-field" else None
+        if alias is not None and not reads_key(field["name"], field.get("validation_alias"), alias):
+            return _BY_NAME, _BY_ALIAS
+    return _BY_ALIAS, _BY_NAME
+
+
+class Msgspec:
+    """msgspec, which passes the models within a value on to pydantic."""
+
+    def __init__(self, kind: Any, name: str) -> None:
+        """Raises: TypeError."""
+        self._kind = kind
+        kind = with_enum_choices(kind)
+        self.load = json_decoder(kind, name, pydantic_decoder)
+        self._checks = ValueChecks(kind, name)
+
+    @cached_property
+    def formats(self) -> list[Format]:
+        """See `Library`."""
+        schemas = []
+        for model in filter(is_model, annotations_in(self._kind, enters_models=False)):
+            with suppress(Exception):  # it refers to an undefined class, which matters only if a value has the model
+                schemas.append(built(model.__pydantic_core_schema__))
+
+        options = _in_order(schemas)
+        if has_node(schemas, "json"):  # only with this option is a field of the type `Json` written as text
+            options += tuple(one | {"round_trip": True} for one in options)
+        return _formats(partial(json_encoder, pydantic_encoder), *options)
+
+    def accepted(self, value: object) -> object:
+        """See `Library`."""
+        return self._checks.accepted(value)
+
+    def refuse_loss(self, value: object, valid: object, stored: bytes, decode: Decoder) -> None:
+        """See `Library`."""
+        self._checks.refuse_loss(value, stored, decode)
+
+
+class Pydantic:
+    """pydantic, for the whole of a value."""
+
+    def __init__(self, kind: Any, *, refuses_secrets: bool = False, **validation: Any) -> None:
+        """If it `refuses_secrets`, even a class's own serializer cannot store one. Raises: as `Adapter` does."""
+        self._refuses_secrets = refuses_secrets
+        self._adapter = Adapter(kind)
+        self.load: Decoder = partial(self._adapter.load, **validation)
+
+    @cached_property
+    def formats(self) -> list[Format]:
+        """See `Library`."""
+        return _formats(lambda **options: partial(self._dump, **options), *_in_order([self._adapter.schema]))
+
+    def _dump(self, value: object, **options: bool) -> bytes:
+        if self._refuses_secrets and has_secrets(value):
+            raise ValueError("it has a secret, which a task cannot return")
+        return self._adapter.dump(value, round_trip=True, warnings=False, **options)
+
+    def accepted(self, value: object) -> object:
+        """See `Library`."""
+        return self._adapter.accepted(value)
+
+    def refuse_loss(self, value: object, valid: object, stored: bytes, decode: Decoder) -> None:
+        """See `Library`."""
+        arrived = decode(stored)
+        if (loss := find_loss(valid, arrived, as_json)) is not None:
+            raise ValueError(f"{loss}; convert it yourself, or declare a type that can hold it")
+        sent_secrets = list(secrets_in(valid))
+        if any(secret not in sent_secrets for secret in secrets_in(arrived)):
+            raise ValueError("a secret within it would be lost in JSON")

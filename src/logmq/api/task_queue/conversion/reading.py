@@ -1,0 +1,120 @@
+"""Decodes the JSON of one annotation, also if its classes have changed since it was stored."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import cached_property
+from typing import Any
+
+import msgspec
+
+from logmq.api.task_queue.conversion.libraries import Library, Msgspec
+from logmq.api.task_queue.conversion.plans import TypePlan
+from logmq.api.task_queue.conversion.secrets import refuse_masks
+from logmq.api.task_queue.conversion.unset.decoding import Decoding, restore_unset
+from logmq.api.task_queue.conversion.unset.marked_json import has_marks, set_part, tree_of, without_marks
+from logmq.api.task_queue.conversion.unset.outdated_nones import UnsetNones
+from logmq.api.task_queue.conversion.unset.places import Place
+
+
+class Reader:
+    """Reads the values of one annotation. Thread-safe."""
+
+    def __init__(self, kind: Any, plan: TypePlan, libraries: list[Library]) -> None:
+        self._kind = kind
+        self._plan = plan
+        self._libraries = libraries
+
+    @cached_property
+    def _place(self) -> Place:
+        return Place([self._kind])
+
+    @cached_property
+    def is_lossless(self) -> bool:
+        """Whether the plan is lossless, and msgspec alone converts the values."""
+        return [type(library) for library in self._libraries] == [Msgspec] and self._plan.is_lossless
+
+    def decode(self, stored: bytes) -> Any:
+        """The value with this JSON. Raises: whatever a validator raises."""
+        if not has_marks(stored) and len(self._libraries) == 1:
+            return self._libraries[0].load(stored)
+
+        value = self._decode_without_outdated_nones(stored)
+        refuse_masks(value, stored)
+        return value
+
+    def read_back(self, stored: bytes, tree: Any = None) -> Any:
+        """Decode for the sender's check, which may have the `tree` of the JSON already.
+
+        It has none of the remedies for changed classes, so what passes also reaches the workers of earlier releases.
+        """
+        return self._load(stored, tree, renames=False)
+
+    def _decode_without_outdated_nones(self, stored: bytes) -> Any:
+        try:
+            return self._decode_as_stored(stored)
+        except Exception:
+            if not (nones := UnsetNones(stored, self._place)):
+                raise
+        return nones.decode_without_misfits(self._decode_as_stored)
+
+    def _decode_as_stored(self, stored: bytes) -> Any:
+        if has_marks(stored) and self.is_lossless:
+            # Nothing can tell that the defaults were input, and reading them is faster than letting pydantic copy them.
+            with suppress(Exception):  # a default may be invalid as input
+                value = self._libraries[0].load(stored)
+                if restore_unset(value, stored):
+                    return value
+        return self._load(stored, None, renames=True)
+
+    def _load(self, stored: bytes, tree: Any, *, renames: bool) -> Any:
+        """Decode with the first library that can. Raises: the error of the last."""
+        *earlier, last = self._libraries
+        for library in earlier:
+            with suppress(Exception):
+                value = self._load_with(library, stored, None, renames=renames)
+                # For a missing field of a pydantic dataclass, msgspec uses the `Field` itself, which this refuses.
+                library.formats[0].whole(value)
+                return value
+        return self._load_with(last, stored, tree, renames=renames)
+
+    def _load_with(self, library: Library, stored: bytes, tree: Any, *, renames: bool) -> Any:
+        if not has_marks(stored):
+            return library.load(stored)
+        encode = library.formats[0].whole
+        return Decoding(stored, tree or tree_of(stored), self._place, library.load, encode, renames=renames).value()
+
+    def dropped_field(self, stored: bytes, value: object) -> str | None:
+        """The path of a field that the sender has set in `stored`, and that the decoded `value` lacks."""
+        if self._kind is Any or b"{" not in stored:
+            return None
+
+        kept = []
+        for library in self._libraries:
+            for one in library.formats:
+                with suppress(Exception):  # this format is not for this value
+                    encoded = one.whole(value)
+                    if encoded == stored or encoded == without_marks(stored):
+                        return None
+                    kept.append(msgspec.json.decode(encoded))
+        return _find_dropped_field(set_part(stored), kept)
+
+
+def _find_dropped_field(stored: Any, kept: list[Any]) -> str | None:
+    """The path of the first field in the plain JSON `stored` that is in none of the JSON values `kept`."""
+    parts: list[tuple[str, Any, list[Any]]] = []
+    if isinstance(stored, dict) and (objects := [one for one in kept if isinstance(one, dict)]):
+        parts = [(f".{name}", part, [one[name] for one in objects if name in one]) for name, part in stored.items()]
+    elif isinstance(stored, list) and (lists := [one for one in kept if _is_list_like(one, stored)]):
+        parts = [(f"[{index}]", part, [one[index] for one in lists]) for index, part in enumerate(stored)]
+
+    for step, part, kept_parts in parts:
+        if not kept_parts:
+            return step
+        if (path := _find_dropped_field(part, kept_parts)) is not None:
+            return step + path
+    return None
+
+
+def _is_list_like(value: object, other: list[Any]) -> bool:
+    return isinstance(value, list) and len(value) == len(other)

@@ -1,0 +1,136 @@
+"""Says in a line or two why a type or a value was refused, and which of its fields is at fault."""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable, Mapping, Set
+from typing import Any
+
+from logmq.api.arguments.json_losses import fields_of
+from logmq.api.arguments.json_values import UnencodableError
+from logmq.api.task_queue.conversion.annotations import class_of, is_foreign, paths_in
+from logmq.api.task_queue.conversion.libraries import is_known_to_pydantic
+
+_NAME_LENGTH_MAX = 100
+_PROBLEMS_SHOWN_MAX = 3
+_MESSAGE_LENGTH_MAX = 150
+_WRONG_TAG = "literal_error"
+_MODULES = re.compile(r"(?:[\w<>]+\.)+(?=\w)")
+_REMEDY = "use a string, an id, a dataclass, a msgspec struct or a type that pydantic can convert"
+
+
+def name_of(kind: Any) -> str:
+    """The name of an annotation. A long one, such as a union of many classes, is shortened."""
+    name = kind.__name__ if isinstance(kind, type) else str(kind)
+    if len(name) > _NAME_LENGTH_MAX:
+        name = _MODULES.sub("", name)
+    return _shortened(name, _NAME_LENGTH_MAX)
+
+
+def _shortened(text: str, length_max: int) -> str:
+    return text if len(text) <= length_max else f"{text[: length_max - 3]}..."
+
+
+def fault_in_type(kind: Any) -> tuple[str, str]:
+    """The path of the field for whose sake an annotation was refused, and what is wrong with it."""
+    unknown = (
+        (path, class_of(part))
+        for path, part in paths_in(kind, enters_models=False)
+        if is_foreign(part) and not is_known_to_pydantic(part) and part is not object
+    )
+    path, culprit = next(unknown, ("", kind))
+    return path, f"has the type {name_of(culprit)}, which cannot be stored as JSON; {_REMEDY}"
+
+
+def path_of_fault(error: Exception, value: object) -> str:
+    """The path of the part of a value that an encoder does not know. It is empty for any other error."""
+    if isinstance(error, UnencodableError):
+        return _path_to(value, lambda part: part is error.part, set()) or ""
+    if _is_from_pydantic(error) and not _is_validation_error(error):
+        return _path_to(value, _is_unknown_to_pydantic, set()) or ""
+    return ""
+
+
+def _path_to(value: object, is_at_fault: Callable[[object], bool], seen: set[int]) -> str | None:
+    if isinstance(value, Mapping):
+        parts = [(f"[{key!r}]", part) for key, part in value.items()]
+    elif isinstance(value, list | tuple | deque | Set):
+        parts = [(f"[{index}]", item) for index, item in enumerate(value)]
+    elif (fields := fields_of(value)) is not None:
+        parts = [(f".{name}", part) for name, part in fields.items()]
+    else:
+        return "" if is_at_fault(value) else None
+
+    seen.add(id(value))  # the value may contain itself
+    for step, part in parts:
+        if id(part) not in seen and (path := _path_to(part, is_at_fault, seen)) is not None:
+            return step + path
+    return "" if isinstance(value, deque) and is_at_fault(value) else None
+
+
+def _is_unknown_to_pydantic(value: object) -> bool:
+    return is_foreign(type(value)) and not is_known_to_pydantic(type(value))
+
+
+def reason(error: Exception) -> str:
+    """Why a value was refused, in one line."""
+    if isinstance(error, RecursionError):
+        return "it is nested too deeply, or contains itself"
+    cause = validation_error_in(error)
+    return str(error) if cause is None else _problems_of(cause, "msg")
+
+
+def reason_without_secrets(error: Exception) -> str:
+    """The same for a value with secrets, which the text of any error may quote."""
+    cause = validation_error_in(error)
+    summary = type(error).__name__ if cause is None else _problems_of(cause, "type")
+    return f"{summary} (the details are left out, since they may quote a secret)"
+
+
+def validation_error_in(error: BaseException | None) -> BaseException | None:
+    """pydantic's error, which another one may have wrapped."""
+    while error is not None and not _is_validation_error(error):
+        error = error.__context__
+    return error
+
+
+def _is_from_pydantic(error: BaseException) -> bool:
+    return type(error).__module__.startswith("pydantic")
+
+
+def _is_validation_error(error: BaseException) -> bool:
+    return _is_from_pydantic(error) and hasattr(error, "errors")
+
+
+def _problems_of(error: Any, detail: str) -> str:
+    lines = []
+    for problem in _likeliest(error.errors()):
+        path = ".".join(str(step) for step in problem["loc"] if "[" not in str(step))  # no label such as `list[...]`
+        lines.append(f"{path}: {_shortened(problem[detail], _MESSAGE_LENGTH_MAX)}".removeprefix(": "))
+    return "; ".join(list(dict.fromkeys(lines))[:_PROBLEMS_SHOWN_MAX])
+
+
+def _likeliest(problems: list[Any]) -> list[Any]:
+    """pydantic lists the problems of each member of a union. Keep the deepest ones of the member with the right tag."""
+    other_members = {one["loc"][:-1] for one in problems if one["type"] == _WRONG_TAG}
+    if len(problems) <= _PROBLEMS_SHOWN_MAX or not other_members:
+        return problems
+
+    def is_within_other_member(problem: Any) -> bool:
+        path = problem["loc"][:-1] if problem["type"] == _WRONG_TAG else problem["loc"]
+        return any(path[:length] in other_members for length in range(1, len(path)))
+
+    likely = [one for one in problems if not is_within_other_member(one)]
+    depth = max(len(one["loc"]) for one in likely)
+    deepest = [one for one in likely if len(one["loc"]) == depth]
+    return [one for one in deepest if one["type"] != _WRONG_TAG] or _as_one_tag(deepest)
+
+
+def _as_one_tag(problems: list[Any]) -> list[Any]:
+    """If no member has the tag, one problem lists the tags of all of them."""
+    paths = {one["loc"][:-2] + one["loc"][-1:] for one in problems}
+    if len(problems) == 1 or len(paths) > 1:
+        return problems
+    tags = ", ".join(dict.fromkeys(one["ctx"]["expected"] for one in problems))
+    return [{"type": _WRONG_TAG, "loc": paths.pop(), "msg": f"Input should be one of {tags}"}]

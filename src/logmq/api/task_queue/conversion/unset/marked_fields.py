@@ -1,0 +1,102 @@
+"""Finds the marked fields of some JSON in the models that were made of it, and those that the models refuse."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from contextlib import suppress
+from typing import Any
+
+from logmq.api.arguments.json_values import is_model, json_encoder
+from logmq.api.arguments.plans import FieldPlan
+from logmq.api.task_queue.conversion.fields import parts_of, without_root
+from logmq.api.task_queue.conversion.schemas import ModelPlan, by_name, model_plan
+from logmq.api.task_queue.conversion.unset.marked_json import BRANCHES, Unset, plain_json, unset_in
+
+MarkedField = tuple[Unset, Any, str, FieldPlan]
+"""A mark, the model that has the field, the field's key in the JSON, and the field."""
+
+encode_by_alias = json_encoder(by_alias=True)
+
+
+def marked_fields(value: object, tree: Any) -> list[MarkedField]:
+    """The marked fields of a tree, in the models that were decoded from it."""
+    found: list[MarkedField] = []
+    _find_marked(value, tree, found)
+    return found
+
+
+def _find_marked(value: Any, tree: Any, found: list[MarkedField]) -> None:
+    kind: Any = type(value)
+    if type(tree) is dict and (plan := model_plan(kind)) is not None:
+        for name, key, _, field in plan.fields:
+            branch = tree[key] if key in tree else tree.get(key := name)
+            if type(branch) is Unset:
+                found.append((branch, value, key, field))
+                branch = branch.tree
+            if branch and type(branch) in BRANCHES:
+                _find_marked(getattr(value, name, None), branch, found)
+        pairs: Any = paired_extras(plan, value, tree) if value.__pydantic_extra__ else ()
+    elif (pairs := paired_items(value, tree)) is None:
+        pairs = _paired_decoded_parts(value, tree)
+
+    for part, branch in pairs:
+        if type(branch) in BRANCHES:
+            _find_marked(part, branch.tree if type(branch) is Unset else branch, found)
+
+
+# -- pairing the parts of a value with the branches of its tree --------------------------------------------------------
+
+
+def paired_items(value: Any, tree: Any) -> zip[tuple[Any, Any]] | None:
+    """The pairs of a plain list, tuple or dict; None for any other value."""
+    if type(value) in (list, tuple) and type(tree) is list and len(value) == len(tree):
+        return zip(value, tree)  # noqa: B905 - the keyword doubles the cost of a short loop
+    if type(value) is type(tree) is dict and len(value) == len(tree):
+        return zip(value.values(), tree.values(), strict=True)
+    return None
+
+
+def paired_extras(plan: ModelPlan, model: Any, tree: dict[str, Any]) -> list[tuple[Any, Any]]:
+    """The pairs of the fields that a model has beyond the declared ones."""
+    names = [name for name in model.model_extra if name in tree and name not in plan.names]
+    return [(getattr(model, name, None), tree[name]) for name in names]
+
+
+def _paired_decoded_parts(value: Any, tree: Any) -> list[tuple[Any, Any]]:
+    if (content := without_root(value)) is not value:
+        return [(content, tree)]
+    if isinstance(value, Set) and type(tree) is list and any(unset_in(tree)):  # decoding has changed its order
+        by_json = {encode_by_alias(item): item for item in value if is_model(type(item))}
+        return [(by_json.get(plain_json(branch)), branch) for branch in tree]
+    return [(part.value, tree[part.key]) for part in parts_of(value, tree)]
+
+
+# -- refusals ----------------------------------------------------------------------------------------------------------
+
+
+def invalid_keys(model: Any, tree: dict[str, Any]) -> set[str]:
+    """The keys that a model refuses in its own JSON. Objects do not count, as they may have valid fields to keep."""
+    from pydantic import ValidationError  # noqa: PLC0415 - it is optional
+
+    with suppress(Exception):  # the user's validators may raise anything
+        try:
+            model.__pydantic_validator__.validate_json(plain_json(tree), **by_name())
+        except ValidationError as error:
+            refused = {step for problem in error.errors() for step in problem["loc"][:1]}
+            return {key for key, part in tree.items() if key in refused and not _has_object(part)}
+    return set()
+
+
+def _has_object(tree: Any) -> bool:
+    if isinstance(tree, Unset):
+        return _has_object(tree.tree)
+    return any(map(_has_object, tree)) if isinstance(tree, list) else isinstance(tree, dict)
+
+
+def refused_keys(error: BaseException | None) -> set[object]:
+    """The steps of the paths in pydantic's error, which msgspec may have wrapped."""
+    from pydantic import ValidationError  # noqa: PLC0415 - it is optional
+
+    while error is not None and not isinstance(error, ValidationError):
+        error = error.__cause__
+    return set() if error is None else {step for problem in error.errors() for step in problem["loc"]}

@@ -1,0 +1,160 @@
+"""Writes a value that its plan cannot vouch for: it is written, read as a worker would read it, and compared.
+
+Most values come back intact from the first format. Only if the two differ do trials follow, which find the fields that
+cannot be input, and try the other formats.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, NamedTuple
+
+from logmq.api.arguments.json_values import Decoder
+from logmq.api.task_queue.conversion.changes import Change, find_change, is_builtin, is_intact
+from logmq.api.task_queue.conversion.libraries import Format, Library, Pydantic
+from logmq.api.task_queue.conversion.plans import ANYTHING, TypePlan
+from logmq.api.task_queue.conversion.reading import Reader
+from logmq.api.task_queue.conversion.secrets import revealed_json
+from logmq.api.task_queue.conversion.unset.marked_json import marked_json
+from logmq.api.task_queue.conversion.unset.marking import Marking, as_inexact, with_inexact_marks
+
+
+class Encoding(NamedTuple):
+    """The JSON of a value, and what would be different when it is decoded."""
+
+    stored: bytes
+    change: Change | None
+
+
+class _Decoded(dict[bytes, Any]):
+    """The values of JSON texts. All checks of one attempt share it, so that each text is decoded once."""
+
+    def __init__(self, decode: Decoder) -> None:
+        self._decode = decode
+
+    def __missing__(self, stored: bytes) -> Any:
+        value = self[stored] = self._decode(stored)
+        return value
+
+
+class Writer:
+    """Writes the values of one annotation. Thread-safe."""
+
+    def __init__(self, plan: TypePlan, libraries: list[Library], reader: Reader, *, reveals_secrets: bool) -> None:
+        self._plan = plan
+        self._reader = reader
+        self._uses_pydantic = isinstance(libraries[-1], Pydantic)
+        self._formats = [
+            (library, _revealing(one) if reveals_secrets else one) for library in libraries for one in library.formats
+        ]
+
+    def encode(self, value: object) -> Encoding:
+        """The best encoding of a value. Raises: whatever a validator raises."""
+        try:
+            encoding = self._best(self._encode, value)
+        except Exception:
+            for last_resort in (self._encode_without_own_defaults, self._encode_unvalidated):
+                with suppress(Exception):
+                    return self._best(last_resort, value)
+            raise
+
+        # A model may have noticed that a default was input, or pydantic may have chosen another member of a union.
+        if encoding.change is not None and (encoding.change.is_hidden or self._uses_pydantic):
+            with suppress(Exception):
+                other = self._best(self._encode_without_own_defaults, value)
+                if other.change is None:
+                    return other
+        return encoding
+
+    def _best(self, encode: Callable[[Library, Format, object], Encoding], value: object) -> Encoding:
+        """The first encoding that changes nothing, or else the first.
+
+        Raises: the first error of the last library, which is the one that knows all parts of the annotation.
+        """
+        errors: dict[Library, Exception] = {}
+        inexact = []
+        for library, one in self._formats:
+            try:
+                encoding = encode(library, one, value)
+            except Exception as error:
+                errors.setdefault(library, error)
+                continue
+            if encoding.change is None:
+                return encoding
+            inexact.append(encoding)
+
+        if not inexact:
+            raise errors.popitem()[1]
+        return inexact[0]
+
+    # -- the attempts --------------------------------------------------------------------------------------------------
+
+    def _encode(self, library: Library, one: Format, value: object) -> Encoding:
+        valid = library.accepted(value)
+        whole = one.whole(valid)
+        decoded = _Decoded(self._reader.read_back)
+        with suppress(Exception):  # the checks below say what is wrong
+            stored, is_ambiguous = self._read_back(one, valid, whole, decoded)
+            if is_intact(value, decoded[stored]) and not is_ambiguous:
+                return Encoding(stored, None)
+
+        stored = _marked_by_trial(one, valid, whole, decoded)
+        library.refuse_loss(value, valid, stored, decoded.__getitem__)
+        return Encoding(stored, self._change(value, decoded[stored]))
+
+    def _read_back(self, one: Format, value: object, whole: bytes, decoded: _Decoded) -> tuple[bytes, bool]:
+        """The JSON with its usual marks, and whether two fields may share one of them."""
+        if not (self._plan.declares_models and _may_have_models(value, whole)):
+            return whole, False
+        marking = Marking(value, whole, one.only_set)
+        stored = whole if marking.tree is None else marked_json(marking.tree)
+        decoded[stored] = self._reader.read_back(stored, marking.tree)
+        return stored, marking.is_ambiguous
+
+    def _encode_without_own_defaults(self, library: Library, one: Format, value: object) -> Encoding:
+        """For a model that does not accept what its factories have made as input."""
+        valid = library.accepted(value)
+        decoded = _Decoded(self._reader.read_back)
+        stored = as_inexact(_marked_by_trial(one, valid, one.whole(valid), decoded))
+        library.refuse_loss(value, valid, stored, decoded.__getitem__)
+        return Encoding(stored, self._change(value, decoded[stored]))
+
+    def _encode_unvalidated(self, library: Library, one: Format, value: object) -> Encoding:
+        """For a type whose validator takes only the stored form, not its own result, as `Json[list[int]]` does."""
+        if isinstance(library, Pydantic):
+            decoded = _Decoded(self._reader.read_back)
+            stored = _marked_by_trial(one, value, one.whole(value), decoded)
+            if type(value) is type(decoded[stored]) and find_change(value, decoded[stored], ANYTHING) is None:
+                library.refuse_loss(value, value, stored, decoded.__getitem__)
+                return Encoding(stored, None)
+        raise TypeError("the value does not come back as it is")
+
+    def _change(self, value: object, arrived: object) -> Change | None:
+        try:
+            return find_change(value, arrived, self._plan)
+        except Exception:  # as for a private attribute that refers back to its model; the JSON itself is valid
+            return Change("", "cannot be checked for changes")
+
+
+def _marked_by_trial(one: Format, value: object, whole: bytes, decoded: _Decoded) -> bytes:
+    if _may_have_models(value, whole):
+        with suppress(Exception):  # a model's own serializer may need all fields; `find_change` reports the loss
+            marking = Marking(value, whole, one.only_set)
+            return whole if marking.tree is None else with_inexact_marks(marking, decoded.__getitem__)
+    return whole
+
+
+def _may_have_models(value: object, whole: bytes) -> bool:
+    return b"{" in whole and "pydantic" in sys.modules and not is_builtin(value)
+
+
+def _revealing(one: Format) -> Format:
+    """The same format, with secrets in place of their masks."""
+    return Format(partial(_revealed, one.whole), partial(_revealed, one.only_set))
+
+
+def _revealed(dump: Callable[[Any], bytes], value: object) -> bytes:
+    return revealed_json(value, dump(value))

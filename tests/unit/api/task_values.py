@@ -1,0 +1,70 @@
+"""Passes values through the signature of a task, without a broker."""
+
+import dataclasses
+from collections import deque
+from collections.abc import Iterator
+from datetime import datetime, time
+
+import msgspec
+import pydantic
+
+from logmq.api.task_queue import messages
+from logmq.api.task_queue.options import task_options
+from logmq.api.task_queue.signature import TaskSignature
+from logmq.records.records import BatchRecord
+from logmq.wire.masking import masked
+
+
+def signature(kind=None, **options):
+    def task(value): ...
+
+    if kind is not None:
+        task.__annotations__ = {"value": kind, "return": kind}
+    return TaskSignature(task, task_options(task, {"name": "shop.task", **options}))
+
+
+def received(sender, value, worker=None):
+    call = messages.decode(messages.encode(sender.call_of([value], {})))
+    [argument], _ = (worker or sender).arguments_of(call)
+    return argument
+
+
+def returned(task, value):
+    return task.decode_result(task.encode_result(value))
+
+
+def shown(task, value):
+    """The message of a job, as views and searches see it."""
+    return masked(BatchRecord(0, 0, None, messages.encode(task.call_of([value], {})))).value.decode()
+
+
+def described(value):
+    """All that a task can see of a value. An iterator counts as the list of its items, and is used up."""
+    if isinstance(value, Iterator):
+        value = list(value)
+
+    if isinstance(value, pydantic.BaseModel):
+        parts = [described(dict(value)), sorted(value.model_fields_set)]
+    elif isinstance(value, pydantic.SecretStr):
+        parts = value.get_secret_value()
+    elif isinstance(value, msgspec.Struct):
+        parts = described(msgspec.structs.astuple(value))
+    elif dataclasses.is_dataclass(value):
+        parts = [described(getattr(value, one.name)) for one in dataclasses.fields(value)]
+    elif isinstance(value, dict):
+        parts = sorted(map(described, value.items()))  # only a TypedDict may get another order
+    elif isinstance(value, frozenset):
+        parts = sorted(map(described, value))
+    elif isinstance(value, list | tuple | deque):
+        parts = [*map(described, value), getattr(value, "maxlen", None)]
+    elif isinstance(value, datetime | time):
+        parts = [value.isoformat(), zone_name(value)]
+    else:
+        parts = repr(value)
+    return f"{type(value).__name__} {parts}".replace("\\", "")
+
+
+def zone_name(moment):
+    """msgspec and pydantic read a plain offset into different classes, which spell its name differently."""
+    name = getattr(moment.tzinfo, "key", None) or moment.tzname() or ""
+    return name.removeprefix("UTC")

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     )
     from logmq.api.jobs.asynchronous import AsyncJob, AsyncJobs, AsyncQueue, AsyncWorker
     from logmq.api.jobs.blocking import Job, Jobs, Queue, Worker
+    from logmq.api.jobs.snoozing import Snooze
     from logmq.api.log import Log
     from logmq.api.outbox_info import OutboxInfo, RefusedRow
     from logmq.api.record import GroupInfo, GroupPartitionInfo, PartitionInfo, Receipt, Record, TopicInfo
@@ -43,7 +44,6 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.jobs import AsyncTaskJob, TaskFailed, TaskJob, TaskStatus
     from logmq.api.task_queue.middleware import Middleware, TaskCall
     from logmq.api.task_queue.options import PROVIDED
-    from logmq.api.task_queue.running import Snooze
     from logmq.api.task_queue.task import AsyncTask, Task
     from logmq.api.topic import Buffer, Subscription, Topic, Transaction
     from logmq.client.errors import (
@@ -118,6 +118,7 @@ _MODULES = {
     "logmq.api.client": "Client",
     "logmq.api.jobs.asynchronous": "AsyncJob AsyncJobs AsyncQueue AsyncWorker",
     "logmq.api.jobs.blocking": "Job Jobs Queue Worker",
+    "logmq.api.jobs.snoozing": "Snooze",
     "logmq.api.failure_reports": "FailureGroup",
     "logmq.api.job_reports": "FoundJob JobInfo JobRecord QueueInfo QueueSettings ScheduleInfo TaskInfo WorkerInfo",
     "logmq.api.log": "Log",
@@ -131,7 +132,6 @@ _MODULES = {
     "logmq.api.task_queue.enqueueing": "BoundTask",
     "logmq.api.task_queue.middleware": "Middleware TaskCall",
     "logmq.api.task_queue.options": "PROVIDED",
-    "logmq.api.task_queue.running": "Snooze",
     "logmq.api.task_queue.task": "AsyncTask Task",
     "logmq.client.errors": (
         "CannotConnect ClientClosed ClientError ConnectionLost DecodeError OutcomeUnknown PartitionLost"

@@ -6,7 +6,8 @@ from django.tasks.exceptions import InvalidTask
 from msgspec.structs import replace
 
 import logmq
-from logmq.api.task_queue.deployments import can_snooze, next_delay_s, refuse
+from logmq.api.jobs.snoozing import can_snooze
+from logmq.api.task_queue.deployments import next_delay_s, refuse
 from logmq.django.backend import TaskBackend
 from logmq.django.lookup import check_arguments, import_task
 from logmq.django.messages import Call

@@ -36,11 +36,6 @@ def next_delay_s(job: HeldJob[Any], reason: str, waited_s: float, wait_max_s: fl
     return min(max(_DELAY_MIN_S, waited_s // 2), DELAY_MAX_S)
 
 
-def can_snooze(job: HeldJob[Any]) -> bool:
-    """Whether a job's broker is new enough for that."""
-    return bool(job._attempt.result_size_max)
-
-
 def refuse(job: HeldJob[Any], reason: str, delay_s: float, instance: int, *, covers_shape: bool) -> None:
     """Snooze a job with a `Refusal`. `instance` is 0 if the parent process is of a release that has none."""
     attempt = job._attempt

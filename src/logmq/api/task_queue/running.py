@@ -11,11 +11,11 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, c
 from functools import cache
 from typing import TYPE_CHECKING, Any, cast
 
-from logmq.api.arguments.values import Duration, duration_ms
 from logmq.api.jobs.handles import log_rejection
+from logmq.api.jobs.snoozing import Snooze, can_snooze, has_only, snooze, snooze_if_asked
 from logmq.api.task_queue import failures
 from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
-from logmq.api.task_queue.deployments import Waits, can_snooze, next_delay_s, refuse
+from logmq.api.task_queue.deployments import Waits, next_delay_s, refuse
 from logmq.api.task_queue.handlers import UNWANTED, EventHandler
 from logmq.api.task_queue.messages import decode, task_name_in
 from logmq.api.task_queue.middleware import TaskCall, call_in
@@ -26,8 +26,7 @@ from logmq.api.worker.rules import JobRules
 from logmq.client.errors import DecodeError, too_old
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import MessageTooLarge
-from logmq.limits import JOB_DELAY_MAX_MS, JOB_DEPLOYMENT_WAIT_S
-from logmq.values.arguments import check_seconds
+from logmq.limits import JOB_DEPLOYMENT_WAIT_S
 from logmq.wire.job_refusals import WAITED, waited_s_in
 from logmq.wire.job_state import missing_task
 from logmq.wire.jobs import Outcome
@@ -40,18 +39,6 @@ if TYPE_CHECKING:
 _log = logger("logmq.jobs")
 
 _UNKNOWN_TASK = JobRules()
-
-
-class Snooze(Exception):
-    """Raise this in a task to run its job again after `delay` (seconds or a `timedelta`), without using an attempt."""
-
-    def __init__(self, delay: Duration) -> None:
-        duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
-        super().__init__(delay)
-        self.delay = delay
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return Exception.__new__, (type(self),), {**self.__dict__, "args": self.args}
 
 
 class TaskRunner:
@@ -208,7 +195,7 @@ class TaskRunner:
         elif can_snooze(job):
             refuse(job, reason, delay_s, self._instance, covers_shape=covers_shape)
         else:
-            _snooze(job, delay_s)
+            snooze(job, delay_s)
 
 
 def _task_call(job: Record[bytes], task: Definition[..., Any], args: list[Any], kwargs: dict[str, Any]) -> TaskCall:
@@ -241,34 +228,15 @@ def _in_context(job: AnyJob, task: Definition[..., Any]) -> Iterator[TaskContext
     token = task_context.set(context)
     try:
         yield context
-    except Snooze as snooze:
-        _snooze(job, snooze.delay)
     except Exception as error:
-        if isinstance(error, ExceptionGroup) and _has_only(error, (Snooze,)):  # as from a TaskGroup
-            _snooze(job, max(_delays_in(error), key=lambda delay: check_seconds(delay, "delay")))
+        if snooze_if_asked(job, error):
             return
-        if not _has_only(error, (Snooze, *task._options.retry_on)) and failures.interruption_of(job) is None:
+        if not has_only(error, (Snooze, *task._options.retry_on)) and failures.interruption_of(job) is None:
             job._attempt.is_hopeless = True
         job._attempt.note_raised(error)
         raise
     finally:
         task_context.reset(token)
-
-
-def _has_only(error: Exception, kinds: tuple[type[Exception], ...]) -> bool:
-    """Whether an exception is of these kinds, or is a group in which all are."""
-    if isinstance(error, kinds):
-        return True
-    return isinstance(error, ExceptionGroup) and all(_has_only(one, kinds) for one in error.exceptions)
-
-
-def _delays_in(group: ExceptionGroup[Any]) -> Iterator[Duration]:
-    """The delays in a group that has nothing but snoozes."""
-    for error in group.exceptions:
-        if isinstance(error, ExceptionGroup):
-            yield from _delays_in(error)
-        else:
-            yield error.delay
 
 
 def _finish(context: TaskContext, task: Definition[..., Any], value: object) -> None:
@@ -308,14 +276,6 @@ def _fail_for_good(job: AnyJob, error: Exception) -> None:
 @cache
 def _warn_once_of_lost_results(task: str) -> None:
     _log.warning("the results of task %s are dropped: %s", task, too_old("keep results"))
-
-
-def _snooze(job: AnyJob, delay: Duration) -> None:
-    if can_snooze(job):
-        job._snooze(delay, wait=False)
-    else:  # an older broker can only retry, which uses an attempt
-        job._attempt.policy = None  # the task has not failed, so its own limit does not apply
-        job._decide(Outcome.RETRY, wait=False, delay=delay, reason=str(too_old("snooze a job")))
 
 
 def _reject(job: AnyJob, reason: str) -> None:

@@ -1,0 +1,67 @@
+"""`Snooze`, the exception with which a task or a handler puts its job off."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+from logmq.api.arguments.values import Duration, duration_ms
+from logmq.client.errors import too_old
+from logmq.limits import JOB_DELAY_MAX_MS
+from logmq.values.arguments import check_seconds
+from logmq.wire.jobs import Outcome
+
+if TYPE_CHECKING:
+    from logmq.api.jobs.handles import HeldJob
+
+
+class Snooze(Exception):
+    """Raise this to run the current job again after `delay` (seconds or a `timedelta`), without using an attempt.
+
+    It works in a task, in a declared handler, and in a function that is given to `work`. A batch comes back whole.
+    """
+
+    def __init__(self, delay: Duration) -> None:
+        duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
+        super().__init__(delay)
+        self.delay = delay
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Exception.__new__, (type(self),), {**self.__dict__, "args": self.args}
+
+
+def has_only(error: Exception, kinds: tuple[type[Exception], ...]) -> bool:
+    """Whether an exception is of these kinds, or is a group in which all are."""
+    if isinstance(error, kinds):
+        return True
+    return isinstance(error, ExceptionGroup) and all(has_only(one, kinds) for one in error.exceptions)
+
+
+def snooze_if_asked(job: HeldJob[Any], error: Exception) -> bool:
+    """Snooze a job that has raised `Snooze`, or a TaskGroup's group of nothing else. Returns whether it has."""
+    if not has_only(error, (Snooze,)):
+        return False
+    snooze(job, max(_delays_in(error), key=lambda delay: check_seconds(delay, "delay")))
+    return True
+
+
+def _delays_in(error: Exception) -> Iterator[Duration]:
+    if isinstance(error, Snooze):
+        yield error.delay
+    elif isinstance(error, ExceptionGroup):
+        for one in error.exceptions:
+            yield from _delays_in(one)
+
+
+def can_snooze(job: HeldJob[Any]) -> bool:
+    """Whether a job's broker is new enough for that."""
+    return bool(job._attempt.result_size_max)
+
+
+def snooze(job: HeldJob[Any], delay: Duration) -> None:
+    """Put a job off. Raises: JobFinished, if it has another outcome."""
+    if can_snooze(job):
+        job._snooze(delay, wait=False)
+    else:  # an older broker can only retry, which uses an attempt
+        job._attempt.policy = None  # the task has not failed, so its own limit does not apply
+        job._decide(Outcome.RETRY, wait=False, delay=delay, reason=str(too_old("snooze a job")))

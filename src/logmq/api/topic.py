@@ -368,7 +368,7 @@ class Topic(TopicHandle[T]):
             emails.work(deliver, group="mailers", concurrency=50, time_limit=60)
 
         A job is done when `handler` returns, unless it has acknowledged the job itself. If it raises an exception, the
-        job is retried and the traceback is logged.
+        job is retried and the traceback is logged. `logmq.Snooze` puts the job off instead, and uses no attempt.
 
         - `concurrency` is the number of jobs that run at once, on threads. By default, the worker holds no others.
         - `processes` runs them in so many child processes instead, one job at a time in each. A child is replaced if it

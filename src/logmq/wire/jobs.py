@@ -142,6 +142,8 @@ class Batching(Struct, frozen=True, array_like=True):
 
     size: Annotated[int, Meta(ge=1, le=JOBS_BATCHED_MAX)]
     wait_ms: Annotated[int, Meta(ge=0, le=JOB_BATCH_WAIT_MAX_MS)] = 0
+    may_pause: bool = False
+    """Whether the broker may hold jobs back while all calls fail, since the worker does not take that for the end."""
 
 
 class TakeRequest(Struct, frozen=True, array_like=True):
@@ -286,6 +288,8 @@ class Taken(Struct, frozen=True, array_like=True):
     """For some of the jobs, how many of their attempts do not count towards a limit or the back-off."""
     is_batch: bool = False
     """Whether they share one slot and one outcome. If their lock expires, they keep their attempts."""
+    batch_ceiling: str = ""
+    """For a batch: in words, which setting of the queue keeps batches below the size that the worker wants, if any."""
 
     def returned(self) -> Ack:
         """The acknowledgement that gives these jobs back."""
@@ -374,6 +378,8 @@ class Ack(Struct, frozen=True, array_like=True):
     """For SAVE: the job's task, which spares the broker a read."""
     splits_batch: bool = False
     """For RETURN: whether the jobs have failed as a batch, and so have to come back in smaller ones."""
+    is_out_of_attempts: bool = False
+    """For REJECT: whether it was the last attempt that the job's handler allows, so that any error leads to this."""
 
     @property
     def is_snooze(self) -> bool:
@@ -382,9 +388,10 @@ class Ack(Struct, frozen=True, array_like=True):
 
     def __reduce__(self) -> tuple[type[Ack], tuple[object, ...]]:
         """A worker process pickles it for its parent, whose release may lack the fields from `ran_ms` on."""
+        fields = astuple(self)[:-1]  # the parent sets `is_out_of_attempts`
         if self.splits_batch:
-            return Ack, astuple(self)
-        fields = astuple(self)[:-1]
+            return Ack, fields
+        fields = fields[:-1]
         if self.builds_on or self.is_resumable or self.task:
             return Ack, fields
         return Ack, fields[:-3] if self.ran_ms or self.is_interrupted or self.sequence else fields[:-6]
@@ -532,6 +539,8 @@ class QueueCounters(Struct, array_like=True):
     """Finished attempts by their duration, in the buckets of `JOB_BUCKETS_S` and one for everything above."""
     running_s: float = 0.0
     """The sum of those durations."""
+    failed_batches: int = 0
+    """Calls with several jobs that have failed. Their jobs were split, and have used no attempt."""
 
 
 JOB_BUCKETS_S = (0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 10.0, 30.0, 60.0, 300.0, 1800.0, 3600.0, 21600.0)

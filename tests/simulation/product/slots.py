@@ -221,6 +221,8 @@ class SimulatedProcesses(Slots):
         try:
             if (running := self._handler(job)) is not None:
                 block_on(running)
+            if child.interruption is not None and job._attempt.ack is None:
+                raise asyncio.CancelledError  # as in a real child, swallowing the interruption does not finish a job
         except asyncio.CancelledError:
             raise (child.interruption and child.interruption.error) or JobInterrupted() from None
         except Crash:

@@ -8,6 +8,8 @@ asynchronous.py    those of `AsyncClient`
 handles.py         what both have in common
 blocking_waits.py  ends the wait of an async job that blocks its event loop
 observing.py       calls the hooks of hooks.py and sentry.py
+snoozing.py        the exception that puts a job off
+batch_reports.py   limits how often failed batches are reported
 reasons.py         the text that says why an attempt has failed
 
 workers.py         the workers of one session

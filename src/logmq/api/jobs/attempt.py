@@ -22,6 +22,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from logmq.api.jobs.batch_reports import BatchReports
 from logmq.api.record import Record
 from logmq.errors import LogMQError, MessageTooLarge
 from logmq.limits import JOB_ATTEMPTS_MAX
@@ -34,6 +35,7 @@ from logmq.wire.retries import RESUMABLE_HINT, RetryPolicy, forgiven_by_progress
 
 _LOCK_MIN_S = 1.0
 """A shorter lock counts as this long. Otherwise it could be over by the time that each confirmation arrives."""
+_REPORTS_OF_CHILD = BatchReports()
 
 
 class State(IntEnum):
@@ -82,6 +84,10 @@ class Attempt(Struct, eq=False):
 
     others: Sequence[Record[Any]] = ()
     """In a batch, the messages after `record`."""
+    batch_reports: BatchReports = _REPORTS_OF_CHILD
+    """Those of its worker. A child process has its own."""
+    is_cut_short: bool = False
+    """Whether its handler may have returned early because of `is_cancelled`. A batch is then not done."""
 
     # For a worker with `prefetch="auto"`; see `Taken`.
     is_prefetched: bool = False
@@ -224,6 +230,8 @@ class Attempt(Struct, eq=False):
         self.renewed_until_s = None  # the job has ended, and its outcome may take longer than its time limit
         if self.waited_until_s is not None:
             self.note_duration()
+        if self.handler and (ack := self.ack) is not None and ack.outcome is Outcome.REJECT:
+            self.ack = replace(ack, is_out_of_attempts=self.number - self.forgiven >= self.attempts_max)
         return True
 
     def conclude(self, error: LogMQError | None) -> None:
@@ -295,10 +303,12 @@ class Attempt(Struct, eq=False):
     def ack_for(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Ack:
         """What tells the broker of an outcome. The policy may give a retry its delay, or turn it into a rejection."""
         offsets = self.offsets if self.others else [self.record.offset]
-        if self.others and (outcome in {Outcome.RETRY, Outcome.REJECT} or delay_ms is not None):
-            # A snooze splits a batch too, or one event could put the others off for ever.
+        if self.others and outcome in {Outcome.RETRY, Outcome.REJECT}:
+            reason = reason or "the handler has failed its batch"  # without a reason, a delay would mean a snooze
             ack = Ack(self.topic, self.partition, offsets, Outcome.RETURN, self.token, delay_ms, reason)
             return replace(ack, splits_batch=True)
+        if self.is_cut_short and self.others and outcome is Outcome.DONE:
+            outcome = Outcome.RETURN
 
         if outcome is Outcome.RETRY and (policy := self.policy) is not None:
             retry = retry_after(self.number - self.forgiven, policy, delay_ms, RANDOM.random())

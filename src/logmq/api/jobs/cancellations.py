@@ -60,7 +60,11 @@ class CancellationWatch:
     def _notify(self) -> None:
         if not self._cancelled:
             return
+        locks = {(one.topic, one.token) for one in self._cancelled}
         for attempt in list(self._worker.state.held):
-            is_cancelled = CancelledJob(attempt.topic, attempt.token, attempt.record.offset) in self._cancelled
+            if attempt.others:  # a batch has a lock of its own
+                is_cancelled = (attempt.topic, attempt.token) in locks
+            else:
+                is_cancelled = CancelledJob(attempt.topic, attempt.token, attempt.record.offset) in self._cancelled
             if is_cancelled and attempt.ack is None and not attempt.is_cancelled:
                 self._worker.note_cancelled(attempt)

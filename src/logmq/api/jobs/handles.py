@@ -62,7 +62,6 @@ _IN_TRANSACTION = (
     "saves its bookmark inside a database transaction. If that rolls back, as it does when the worker stops,"
     " the next run skips the work; commit first, and then save"
 )
-_SPLIT = "%s failed, so it is split to find the cause: %s"
 _OLD_BROKER = "is resumable, but all its attempts count until every broker and this worker have been upgraded"
 _DROPPED = "the program dropped the job without acknowledging it; use `with job:`, or call done(), retry() or reject()"
 
@@ -304,7 +303,9 @@ class HeldJob(Record[T_co], eq=False, gc=True):
     def is_cancelled(self) -> bool:
         """Whether the job was cancelled while it runs, which shows here within a second. It should then return."""
         attempt = self._attempt
-        return isinstance(attempt.stop_at_bookmark, CancelledAtBookmark) or bool(self._handle.is_cancelled(attempt))
+        is_cancelled = isinstance(attempt.stop_at_bookmark, CancelledAtBookmark) or self._handle.is_cancelled(attempt)
+        attempt.is_cut_short |= is_cancelled
+        return is_cancelled
 
     @property
     def is_stopping(self) -> bool:
@@ -528,16 +529,30 @@ def _already_decided(attempt: Attempt) -> ServerError:
 def log_rejection(attempt: Attempt, reason: str) -> None:
     """Log that the worker fails a job at once."""
     if attempt.others:
-        _log.warning(_SPLIT, attempt, reason, extra=attempt.log_fields())
+        _log_failed_batch(attempt, reason, None)
     else:
         _log.error("rejected %s: %s", attempt, reason)
 
 
-def log_failure(attempt: Attempt, error: BaseException) -> None:
-    """Log the exception with which an attempt has failed, and report it to Sentry."""
-    if attempt.others:  # the job that has caused it is reported once it is alone
-        _log.warning(_SPLIT, attempt, summary_of(reason_text(error)), extra=attempt.log_fields())
-        return
+def _log_failed_batch(attempt: Attempt, reason: str, error: BaseException | None) -> bool:
+    """As `log_failure`. It is only a warning, since the job that has caused it is reported once it is alone."""
+    if not (count := attempt.batch_reports.admit((attempt.group, attempt.topic, type(error).__qualname__))):
+        return False
+    if error is not None:
+        observing.failed(error, **{"logmq.batch_size": str(len(attempt.records))})
+    others = f" ({count - 1} more have failed like this since the last report)" if count > 1 else ""
+    message = "%s failed, so it is split to find the cause%s: %s"
+    _log.warning(message, attempt, others, reason, exc_info=error, extra=attempt.log_fields())
+    return True
+
+
+def log_failure(attempt: Attempt, error: BaseException) -> bool:
+    """Log the exception with which an attempt has failed, and report it to Sentry.
+
+    Returns False instead for a batch, if another has lately been reported with the same class of exception.
+    """
+    if attempt.others:
+        return _log_failed_batch(attempt, summary_of(reason_text(error)), error)
     observing.failed(error)
     log = partial(_log.error, exc_info=error, extra=attempt.log_fields())
     if attempt.never_fails and not attempt.is_hopeless:
@@ -547,3 +562,4 @@ def log_failure(attempt: Attempt, error: BaseException) -> None:
         log("%s failed in attempt %d of %d", attempt, attempt.number, last_number)
     if attempt.should_be_resumable:
         _log.warning("%s has no attempts left. %s", attempt, RESUMABLE_HINT)
+    return True

@@ -377,9 +377,7 @@ class JobWorker:
     # -- cancelled jobs ----------------------------------------------------------------------------------------------
 
     def note_cancelled(self, attempt: Attempt) -> None:
-        """Tell the program that a held job was cancelled. For any thread."""
-        if attempt.others:  # a handler that returned early would finish the rest of its batch too
-            return
+        """Tell the program that a held job, or any job of a batch, was cancelled. For any thread."""
         attempt.is_cancelled = True
         with suppress(RuntimeError):  # the loop has been closed
             self.loop.call_soon_threadsafe(self._stop_cancelled, attempt)

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 from logmq.api.jobs.attempt import CONCLUDED, RUNNING, SUBMITTED, WAITING, Attempt, note_locked
+from logmq.api.jobs.batch_reports import BatchReports
 from logmq.api.kafka.batches import RecordOrigin, records_of
 from logmq.api.kafka.retry import is_in_doubt, is_transient
 from logmq.api.record import Record
@@ -113,6 +114,9 @@ class WorkerState:
         self._direct_take: TakeRequest | None = None
         self._unwanted: deque[Attempt] = deque()
         self._shorter_locks_ms: deque[int] = deque()
+        self._batch_reports = BatchReports()
+        self._batch_ceilings: dict[str, str] = {}
+        """By topic, the last `Taken.batch_ceiling` that was logged."""
 
     def limit_silence(self, silence_max_s: float) -> None:
         """Set `silence_max_s`, for a program that enforces time limits by itself. For any thread."""
@@ -157,7 +161,7 @@ class WorkerState:
         """A request for jobs. It also makes the broker return the jobs of lost takes."""
         lost = self.lost_takes[:UNANSWERED_TAKES_MAX]
         batching = dict(self.plan.batching)
-        if batching and not wait_s:  # it must not conclude that the queue is empty while a batch is filling
+        if batching and not wait_s:  # it must not conclude that the queue is empty while a batch is filling or paused
             batching = {topic: Batching(one.size) for topic, one in batching.items()}
         return TakeRequest(
             topics=dict.fromkeys(topics),
@@ -281,6 +285,11 @@ class WorkerState:
 
     def _unpack_batch(self, taken: Taken) -> list[Attempt]:
         """The jobs of one lock as a single attempt; none if any of them cannot be decoded."""
+        if taken.batch_ceiling and taken.batch_ceiling != self._batch_ceilings.get(taken.topic):
+            self._batch_ceilings[taken.topic] = taken.batch_ceiling
+            message = "group %s wants batches of %d from topic %s, but its setting %s; that limit counts single events"
+            size = self.plan.batching[taken.topic].size
+            _log.warning(message, self.plan.group, size, taken.topic, taken.batch_ceiling)
         if len(taken.offsets) == 1:
             return self._unpack(taken)
         origin = RecordOrigin(taken.topic, taken.partition, 0)
@@ -295,6 +304,7 @@ class WorkerState:
 
         attempt = _attempt_of(taken, 1, records[0], self.plan)
         attempt.others = records[1:]
+        attempt.batch_reports = self._batch_reports
         if is_readable:
             return [attempt]
         self._unwanted.append(attempt.decide(Outcome.REJECT))

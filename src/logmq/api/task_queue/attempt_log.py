@@ -45,6 +45,7 @@ class _Attempt(NamedTuple):
     reason: str
     is_cancelled: bool
     is_last: bool
+    is_split: bool
     fields: dict[str, object]
     """For handlers that write JSON."""
     number: int
@@ -74,6 +75,7 @@ class AttemptLog:
             reason,
             attempt.is_cancelled or isinstance(attempt.stop_at_bookmark, CancelledAtBookmark),
             attempt.is_last,
+            ack.splits_batch,
             fields,
             attempt.number,
             attempt.forgiven,
@@ -120,6 +122,8 @@ class AttemptLog:
             return "cancelled", f"was cancelled after {duration}"
         if attempt.outcome is Outcome.DONE:
             return "done", f"is done after {duration}"
+        if attempt.is_split:
+            return "released", f"failed after {duration}, and is split{reason}"
         if attempt.outcome is Outcome.RETURN and attempt.delay_ms:
             return "snoozed", f"is put off for {_shown(attempt.delay_ms / 1000)}{reason}"
         if attempt.outcome is Outcome.RETURN:

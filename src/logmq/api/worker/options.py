@@ -205,7 +205,7 @@ def checked_batching(size: int | None, wait: Duration) -> Batching | None:
     size = check_count(size, "batch_size", 1)
     if size > JOBS_BATCHED_MAX:
         raise ValueError(f"batch_size must be at most {JOBS_BATCHED_MAX}, not {size}")
-    return Batching(size, wait_ms)
+    return Batching(size, wait_ms, may_pause=True)
 
 
 def _checked_lifespan(lifespan: Lifespan | None) -> Lifespan:

@@ -20,6 +20,7 @@ from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.bookmarks import SaveHost, is_stop_at_bookmark
 from logmq.api.jobs.handles import HeldJob, JobHandle, log_failure
 from logmq.api.jobs.reasons import printable, reason_text
+from logmq.api.jobs.snoozing import snooze_if_asked
 from logmq.api.worker import databases
 from logmq.api.worker.exits import is_from_signal_handler
 from logmq.api.worker.options import WorkOptions, WrongHandler, wrong_handler
@@ -191,9 +192,10 @@ class Runner:
         will_be_raised = stops_worker and host.fail(error)
         if will_be_raised or is_released:
             return None
+        is_reported = True
         with reporting():
-            log_failure(attempt, shown)
-        return None if attempt.others else shown
+            is_reported = log_failure(attempt, shown)
+        return shown if is_reported else None
 
 
 def decide_failure(attempt: Attempt, error: BaseException, was_signalled: Callable[[], bool]) -> bool:
@@ -252,14 +254,23 @@ async def await_handler(handler: Callable[[J], Awaitable[object]], job: J) -> No
             starting_run.set((attempt.token, job.offset))
             try:
                 await awaitable_of(handler, job)
+            except Exception as error:
+                if not snooze_if_asked(job, error):
+                    raise
             finally:
+                attempt.is_cut_short |= attempt.is_cancelled  # the handler may have swallowed its CancelledError
                 if attempt.stop_at_bookmark is not None:
                     await end_steps(attempt)
 
 
 def result_of(handler: Callable[[J], object], job: J) -> object:
     """Call a blocking handler. Raises: what it raises; WrongHandler."""
-    result = handler(job)
+    try:
+        result = handler(job)
+    except Exception as error:
+        if not snooze_if_asked(job, error):
+            raise
+        return None
     if inspect.iscoroutine(result):
         result.close()
         raise wrong_handler(handler, is_async_wanted=False)

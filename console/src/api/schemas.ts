@@ -615,6 +615,7 @@ export interface components {
             attempts?: number;
             causes?: string[];
             prefetched?: number;
+            batches?: number;
         };
         ReleaseCount: {
             release: string | null;

@@ -44,4 +44,6 @@ class FailureGroup:
     causes: tuple[str, ...] = ()
     """The exceptions that have led to this one, such as `KeyError at rows.py:7 in parse`; the original one is last."""
     prefetched: int = 0
-    """The jobs that a lost worker had prefetched. It may have died in one of them, but they have used no attempt."""
+    """The jobs that a lost worker held prefetched or in a batch. It may have died in one; they have used no attempt."""
+    batches: int = 0
+    """The batches of several events that have failed in this way in the last 24 hours. They have used no attempt."""

@@ -4,9 +4,11 @@ import asyncio
 import logging
 import sys
 
+import httpx
 import pytest
 from tests.integration.broker import run
 from tests.integration.python.programs import script
+from tests.support.waiting import until
 
 import logmq
 
@@ -185,3 +187,93 @@ def test_a_list_without_a_batch_size_gets_a_warning(mq, numbers, caplog):
 
     mq.work(timeout=0)
     assert "pass batch_size" in caplog.text
+
+
+@pytest.mark.parametrize("style", ["polls", "async", "ignores"])
+def test_cancelling_an_event_interrupts_its_batch_like_a_single_job(mq, numbers, style):
+    """A thread cannot be interrupted. If it never asks, it has handled the whole batch."""
+    calls = []
+
+    def begin(batch: list[int]) -> bool:
+        calls.append((batch, logmq.current_job().attempt))
+        if 1 in batch:
+            mq.queue("sum", numbers).cancel("0-1", running=True)
+        return 1 in batch
+
+    def add(batch: list[int]) -> None:
+        job = logmq.current_job()
+        if begin(batch):
+            until(lambda: job.is_cancelled if style == "polls" else job._attempt.is_cancelled)
+
+    async def add_async(batch: list[int]) -> None:
+        if await asyncio.to_thread(begin, batch):
+            await asyncio.Event().wait()
+
+    numbers.handler("sum", batch_size=4, never_skip=True)(add_async if style == "async" else add)
+    numbers.send_many(range(3), key="a")
+    mq.work(timeout=0, raise_errors=True)
+    assert calls == [([0, 1, 2], 1), *[([0, 2], 1)] * (style != "ignores")]
+    assert mq.lag("sum", "numbers") == 0
+
+
+@pytest.mark.slow
+def test_a_child_process_can_snooze_a_batch_and_is_interrupted_when_an_event_is_cancelled(mq, numbers, tmp_path):
+    application = """
+        import pathlib, time
+        import logmq
+
+        def add(batch):
+            values = [one.value for one in batch]
+            print("got", values, flush=True)
+            if not (marker := pathlib.Path("snoozed")).exists():
+                marker.touch()
+                raise logmq.Snooze(0)
+            if 1 in values:
+                logmq.Client().queue("sum", "numbers").cancel("0-1", running=True)
+                time.sleep(600)
+
+        if __name__ == "__main__":
+            logmq.Client().topic("numbers", int).work(add, "sum", batch_size=4, processes=1, timeout=0)
+    """
+    script(tmp_path, application)
+    numbers.send_many(range(3))
+    code, output = run([sys.executable, "app.py"], variables={"LOGMQ_SERVER": mq.address}, cwd=tmp_path)
+    assert code == 0, output
+    assert [line for line in output.splitlines() if line.startswith("got")] == [*["got [0, 1, 2]"] * 2, "got [0, 2]"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("processes", [None, 1])
+def test_failed_batches_reach_sentry_the_metrics_and_the_tools(mq, numbers, tmp_path, processes):
+    application = f"""
+        import sentry_sdk
+        import logmq
+
+        def show(event, hint):
+            error = event["exception"]["values"][-1]
+            print("sentry", error["type"], error["stacktrace"]["frames"][-1]["function"], flush=True)
+
+        sentry_sdk.init("http://key@127.0.0.1:9/1", before_send=show, default_integrations=False)
+        mq = logmq.Client()
+
+        @mq.topic("numbers", int).handler("sum", batch_size=8)
+        def upsert(batch: list[int]) -> None:
+            if len(batch) > 2:
+                raise KeyError("twice")
+
+        if __name__ == "__main__":
+            mq.work(processes={processes}, timeout=0)
+    """
+    script(tmp_path, application)
+    numbers.send_many(range(8), key="a")
+    variables = {"LOGMQ_SERVER": mq.address}
+    code, output = run([sys.executable, "app.py"], variables=variables, cwd=tmp_path)
+    assert code == 0, output
+    assert [line for line in output.splitlines() if line.startswith("sentry")] == ["sentry KeyError upsert"]
+    assert output.count("Traceback") == 1
+
+    metrics = httpx.get(f"http://{mq.address}/metrics", verify=False).text
+    assert 'logmq_queue_failed_batches_total{consumergroup="sum",topic="numbers"} 3' in metrics
+    assert 'logmq_queue_retries_total{consumergroup="sum",topic="numbers"} 0' in metrics
+    _, output = run([sys.executable, "-m", "logmq", "task", "failures", "--group", "sum"], variables=variables)
+    assert "3 batches of " in output

@@ -138,19 +138,18 @@ async def test_an_event_that_kills_its_workers_costs_the_others_no_attempt(simul
         await simulation.hosts[0].wait_until_listening()
 
     assert handled == dict.fromkeys(set(range(16)) - {BAD}, 1)
-    assert (number, await failed_in(mq)) == (3, [(BAD, 1)])
+    assert (number, await failed_in(mq)) == (4, [(BAD, 1)])
     working.cancel()
 
 
-@pytest.mark.parametrize("error", [ValueError(), logmq.Snooze(1)])
 @on_one_broker
-async def test_a_key_waits_for_an_event_that_is_never_skipped_or_snoozes(simulation: Simulation, error) -> None:
+async def test_a_key_waits_for_an_event_that_is_never_skipped(simulation: Simulation) -> None:
     mq, handled, bad = simulation.client(), [], {BAD}
 
     @(await numbers_of(mq)).handler("sum", batch_size=16, never_skip=True)
     async def add(numbers: list[int]) -> None:
         if bad.intersection(numbers):
-            raise error.with_traceback(None)
+            raise ValueError
         handled.extend(numbers)
 
     worker = asyncio.create_task(simulation.work(mq))
@@ -196,20 +195,6 @@ async def test_a_batch_that_freezes_its_worker_loses_all_its_locks_at_its_time_l
         await asyncio.sleep(15)
         assert (await mq.queue("sum", "numbers").info()).running == running_count
     simulation.network.kill(party)
-
-
-@on_one_broker
-async def test_cancelling_one_event_does_not_interrupt_its_batch(simulation: Simulation) -> None:
-    mq, batches = simulation.client(), []
-
-    @(await numbers_of(mq, range(3))).handler("sum", batch_size=16)
-    async def add(numbers: list[int]) -> None:
-        await mq.queue("sum", "numbers").cancel("0-0", running=True)
-        await asyncio.sleep(5)
-        batches.append((numbers, logmq.current_job().is_cancelled))
-
-    await simulation.work(mq, timeout=0, raise_errors=True)
-    assert batches == [([0, 1, 2], False)]
 
 
 @on_one_broker

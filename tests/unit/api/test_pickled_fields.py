@@ -15,7 +15,7 @@ import logmq.client
 FIELDS = {
     "logmq.api.failure_reports.FailureGroup": (
         "id task exception place count retryable first last releases queues example new_in + retrying attempts causes"
-        " prefetched"
+        " prefetched batches"
     ),
     "logmq.api.job_reports.FoundJob": "id uuid task queue state time arguments error ended",
     "logmq.api.job_reports.JobInfo": (

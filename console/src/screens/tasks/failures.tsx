@@ -188,6 +188,7 @@ function GroupDialog({ scope, group, actions, onClose }: { scope: Scope; group: 
     ["Jobs", `${count(group.retrying ?? 0)} retrying, ${count(group.count)} failed`],
     ["Attempts", `${count(group.attempts ?? 0)} failed in the last 24 hours`],
     ["Prefetched", group.prefetched ? `${count(group.prefetched)}, which have used no attempt` : undefined],
+    ["Batches", group.batches ? `${count(group.batches)} failed and had to be split, which uses no attempt` : undefined],
     ["Task", group.task],
     ["Queue", group.queues.join(", ")],
     ["Release", releasesOf(group)],

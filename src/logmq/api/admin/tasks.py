@@ -256,6 +256,7 @@ def _failure_group(group: calls.FailureGroup) -> FailureGroup:
         attempts=group.attempts,
         causes=tuple(group.causes),
         prefetched=group.prefetched,
+        batches=group.batches,
     )
 
 

@@ -42,7 +42,9 @@ def print_groups(groups: list[FailureGroup]) -> None:
 
 
 def _print_group(group: FailureGroup) -> None:
-    jobs = f"{counted_jobs(group.count + group.retrying + group.prefetched)} of {group.task or 'no task'}"
+    job_count = group.count + group.retrying + group.prefetched
+    batches = "1 batch" if group.batches == 1 else f"{group.batches:,} batches"
+    jobs = f"{batches if group.batches and not job_count else counted_jobs(job_count)} of {group.task or 'no task'}"
     novelty = "" if group.new_in is None else f", new in {one_line(group.new_in, _WIDTH // 2)}"
     click.secho(f"{group.id}  {one_line(jobs, _WIDTH - _LABEL_WIDTH - len(novelty))}{novelty}", bold=True)
 
@@ -60,6 +62,8 @@ def _print_group(group: FailureGroup) -> None:
         _print_fact("example", f"{job} {summary_of(example.error or '')}")
     if group.prefetched:
         _print_fact("note", "their worker was lost, perhaps in one of them; they have used no attempt")
+    if group.batches:
+        _print_fact("note", f"{batches} failed and had to be split, which uses no attempt")
     if group.retryable < group.count:
         _print_fact("note", f"{counted_jobs(group.count - group.retryable)} left the queue and cannot be retried")
 

@@ -270,6 +270,7 @@ class FailureGroup(Struct, frozen=True):
     attempts: int = 0
     causes: list[str] = []
     prefetched: int = 0
+    batches: int = 0
 
 
 class FailureList(Struct, frozen=True):

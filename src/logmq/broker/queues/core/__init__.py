@@ -17,6 +17,8 @@ What it keeps beside its state:
     demand.py             the workers that wait, each with its credit
     prefetch.py           chooses the jobs that a worker may hold in advance
     batches.py            chooses the jobs that go to a handler together
+    batch_filling.py      tells whether a batch could still grow
+    batch_failures.py     splits failed batches, and slows down while all of them fail
     parking.py            keeps jobs from the workers whose code cannot run them
     refusals.py           what workers have said that they cannot run
     rate.py               limits the jobs that start per second

@@ -58,6 +58,8 @@ def _apply(queue: Queue, ack: Ack, held: dict[Lock, list[int]], results: Mapping
     for lock, offsets in held.items():
         if ack.ran_ms:
             _note_starts(lock, ack, queue.context.clock.now_ms())
+        if lock.is_batch or queue.batches.failures.failed_rounds:
+            _note_call(queue, lock, offsets, ack)
         if ack.outcome is Outcome.DONE:
             outcomes.done(lock, offsets, results)
         elif ack.outcome is Outcome.RETRY:
@@ -73,12 +75,30 @@ def _apply(queue: Queue, ack: Ack, held: dict[Lock, list[int]], results: Mapping
         else:
             _note_refusal(queue, ack)
             if ack.splits_batch:
-                queue.batches.halve(lock.partition, offsets)
+                _split(queue, lock, offsets, ack)
             if ack.is_snooze or ack.is_interrupted:
                 queue.runs.count_return(lock, offsets, ack)
             outcomes.give_back(lock, offsets, ack.duration_ms, ack.reason)
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)
     queue.wake()
+
+
+def _note_call(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
+    """Learn from an outcome whether a handler that takes batches works. Retries have their own back-off."""
+    failures = queue.batches.failures
+    if ack.outcome is Outcome.DONE:
+        failures.note_succeeded(lock.partition, offsets)
+    elif ack.outcome is Outcome.REJECT and not ack.is_out_of_attempts:
+        failures.resume()  # the job is to blame, and a long run of such jobs must not take days
+    elif lock.is_batch and (ack.splits_batch or ack.outcome in {Outcome.RETRY, Outcome.REJECT}):
+        failures.note_failed(lock)
+
+
+def _split(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
+    queue.batches.failures.halve(lock.partition, offsets)
+    if not ack.is_snooze:  # a worker of 0.11 asks for a split after a snooze too
+        queue.counters.failed_batches += 1
+        queue.records.note_failed_batch(lock, offsets[0], shortened(ack.reason, 1))
 
 
 def _note_refusal(queue: Queue, ack: Ack) -> None:

@@ -117,6 +117,16 @@ class KeyOrder:
             _, hashed, leads = entry
             yield from self._from(_row(offset + 1, hashed, leads=bool(leads)))
 
+    def count_with_followers(self, offsets: list[int], count_max: int) -> int:
+        """How many jobs these are together with the rest of their chains. It stops counting at `count_max`."""
+        chained = self._hashes.get_many(offsets)
+        count = len(offsets) - len(chained.offsets)
+        for hashed in set(chained.values):
+            if count >= count_max:
+                break
+            count += self._lines.count_before((hashed, _IN_TURN | NEVER))
+        return count
+
     def _from(self, start: Row) -> Iterator[int]:
         return map(NEVER.__and__, self._lines.places_from(start))
 

@@ -15,7 +15,7 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from logmq.broker.queues.core.batches import Batches
+from logmq.broker.queues.core.batches import Batches, ceiling_of
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.context import QueueContext
@@ -379,7 +379,7 @@ class Queue:
         if self._due_ms != NEVER:
             delay_s = min(delay_s, _TIMER_MAX_S, (self._due_ms - self._clock.now_ms()) / 1000)
         self._set_timer(max(_TIMER_MIN_S, delay_s))
-        if self._rate is not None or self.batches.filling_since_s:
+        if self._rate is not None or self.batches.filling.since_s or self.batches.failures.failed_rounds:
             self.wake()
 
     def _promote(self) -> None:
@@ -441,8 +441,8 @@ class Queue:
         spared = set(self.followers.behind(lock.partition, lock.attempts))
         if lock.keeps_attempts:
             spared.update(lock.attempts)
-            self.records.note_lost_prefetch(lock)
-        self.batches.note_lost(lock.partition, spared)
+            self.records.note_lost(lock)
+        self.batches.failures.note_lost(lock, spared)
         self.followers.recall(lock.partition, list(lock.attempts))  # also those of cancelled jobs
 
         if not lock.keeps_attempts:
@@ -485,13 +485,16 @@ class Queue:
                 count += jobs.ready.count
         return count
 
-    def capacity(self) -> int:
-        """How many more jobs may start now in the whole queue."""
+    def capacity(self, *, is_batch: bool = False) -> int:
+        """How many more jobs may start now in the whole queue: by themselves, or as one batch."""
         if self.state.is_paused or self.state.unmoved_size > JOB_RESULTS_UNMOVED_SIZE:
             return 0
         if self.settings.never_skips and self._has_unreadable_jobs:
             return 0  # they may have any key
-        count = NEVER if self._rate is None else self._rate.allowed(self._clock.monotonic())
+        count = NEVER
+        if self._rate is not None:
+            now_s = self._clock.monotonic()
+            count = self._rate.allowed_in_batch(now_s) if is_batch else self._rate.allowed(now_s)
         if self.state.unmoved_size > TRANSIT_SMALL_SIZE:
             count = min(count, self._room_for_results())
         if self.settings.running_max is None:
@@ -517,7 +520,7 @@ class Queue:
     def _has_unreadable_jobs(self) -> bool:
         return "damage" in self.problems or any(jobs.unreadable.count for jobs in self.state.partitions.values())
 
-    def eligible_count(self, jobs: PartitionState, *, is_shortcut: bool) -> int:
+    def eligible_count(self, jobs: PartitionState, *, is_shortcut: bool, is_batch: bool = False) -> int:
         """How many of a partition's next jobs may start now. Every way of delivering a job asks this, after `advance`.
 
         The ways differ only in how they find the next jobs. `lock_jobs` always can. The two shortcuts, `hand_over` and
@@ -527,7 +530,7 @@ class Queue:
             return 0  # the end of a key's previous job has to be durable first
         if self._is_promoting and jobs.deadlines.wake_ms() <= self._clock.now_ms():
             return 0  # more jobs have expired than one turn of the loop could drop
-        return min(self.capacity(), self._capacity_of(jobs))
+        return min(self.capacity(is_batch=is_batch), self._capacity_of(jobs))
 
     def limit_reached(self, index: int) -> str:
         """In words, which limit keeps a job of a partition from starting now, if any. The queue must not be paused."""
@@ -536,6 +539,8 @@ class Queue:
             return f"its queue is at its rate limit ({settings.rate_max:g} per second)"
         if problems := self.backpressure_problems():
             return problems[0]
+        if self.batches.failures.pause_left_s():
+            return "the calls of its handler keep failing, so the queue pauses between them"
         if settings.never_skips and self._has_unreadable_jobs:
             return "its queue never skips a job, and some of its messages cannot be read"
         if self._room_for_results() <= 0:
@@ -591,7 +596,7 @@ class Queue:
         woken = []
         for demand in self.waiters:
             partitions = demand.request.topics[self.state.topic]
-            if demand.request.batching and not lacks_keys and self._awaits_fuller_batch(demand.request):
+            if demand.request.batching and self._awaits_batch(demand.request):
                 continue
             if partitions is None or lacks_keys or self._available(partitions):
                 woken.append(demand)
@@ -605,13 +610,35 @@ class Queue:
         knows_locks = MemberFeature.KNOWS_PREFETCH in self.context.logs.cluster.membership.features
         return request.batching.get(self.state.topic) if knows_locks else None
 
-    def _awaits_fuller_batch(self, request: TakeRequest) -> bool:
+    def full_batch_count(self, index: int, request: TakeRequest, batching: Batching) -> int:
+        """With how many jobs the next batch of a partition can grow no further."""
+        size_max = min(request.size_max, self.context.logs.transit.answer_size_max)
+        fitting_count = self.batches.filling.count_within(index, size_max)
+        return min(batching.size, ceiling_of(self.settings).job_count, fitting_count)
+
+    def _may_delay(self, batching: Batching) -> bool:
+        """Whether anything can keep ready jobs from the free slot of a handler that takes batches."""
+        return bool(batching.wait_ms or self._rate is not None or self.batches.failures.failed_rounds)
+
+    def _batch_wait_s(self, index: int, request: TakeRequest, batching: Batching) -> float:
+        """For how much longer the ready jobs of a partition have to wait before they go to this worker."""
+        if not self._may_delay(batching):
+            return 0
+        room = self._capacity_of(self.state.partitions[index])
+        if self.settings.running_max is not None:
+            room = min(room, self.settings.running_max - self._running_count())
+        wait_s = self.batches.wait_s(index, batching, self.full_batch_count(index, request, batching), room)
+        return wait_s if self._rate is None else max(wait_s, self._rate.batch_wait_s(self._clock.monotonic()))
+
+    def _awaits_batch(self, request: TakeRequest) -> bool:
         """Whether no batch is due for a worker. The timer is then set for the first that will be."""
-        if (batching := self.batching_of(request)) is None or not batching.wait_ms:
+        if (batching := self.batching_of(request)) is None or not self._may_delay(batching):
+            return False
+        if self.needs_keys(request.topics[self.state.topic]):  # a take reads them
             return False
         partitions = request.topics[self.state.topic]
         waits_s = [
-            self.batches.wait_s(index, batching)
+            self._batch_wait_s(index, request, batching)
             for index, jobs in self.state.partitions.items()
             if jobs.ready.count and self._capacity_of(jobs) and (partitions is None or index in partitions)
         ]
@@ -630,7 +657,7 @@ class Queue:
             return False
         request = demand.request
         batching = self.batching_of(request) if request.batching else None
-        fits = count <= demand.credit if batching is None else count <= batching.size and not batching.wait_ms
+        fits = count <= demand.credit if batching is None else count <= batching.size and not self._may_delay(batching)
         if not fits:
             return False
         if jobs.gaps or jobs.zones or jobs.cancelled.count or self.ready_count(None):
@@ -647,7 +674,9 @@ class Queue:
         is_anchor_kept = jobs.anchors and jobs.anchors[0].offset >= arrival.log_start_offset
         anchors = [jobs.anchors[0] if is_anchor_kept else arrival.anchor, arrival.anchor]
         lock = self._new_lock(index, demand.request, demand.request_id, demand.credit, dict.fromkeys(messages.found, 1))
-        lock.keeps_attempts = lock.is_batch = batching is not None
+        if batching is not None:
+            lock.keeps_attempts = lock.is_batch = True
+            self.batches.failures.note_started(lock)
         self.log.start_new(self.state.number, lock, arrival.next_offset, arrival.ready, anchors)
 
         self.waiters[demand] = self.waiters.pop(demand)  # it goes to the end of the line
@@ -713,7 +742,13 @@ class Queue:
             counts_progress=MemberFeature.COUNTS_PROGRESS in features,
             forgiven=jobs.forgiven_attempts(messages.found) if jobs.setbacks.count else None,
             is_batch=lock.is_batch,
+            batch_ceiling=self._batch_ceiling(request) if lock.is_batch else "",
         )
+
+    def _batch_ceiling(self, request: TakeRequest) -> str:
+        """See `Taken.batch_ceiling`."""
+        count, setting = ceiling_of(self.settings)
+        return f"{setting} allows {count}" if count < request.batching[self.state.topic].size else ""
 
     def has_conditions(self, taken: list[Taken]) -> bool:
         """Whether any of these jobs has passed the gate."""
@@ -729,7 +764,7 @@ class Queue:
         harmless = jobs.setbacks.of(offset).harmless if jobs.setbacks.count else 0
         return attempts - harmless >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
 
-    def next_jobs(self, index: int, count: int) -> tuple[list[int], list[int]]:
+    def next_jobs(self, index: int, count: int, *, is_batch: bool = False) -> tuple[list[int], list[int]]:
         """The offsets and the used attempts of up to `count` of a partition's most urgent jobs that can start now.
 
         With keys in order, it leaves out jobs for which keys are unread, and may block some that seemed to be ready.
@@ -737,7 +772,7 @@ class Queue:
         jobs = self.state.partitions[index]
         if jobs.deadlines.count:
             self.advance()  # some may have expired while the request was waiting for a read
-        count_max = min(count, self.eligible_count(jobs, is_shortcut=False))
+        count_max = min(count, self.eligible_count(jobs, is_shortcut=False, is_batch=is_batch))
         if count_max <= 0 or not jobs.ready.count:
             return [], []
         _, ready = jobs.most_urgent()
@@ -776,18 +811,38 @@ class Queue:
     def lock_batch(self, index: int, request: TakeRequest, batching: Batching) -> Lock | None:
         """Lock jobs for one slot: a batch if one is due, or a job that cannot be in any."""
         jobs = self.state.partitions[index]
-        if not jobs.ready.count or self.batches.wait_s(index, batching):
+        if not jobs.ready.count or self._batch_wait_s(index, request, batching):
             return None
-        if not (ready := dict(zip(*self.next_jobs(index, batching.size), strict=True))):
+        blocked_count = jobs.blocked.count
+        if not (ready := dict(zip(*self.next_jobs(index, batching.size, is_batch=True), strict=True))):
             return None
+        if jobs.blocked.count > blocked_count:  # some have only seemed to be ready
+            self.batches.filling.forget_count(index)
+            if self._batch_wait_s(index, request, batching):
+                return None
 
-        count = min(batching.size, self.eligible_count(jobs, is_shortcut=False))
+        count = min(batching.size, self.eligible_count(jobs, is_shortcut=False, is_batch=True))
         batch = self.batches.choose(index, ready, count)
-        if not batch.attempts:
-            return self.lock_jobs(index, replace(request, count_max=1), 1)
-        lock = self.lock_chosen(index, request, batch.attempts, batch.after, is_batch=True)
-        self.batches.note_locked(index, is_full=len(batch.attempts) == batching.size)
+        if batch.attempts:
+            lock = self.lock_chosen(index, request, batch.attempts, batch.after, is_batch=True)
+            self.batches.failures.note_started(lock)
+            is_full = len(lock.attempts) >= self.full_batch_count(index, request, batching)
+            self.batches.filling.note_locked(index, is_full=is_full)
+        elif (single := self.lock_jobs(index, replace(request, count_max=1), 1)) is not None:
+            lock = single
+        else:
+            return None
+        if self._rate is not None:
+            self._rate.note_batch(len(lock.attempts), self._clock.monotonic())
         return lock
+
+    def note_batch_read(self, lock: Lock, locked_count: int, messages: Selection) -> None:
+        """Note the messages of a batch. Of its `locked_count` jobs, those that did not fit have been given back."""
+        self.batches.filling.note_locked(lock.partition, is_full=messages.is_full)
+        if messages.found:
+            self.batches.filling.note_delivered(lock.partition, len(messages.found), messages.size)
+        if self._rate is not None:
+            self._rate.refund_batched(locked_count - len(lock.attempts))
 
     def lock_chosen(
         self, index: int, request: TakeRequest, attempts: dict[int, int], after: dict[int, int], *, is_batch: bool

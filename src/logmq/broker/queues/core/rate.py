@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections import deque
+from math import ceil
+
 from logmq.runtime.pacing import TokenBucket
 
 _BURST_S = 0.05
@@ -10,13 +13,20 @@ _ROUNDING = 1e-6
 
 
 class StartRate:
-    """Spreads the starts of jobs evenly over time."""
+    """Spreads the starts of jobs evenly over time.
+
+    A batch may take more tokens than the bucket has, and the next batch then waits for the debt. So that no second has
+    too many jobs nevertheless, the batches of the last second count too.
+    """
 
     def __init__(self, per_second: float, now_s: float, idle_s: float) -> None:
         """`idle_s` is the time since the queue last started a job."""
         self.per_second = per_second
         self._bucket = TokenBucket(per_second, max(1.0, per_second * _BURST_S), now_s)
         self._bucket.tokens = min(self._bucket.capacity, max(0.0, idle_s) * per_second)
+        self._batches: deque[tuple[float, int]] = deque()
+        """When each batch of the last second has started, and its number of jobs."""
+        self._batched_count = 0
 
     def allowed(self, now_s: float) -> int:
         """How many jobs may start now."""
@@ -33,3 +43,30 @@ class StartRate:
     def wait_s(self) -> float:
         """The time from the last call of `allowed` until a job may start."""
         return self._bucket.wait_s(1)
+
+    # -- batches -------------------------------------------------------------------------------------------------------
+
+    def allowed_in_batch(self, now_s: float) -> int:
+        """How many jobs a batch may have that starts now."""
+        while self._batches and self._batches[0][0] <= now_s - 1:
+            self._batched_count -= self._batches.popleft()[1]
+        return max(0, ceil(self.per_second) - self._batched_count) if self.allowed(now_s) > 0 else 0
+
+    def batch_wait_s(self, now_s: float) -> float:
+        """The time until a batch may start."""
+        if self.allowed_in_batch(now_s):
+            return 0
+        return self.wait_s() if self.allowed(now_s) <= 0 else self._batches[0][0] + 1 - now_s
+
+    def note_batch(self, count: int, now_s: float) -> None:
+        """Note that jobs for which `spend` was called are a batch."""
+        self._batches.append((now_s, count))
+        self._batched_count += count
+
+    def refund_batched(self, count: int) -> None:
+        """Undo `spend` and `note_batch` for some jobs of the last batch."""
+        self.refund(count)
+        if self._batches:
+            started_s, batched_count = self._batches.pop()
+            self._batched_count -= batched_count
+            self.note_batch(max(0, batched_count - count), started_s)

@@ -14,7 +14,7 @@ from logmq.broker.queues.state.job_list import JobList
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import Destination, JobEnd, JobResult, Lock, Place
-from logmq.broker.queues.storing.stored_ends import PREFETCHED, REPORTED, Enqueued
+from logmq.broker.queues.storing.stored_ends import FAILED_BATCH, PREFETCHED, REPORTED, Enqueued
 from logmq.limits import JOB_RESULTS_UNMOVED_SIZE
 from logmq.runtime.clock import Clock
 from logmq.wire.job_records import RecordOutcome
@@ -92,10 +92,17 @@ class Recorder:
             runs = groupby(ends, attrgetter("partition"))
             self.store([record for index, run in runs for record in self._records(index, REPORTED, list(run))])
 
-    def note_lost_prefetch(self, lock: Lock) -> None:
-        """Store that the lock of prefetched jobs has expired. Any of them may have killed its worker."""
+    def note_failed_batch(self, lock: Lock, first_offset: int, error: str) -> None:
+        """Store why a batch has failed, as a record of its first job that counts as no attempt."""
         if self.is_on:
-            error = f"the lock of a prefetched job expired\nworker {lock.worker} may have died while running it"
+            suffix = b"#%x" % lock.token + FAILED_BATCH
+            self.store(self._records(lock.partition, suffix, self._ends_of(lock, [first_offset], "retried", error)))
+
+    def note_lost(self, lock: Lock) -> None:
+        """Store that a lock has expired whose jobs keep their attempts. Any of them may have killed its worker."""
+        if self.is_on:
+            held = "a batch" if lock.is_batch else "a prefetched job"
+            error = f"the lock of {held} expired\nworker {lock.worker} may have died while running it"
             suffix = b"#%x" % lock.token + PREFETCHED
             self.store(self._records(lock.partition, suffix, self._ends_of(lock, lock.attempts, "retried", error)))
 

@@ -118,7 +118,7 @@ class Intake:
 
     def _has_capacity(self, topic: TopicMetadata, index: int) -> bool:
         jobs = self._state.partitions[index]
-        if not jobs.ready.count and self._queue.waiters:
+        if self._queue.waiters and (not jobs.ready.count or self._queue.batches.filling.needs_jobs(index)):
             return True  # however many jobs wait for their keys, the next one may have another key
         return jobs.ready.count + jobs.blocked.count < _read_ahead_count(topic)
 
@@ -163,13 +163,15 @@ class Intake:
             if behind:
                 await asyncio.sleep(0)
 
-    async def fill_batches(self, topic: TopicMetadata, count: int) -> None:
-        """Read until each partition has `count` jobs for a batch, or the batch would be too large."""
+    async def fill_batches(self, topic: TopicMetadata, full_count: Callable[[int], int]) -> None:
+        """Read until each partition has the jobs for a full batch. `full_count` says how many, by its index."""
         partitions = self._state.partitions
+        filling = self._queue.batches.filling
         reads_left = BATCH_READS
         while reads_left > 0:
-            behind = self._behind(self._with_capacity(topic))
-            short = [one for one in behind if partitions[one].ready.count + partitions[one].blocked.count < count]
+            started = [index for index, jobs in partitions.items() if jobs.ready.count]  # whatever waits for its key
+            behind = self._behind(sorted({*started, *self._with_capacity(topic)}))
+            short = [one for one in behind if not filling.has_jobs_for(one, full_count(one))]
             if not short:
                 return
             await self._read(short)
@@ -535,6 +537,7 @@ class Intake:
             queue.apply(self._progress(index, unread, end))
             return
         self.backlog.note_read(index, window)
+        queue.batches.filling.note_read(index, window.message_count, window.size)
         if uncommitted:
             self.isolation.note_uncommitted(index, window)
         is_in_turn = not jobs.zones or cursor == self._position(index)

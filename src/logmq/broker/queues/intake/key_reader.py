@@ -51,18 +51,16 @@ class KeyReader:
         if queue.lacks_keys and len(self._state.partitions) > 1:
             self._reading_rest.start()
 
-    async def fill_batches(self, count: int) -> None:
-        """Read keys until each partition has `count` jobs in chains, or the batch would be too large."""
+    async def fill_batches(self, full_count: Callable[[int], int]) -> None:
+        """Read keys until each partition has the jobs for a full batch in chains. See `Intake.fill_batches`."""
+        filling = self._queue.batches.filling
         for _ in range(BATCH_READS):
-            short = (index for index, order in self._lacking().items() if not self._knows(index, order, count))
+            short = (index for index in self._lacking() if not filling.has_jobs_for(index, full_count(index)))
             if (index := next(short, None)) is None:
-                return
+                break
             await self._step(index)
-
-    def _knows(self, index: int, order: KeyOrder, count: int) -> bool:
-        """Whether the keys of so many due jobs of a partition have been read."""
-        jobs = self._state.partitions[index]
-        return sum([len(due.offsets_in(0, order.known_end, count)) for due in (jobs.ready, jobs.blocked)]) >= count
+        if self._queue.lacks_keys:
+            self._reading_rest.start()  # or the next batch would wait for jobs that are there
 
     async def _read_rest(self) -> None:
         """Read the keys of all partitions that can be read. A take reports the errors of the others."""

@@ -219,6 +219,11 @@ class Window:
         self._expands: bool | None = None
 
     @property
+    def message_count(self) -> int:
+        """How many messages it has."""
+        return len(self.offsets) if self.is_plain else sum([header.record_count for _, header in self.headers])
+
+    @property
     def expands(self) -> bool:
         """Whether its compressed batches hold more than an uncompressed chunk would. They may hold gigabytes."""
         if self._expands is None:

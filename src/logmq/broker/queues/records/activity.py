@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.core.runs import AdvancingJob
 from logmq.broker.queues.state.summary import Cell, Durations, Slot, SummaryUpdate
-from logmq.broker.queues.storing.stored_ends import PREFETCHED, REPORTED, StoredEnd
+from logmq.broker.queues.storing.stored_ends import FAILED_BATCH, PREFETCHED, REPORTED, StoredEnd
 from logmq.limits import BROKER_TASK_NAMES_MAX, QUEUE_ACTIVITY_CELLS_MAX, QUEUE_TASK_NAMES_MAX
 from logmq.runtime.turns import in_turns
 from logmq.wire.job_records import is_snooze
@@ -311,6 +311,7 @@ def _mostly_fail(failure_count: int, count: int) -> bool:
 
 def _cell_of(all_ends: list[StoredEnd], *, has_waits: bool) -> Cell:
     ends = [end for end in all_ends if not end.key.endswith(PREFETCHED)]
+    failed_batch_count = sum([end.key.endswith(FAILED_BATCH) for end in all_ends]) if len(ends) < len(all_ends) else 0
     records = [end.record for end in ends if end.record is not None]
     reported = [end.record for end in ends if end.record is not None and end.key.endswith(REPORTED)]
     outcomes = Counter[str]([record.outcome for record in records])
@@ -327,5 +328,6 @@ def _cell_of(all_ends: list[StoredEnd], *, has_waits: bool) -> Cell:
         first_ms=min(times_ms),
         last_ms=max(times_ms),
         first_attempt_count=sum([end.is_first for end in ends]),
-        lost_prefetch_count=len(all_ends) - len(ends),
+        lost_prefetch_count=len(all_ends) - len(ends) - failed_batch_count,
+        failed_batch_count=failed_batch_count,
     )

@@ -231,8 +231,9 @@ class ServedQueue:
         if (batching := handout.request.batching.get(topic.name)) is not None:
             await self._read_ahead(topic, handout, batching.size)
             with suppress(*READ_FAILURES):  # the take reports it
-                await self.intake.fill_batches(topic, batching.size)
-                await self._keys.fill_batches(batching.size)
+                full_count = partial(queue.full_batch_count, request=handout.request, batching=batching)
+                await self._keys.fill_batches(full_count)
+                await self.intake.fill_batches(topic, full_count)
         await self._take_next(topic, partitions, handout)
 
     async def _take_next(self, topic: TopicMetadata, partitions: list[int] | None, handout: Handout) -> None:
@@ -333,7 +334,8 @@ class ServedQueue:
             handout.locks.append((queue, lock))
             commit = None if queue.context.logs.alone else self._commit_if_last(lock, handout)
             try:
-                selection = await self._read(topic, lock, handout, needs_one=not handout.taken)
+                read = self._read_batch if lock.is_batch else self._read
+                selection = await read(topic, lock, handout, needs_one=not handout.taken)
             except READ_FAILURES as error:
                 queue.outcomes.give_back(lock, list(lock.attempts))
                 handout.failure = error
@@ -354,7 +356,7 @@ class ServedQueue:
         taken = queue.taken(lock, selection, handout.request, is_plain=topic.format is Format.PLAIN)
         is_alone = taken.attempts[0] > 1 and queue.is_suspect(index, taken.offsets[0], taken.attempts[0] - 1)
         is_suspect = is_alone and queue.has_lost_worker(JobId(index, selection.found[0]))
-        if is_suspect or (batching is not None and queue.batches.is_suspect(index, selection.found[0])):
+        if is_suspect or (batching is not None and queue.batches.failures.is_suspect(index, selection.found[0])):
             is_alone = True
             taken = replace(taken, is_suspect=True)
         handout.taken.append(taken)
@@ -446,6 +448,18 @@ class ServedQueue:
         handout.size_left -= handout.size_left if selection.is_full else selection.size
         handout.count_left -= len(selection.found)
         return bool(selection.found) and not unsuited
+
+    async def _read_batch(self, topic: TopicMetadata, lock: Lock, handout: Handout, *, needs_one: bool) -> Selection:
+        """As `_read`. If other jobs have left too little room for the batch, all of it waits for the next handout."""
+        locked_count = len(lock.attempts)
+        selection = await self._read(topic, lock, handout, needs_one=needs_one)
+        if selection.is_full and not needs_one:
+            self.queue.outcomes.give_back(lock, list(lock.attempts))
+            self.queue.note_batch_read(lock, locked_count, Selection(0))
+            self.queue.batches.filling.end_wait(lock.partition)
+            return Selection(0, is_full=True)
+        self.queue.note_batch_read(lock, locked_count, selection)
+        return selection
 
     async def _read(self, topic: TopicMetadata, lock: Lock, handout: Handout, *, needs_one: bool = False) -> Selection:
         """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from itertools import repeat
 from typing import NamedTuple
 
-from logmq.broker.queues.state.job_list import NEVER, DueList, JobList
+from logmq.broker.queues.state.job_list import NEVER, DueList, Entry, JobList
 from logmq.broker.queues.state.runs import Returns, Setbacks
 
 
@@ -74,15 +74,31 @@ class Deadlines(DueList):
         return NEVER if entry is None else entry[1]
 
 
+class BatchLimit(NamedTuple):
+    """What has happened to a job while it used no attempts. The fields are the value and the attempts of its entry."""
+
+    size: int = NEVER
+    """That of the largest batch which the job may be in."""
+    losses: int = 0
+    """How many workers it has lost. Earlier releases store 0."""
+
+    def entry(self, offset: int) -> Entry:
+        """As it is kept and stored."""
+        return offset, self.size, min(self.losses, 0xFFFF)
+
+
+_NO_LIMIT = BatchLimit()
+
+
 class BatchLimits(JobList):
-    """The value is the size of the largest batch that a job may be in."""
+    """`BatchLimit` names the fields of an entry."""
 
     __slots__ = ()
 
-    def limit_of(self, offset: int) -> int:
-        """A job's batch limit; NEVER if it has none."""
+    def of(self, offset: int) -> BatchLimit:
+        """A job's batch limit, which has the size NEVER if the list does not have the job."""
         entry = self.get(offset)
-        return NEVER if entry is None else entry[1]
+        return _NO_LIMIT if entry is None else BatchLimit(*entry[1:])
 
 
 class ReturnCounts(JobList):

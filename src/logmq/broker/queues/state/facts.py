@@ -99,7 +99,7 @@ class JobFacts:
     """When jobs expire, unless they have started."""
 
     batch_limits: Annotated[BatchLimits, Fact(Lifetime.UNTIL_BURIED)]
-    """The jobs that have failed in a batch, or have lost a worker without using an attempt (core/batches.py).
+    """The jobs that have failed in a batch, or have lost a worker without using an attempt (core/batch_failures.py).
 
     They are never prefetched."""
 

@@ -64,6 +64,8 @@ class Cell(Struct, frozen=True, array_like=True, gc=False):
     first_attempt_count: int = 0
     lost_prefetch_count: int = 0
     """The prefetched jobs whose locks have expired. They are no attempts."""
+    failed_batch_count: int = 0
+    """The calls with several jobs that have failed. They are no attempts either."""
 
     @classmethod
     def total(cls, cells: Sequence[Cell]) -> Cell:
@@ -83,6 +85,7 @@ class Cell(Struct, frozen=True, array_like=True, gc=False):
             last_ms=max([cell.last_ms for cell in cells]),
             first_attempt_count=sum([cell.first_attempt_count for cell in cells]),
             lost_prefetch_count=sum([cell.lost_prefetch_count for cell in cells]),
+            failed_batch_count=sum([cell.failed_batch_count for cell in cells]),
         )
 
     def plus(self, other: Cell | None) -> Cell:

@@ -37,6 +37,8 @@ from logmq.wire.jobs import JobId
 HEADER = "logmq-record"
 REPORTED = b"!run"
 PREFETCHED = b"?"
+FAILED_BATCH = b"*" + PREFETCHED
+"""It ends like the other, so that earlier releases do not count such a record as an attempt either."""
 DUPLICATE_MARKER = b'"duplicate_of":'
 """A batch without these bytes has no record that names an original."""
 _COPIED = "logmq-copied"

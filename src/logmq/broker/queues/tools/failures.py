@@ -55,6 +55,7 @@ class _Group:
         self.jobs = Counter[Fate]()
         self.attempt_count = 0
         self.lost_prefetch_count = 0
+        self.failed_batch_count = 0
         self.first_ms = self.last_ms = latest.time_ms
         self.releases = Counter[str | None]()
         self.queues: set[str] = set()
@@ -137,6 +138,7 @@ class _Grouping:
                 group = self._add(_Latest(False, kind.last_ms, kind.last, kind, served), first_ms)
                 group.attempt_count += sum([cell.failure_count for cell in its_cells])
                 group.lost_prefetch_count += sum([cell.lost_prefetch_count for cell in its_cells])
+                group.failed_batch_count += sum([cell.failed_batch_count for cell in its_cells])
 
     def _matches(self, served: ServedQueue, kind: Kind) -> bool:
         has_task = self._query.task in {None, kind.cause.task, served.queue.state.summary.handler}
@@ -171,6 +173,7 @@ class _Grouping:
             attempts=group.attempt_count,
             causes=list(latest.kind.chain.links) if self._query.attempts else [],
             prefetched=group.lost_prefetch_count,
+            batches=group.failed_batch_count,
         )
 
 

@@ -201,6 +201,7 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_queue_jobs_taken_total": Family("counter", "Jobs handed out to workers, counting every attempt", _QUEUE),
     "logmq_queue_jobs_done_total": Family("counter", "Jobs that workers have finished", _QUEUE),
     "logmq_queue_retries_total": Family("counter", "Failed attempts after which the job was scheduled again", _QUEUE),
+    "logmq_queue_failed_batches_total": Family("counter", "Batches of several events that failed", _QUEUE),
     "logmq_queue_locks_expired_total": Family("counter", "Attempts that failed because their lock expired", _QUEUE),
     "logmq_queue_dead_letters_total": Family("counter", "Jobs that were rejected or failed their last attempt", _QUEUE),
     "logmq_queue_jobs_cancelled_total": Family("counter", "Jobs that were cancelled", _QUEUE),

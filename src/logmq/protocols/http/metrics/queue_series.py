@@ -37,6 +37,7 @@ _COUNTERS = {
     "logmq_queue_jobs_taken_total": "taken",
     "logmq_queue_jobs_done_total": "done",
     "logmq_queue_retries_total": "retried",
+    "logmq_queue_failed_batches_total": "failed_batches",
     "logmq_queue_locks_expired_total": "expired",
     "logmq_queue_dead_letters_total": "dead",
     "logmq_queue_jobs_cancelled_total": "cancelled",

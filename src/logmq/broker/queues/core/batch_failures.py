@@ -1,0 +1,129 @@
+"""Finds the job that fails a batch, and slows a queue down while all its calls fail. See decision 38.
+
+The jobs of a batch use no attempts. Instead, evidence against them lowers their *batch limit*, until the culprit is
+alone. A snooze is no evidence, and neither is the first loss of a worker:
+
+    a batch of n jobs fails              the limit is n/2
+    its jobs lose a worker again         the limit is n/32, since each step costs a worker and a lock time
+    a job that is alone does so          the limit is 0: the job is a suspect, and its crashes count
+
+If a batch has a bad job and its first half succeeds, its second half fails. So after two such successes in a row, the
+culprit has been found or there was none, and the limits are *lifted*. They apply again after the next failure, so
+the search loses nothing. Only the limits are stored.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from math import ceil
+
+from logmq.broker.queues.core.owner import StateOwner
+from logmq.broker.queues.state.changes import FactsSet
+from logmq.broker.queues.state.fact_lists import BatchLimit
+from logmq.broker.queues.state.job_list import NEVER, Columns
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.values import Lock
+from logmq.limits import JOBS_BATCHED_MAX
+from logmq.runtime.clock import Clock
+
+_PARTS_AFTER_LOSS = 32
+_SUCCESSES_TO_LIFT = 2
+_QUICK_ROUNDS = 2
+"""So many rounds of calls may fail before the first pause. The search for a bad job seldom has more in a row."""
+_FIRST_PAUSE_S = 0.1
+_LONGEST_PAUSE_S = 5.0
+
+
+class BatchFailures:
+    """The batch limits and the pace of one queue. Not thread-safe."""
+
+    def __init__(self, state: QueueState, owner: StateOwner, clock: Clock) -> None:
+        self.failed_rounds = 0
+        """Since the last success. Calls that have run side by side are one round."""
+        self._state = state
+        self._apply = owner.apply
+        self._clock = clock
+        self._pause_s = 0.0
+        self._paused_until_s = 0.0
+        self._latest_token = 0
+        self._round_token = 0
+        """The locks up to this one belong to rounds that have been counted."""
+        self._successes = Counter[int]()
+        """By partition, the calls with limited jobs that have succeeded since the last failure."""
+
+    # -- the pace ------------------------------------------------------------------------------------------------------
+
+    def pause_left_s(self) -> float:
+        """How long the next call has to wait."""
+        return max(0, self._paused_until_s - self._clock.monotonic()) if self._pause_s else 0
+
+    def note_started(self, lock: Lock) -> None:
+        """Note a new batch. While calls fail, the other slots wait for a pause too."""
+        self._latest_token = lock.token
+        self._paused_until_s = self._clock.monotonic() + self._pause_s
+
+    def note_failed(self, lock: Lock) -> None:
+        """Note that the call for a batch has failed. The batch may have a single job."""
+        self._successes.pop(lock.partition, None)
+        if self.failed_rounds and lock.token <= self._round_token:
+            return
+        self._round_token = self._latest_token
+        self.failed_rounds += 1
+        if self.failed_rounds > _QUICK_ROUNDS:
+            self._pause_s = min(max(_FIRST_PAUSE_S, 2 * self._pause_s), _LONGEST_PAUSE_S)
+            self._paused_until_s = self._clock.monotonic() + self._pause_s
+
+    def note_succeeded(self, index: int, offsets: list[int]) -> None:
+        """Note that a call has succeeded. Ordering: while its jobs still have their limits."""
+        self.resume()
+        if self._state.partitions[index].batch_limits.of(offsets[0]).size != NEVER:
+            self._successes[index] += 1
+
+    def resume(self) -> None:
+        """Return to the full pace, since the handler works."""
+        self.failed_rounds = 0
+        self._pause_s = 0.0
+
+    # -- the limits ----------------------------------------------------------------------------------------------------
+
+    def limit_of(self, index: int, offset: int) -> int:
+        """The size of the largest batch that a job may be in now; NEVER if nothing has happened to the job."""
+        limit = self._state.partitions[index].batch_limits.of(offset)
+        is_lifted = self._successes[index] >= _SUCCESSES_TO_LIFT and limit.size > 0 and limit.losses <= 1
+        return NEVER if is_lifted else limit.size
+
+    def is_suspect(self, index: int, offset: int) -> bool:
+        """Whether a job has lost a worker although it was alone in its batch."""
+        return self._state.partitions[index].batch_limits.of(offset).size == 0
+
+    def halve(self, index: int, offsets: list[int]) -> None:
+        """Note that these jobs have failed together."""
+        half = ceil(len(offsets) / 2)
+        old = self._limits_of(index, offsets)
+        self._store(index, {offset: BatchLimit(min(one.size, half), one.losses) for offset, one in old.items()})
+
+    def note_lost(self, lock: Lock, offsets: Iterable[int]) -> None:
+        """Note that these jobs have lost their worker together with a lock, and keep their attempts."""
+        self._successes.pop(lock.partition, None)
+        old = self._limits_of(lock.partition, offsets)
+        new = {offset: BatchLimit(_size_after_loss(one, lock), one.losses + 1) for offset, one in old.items()}
+        self._store(lock.partition, new)
+
+    def _limits_of(self, index: int, offsets: Iterable[int]) -> dict[int, BatchLimit]:
+        limits = self._state.partitions[index].batch_limits
+        return {offset: limits.of(offset) for offset in sorted(offsets)}
+
+    def _store(self, index: int, limits: dict[int, BatchLimit]) -> None:
+        if limits:
+            packed = Columns.of([one.entry(offset) for offset, one in limits.items()]).pack()
+            self._apply(FactsSet(self._state.number, index, {"batch_limits": packed}))
+
+
+def _size_after_loss(old: BatchLimit, lock: Lock) -> int:
+    if not lock.is_batch:
+        return 0 if old.size <= 1 else 1
+    count = len(lock.attempts)
+    if count == 1 and (old.losses or old.size <= 1):
+        return 0
+    return min(old.size, ceil(count / _PARTS_AFTER_LOSS) if old.losses else JOBS_BATCHED_MAX)

@@ -1,0 +1,119 @@
+"""Tells whether a batch could still grow, and for how long it has waited to do so."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from math import inf
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from logmq.broker.queues.core.chains import Chains
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.state import QueueState
+from logmq.runtime.clock import Clock
+
+
+class _Count(NamedTuple):
+    """How many jobs could join the next batch of a partition when they were last counted."""
+
+    obstacles: tuple[int, ...]
+    """While these stay the same, only new jobs can add to the count."""
+    due_count: int
+    joinable_count: int
+
+
+class _Sizes(Struct):
+    """What is known about the sizes of a partition's messages. A queue does not keep the size of each."""
+
+    last_mean_size: float = 0
+    """In the last batch, without compression."""
+    read_size: int = 0
+    read_count: int = 0
+    """These two are of the messages that were read since then, as they are stored."""
+
+
+class BatchFilling:
+    """The next batch of each partition of one queue. Not thread-safe."""
+
+    def __init__(self, state: QueueState, chains: Chains, clock: Clock) -> None:
+        self.since_s: dict[int, float] = {}
+        """By partition, since when a free slot has been waiting for a fuller batch."""
+        self._state = state
+        self._chains = chains
+        self._clock = clock
+        self._full_counts: dict[int, int] = {}
+        """For how many jobs each partition has last waited."""
+        self._counts: dict[int, _Count] = {}
+        self._sizes = defaultdict[int, _Sizes](_Sizes)
+
+    def wait_left_s(self, index: int, wait_ms: int, full_count: int) -> float:
+        """For how much longer a batch should wait to get `full_count` jobs. The first call starts that time."""
+        self._full_counts[index] = full_count
+        now_s = self._clock.monotonic()
+        since_s = self.since_s.setdefault(index, now_s)
+        return max(0, since_s + wait_ms / 1000 - now_s)
+
+    def needs_jobs(self, index: int) -> bool:
+        """Whether a batch is waiting, and is not full yet."""
+        return index in self.since_s and not self.has_jobs_for(index, self._full_counts.get(index, 0))
+
+    def end_wait(self, index: int) -> None:
+        """Note that a batch which was due has come back without having reached its worker."""
+        self.since_s[index] = -inf
+
+    def note_locked(self, index: int, *, is_full: bool) -> None:
+        """Let the next batch wait anew, unless it has the rest of one that was cut short."""
+        self.forget_count(index)
+        if is_full or not self._state.partitions[index].ready.count:
+            self.since_s.pop(index, None)
+
+    # -- by the number of jobs -----------------------------------------------------------------------------------------
+
+    def has_jobs_for(self, index: int, count: int) -> bool:
+        """Whether so many jobs could join the next batch. Those behind a running or a delayed job of their key cannot.
+
+        Each new message leads here, so it counts again only if enough of them have arrived.
+        """
+        jobs = self._state.partitions[index]
+        due_count = jobs.ready.count + jobs.blocked.count
+        if due_count < count or self._chains.orders is None:
+            return due_count >= count
+
+        known_end = self._chains.known_end(index)
+        obstacles = (len(jobs.running), jobs.delayed.count, jobs.gated.count, known_end, count)
+        last = self._counts.get(index)
+        if last is not None and last.obstacles == obstacles and due_count >= last.due_count:
+            if last.joinable_count >= count:
+                return True
+            if last.joinable_count + due_count - last.due_count < count:
+                return False
+
+        ready = jobs.ready.offsets_in(0, known_end, count)
+        joinable_count = len(ready)
+        if jobs.blocked.count and 0 < len(ready) < count:
+            joinable_count = self._chains.orders[index].count_with_followers(ready, count)
+        self._counts[index] = _Count(obstacles, due_count, joinable_count)
+        return joinable_count >= count
+
+    def forget_count(self, index: int) -> None:
+        """Note that jobs of a partition have been locked or blocked."""
+        self._counts.pop(index, None)
+
+    # -- by their size -------------------------------------------------------------------------------------------------
+
+    def count_within(self, index: int, size: int) -> int:
+        """About how many of a partition's next messages fit into so many bytes; NEVER if nothing is known of them."""
+        sizes = self._sizes[index]
+        mean_size = max(sizes.last_mean_size, sizes.read_size / max(1, sizes.read_count))
+        return max(1, int(size / mean_size)) if mean_size else NEVER
+
+    def note_read(self, index: int, count: int, size: int) -> None:
+        """Note that the queue has read so many new messages, with so many bytes."""
+        sizes = self._sizes[index]
+        sizes.read_count += count
+        sizes.read_size += size
+
+    def note_delivered(self, index: int, count: int, size: int) -> None:
+        """Note that a batch has turned out to have so many messages and bytes."""
+        self._sizes[index] = _Sizes(size / count)

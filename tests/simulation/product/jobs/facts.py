@@ -65,6 +65,12 @@ class Facts:
         """Whether no fault of a broker, a worker or these clients, nor the recovery from one, falls into this time."""
         return not self.has_fault(start_s - self.settings.lock_s - _RECOVERY_S, end_s, *clients)
 
+    def is_calm_but_for_a_kill(self, start_s: float, end_s: float) -> bool:
+        """As `is_calm`, but one worker may have been killed."""
+        start_s -= self.settings.lock_s + _RECOVERY_S
+        kinds = [fault.kind for fault in self._faults_of_workers if fault.overlaps(start_s, end_s)]
+        return kinds in ([], ["kill"]) and not any(one.overlaps(start_s, end_s) for one in self._faults_of_brokers)
+
     def has_fault(self, start_s: float, end_s: float, *clients: str) -> bool:
         faults = self._faults_of_brokers + self._faults_of_workers
         faults += [fault for fault in self.history.faults if fault.subject in clients]

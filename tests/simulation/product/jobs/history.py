@@ -153,6 +153,11 @@ class Order:
     has_raised: bool = False
     attempt: int = 0
     """That of its last handling."""
+    burst: int | None = None
+    """The number of the first of the orders that were sent with it in one call, if there were several."""
+    batch_size: int = 1
+    """That of the handler in its last handling."""
+    was_in_failed_call: bool = False
 
 
 class Summary(NamedTuple):

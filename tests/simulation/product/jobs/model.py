@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from itertools import combinations, pairwise, permutations
-from math import inf
+from math import ceil, inf
 from typing import NamedTuple
 
 from tests.simulation.product.jobs.application import GROUP
@@ -984,6 +984,26 @@ def a_bad_event_uses_only_its_own_attempts(facts: Facts) -> Findings:
             is_calm = facts.is_calm(order.sent_s, order.handlings[-1].began_s)
             if is_calm:
                 yield f"order {order.number} was handled in attempt {order.attempt}", []
+
+
+@rule
+def events_take_few_calls(facts: Facts) -> Findings:
+    """Neither a snooze nor the first loss of a worker splits a batch. (reference/workers.md#batches)"""
+    bursts = defaultdict(list)
+    for order in facts.history.orders:
+        if order.burst is not None and order.handlings:
+            bursts[order.burst].append(order)
+
+    for first, orders in bursts.items():
+        start_s, end_s = orders[0].sent_s, max(order.handlings[-1].began_s for order in orders)
+        if any(order.was_in_failed_call for order in orders) or not facts.is_calm_but_for_a_kill(start_s, end_s):
+            continue
+        if facts.has_worker_without("new event type", start_s, end_s):  # it fails batches without a call
+            continue
+        call_count = len({id(order.handlings[-1]) for order in orders})
+        needed_count = ceil(len(orders) / min(order.batch_size for order in orders))
+        if call_count > needed_count + 1:  # the first may have joined earlier events
+            yield f"the {len(orders)} orders from {first} on took {call_count} calls instead of {needed_count}", []
 
 
 # -- summaries ---------------------------------------------------------------------------------------------------------

@@ -54,7 +54,12 @@ class Orders:
                 history.errors.append(f"a handler with {options} has got the orders {numbers}")
 
             with history.occupying_slot("order", current_party().name) as handling:
+                if takes_lists and self._random.random() < 0.2:
+                    history.note(f"orders {numbers} snooze on {handling.subject}", about="events")
+                    raise logmq.Snooze(0.05)
                 if any(order.will_raise for order in orders):
+                    for order in orders:
+                        order.was_in_failed_call = True
                     if len(orders) == 1:
                         orders[0].will_raise = False
                         orders[0].has_raised = True
@@ -62,6 +67,7 @@ class Orders:
                     raise RuntimeError("as planned")
                 for order in orders:
                     order.handlings.append(handling)
+                    order.batch_size = options.get("batch_size", 1)
                     order.attempt = logmq.current_job().attempt
                 history.note(f"orders {numbers} start on {handling.subject}", about="events")
                 await asyncio.sleep(self._random.choice(durations_s))
@@ -78,7 +84,8 @@ class Orders:
         history, key = self._history, self._random.choice("ab")
         numbers = range(len(history.orders), len(history.orders) + 10)
         for number in numbers:
-            history.orders.append(Order(number, key, False, history.now_s(), will_raise=self._random.random() < 0.1))
+            will_raise = self._random.random() < 0.1
+            history.orders.append(Order(number, key, False, history.now_s(), will_raise=will_raise, burst=numbers[0]))
         await mq.topic(_TOPIC, Placed | Refunded).send_many(map(Placed, numbers), key=key)
         history.note(f"orders {numbers[0]} to {numbers[-1]} are stored, key {key}", about="events")
 

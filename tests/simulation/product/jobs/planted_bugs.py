@@ -20,6 +20,7 @@ from logmq.api.worker.line import WaitingLine, size_of
 from logmq.api.worker.pace import Pace
 from logmq.api.worker.runner import JobInterrupted, Runner
 from logmq.broker.queues.core import acknowledgements
+from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate import parent_watch
 from logmq.broker.queues.gate.conditions import Conditions
@@ -295,6 +296,11 @@ def a_failed_batch_is_retried_like_a_job(patch: Patch) -> None:
         return replace(ack, outcome=Outcome.RETRY) if ack.splits_batch else ack
 
     patch.setattr(Attempt, "ack_for", retry_all)
+
+
+@planted("events_take_few_calls", *8 * [enqueue(1, calls())], features=["handlers", "batches"])
+def a_batch_has_one_event_of_each_key(patch: Patch) -> None:
+    patch.setattr(Chains, "next_in_line", lambda *_: iter(()))
 
 
 @planted(

@@ -57,6 +57,7 @@ def send(kind, seed, caplog):
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(1800)
 @pytest.mark.filterwarnings("ignore")  # of pydantic, about the generated classes
 @pytest.mark.parametrize("seeds", [range(400), pytest.param(range(400, 8000), marks=pytest.mark.long)], ids=str)
 def test_no_value_changes_silently(seeds, caplog):

@@ -190,6 +190,8 @@ ADDRESS = IPv4Address("192.0.2.1")
         (Hook, Hook(payload='{"a": [1]}')),
         (list[Hook], [Hook(payload="{}", headers="{}")]),
         (Json[list[int]], [1]),
+        (NewType("Rows", Iterable[dict[str, object]]), [{"a": 1}]),
+        (dict[bool, int], {True: 1}),
     ],
 )
 def test_what_pydantic_can_carry_arrives_and_is_returned(kind, value):

@@ -229,6 +229,8 @@ def _substituted(kind: Any, arguments: dict[Any, Any]) -> Any:
 
 def with_lists(kind: Any) -> Any:
     """An annotation with `list` for `Iterable`, which pydantic would decode as an iterator for one use."""
+    if isinstance(kind, NewType) and Iterable in map(class_of, members_in(kind)):
+        return with_lists(without_aliases(kind.__supertype__))
     kind = _with_parts(kind, with_lists)
     if Iterable in (kind, get_origin(kind)):
         return list[get_args(kind) or Any]  # type: ignore[misc]

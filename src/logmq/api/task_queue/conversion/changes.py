@@ -267,11 +267,11 @@ def is_exact_copy(sent: Any, arrived: Any) -> bool:
 
 def is_builtin(value: object) -> bool:
     """Whether a value consists of built-in types, without subclasses. `marshal` checks that many times faster."""
-    return _marshalled(value) is not None
+    return _marshalled(value, marshal.version) is not None
 
 
-def _marshalled(value: Any) -> bytes | None:
+def _marshalled(value: Any, version: int = _WITHOUT_REFERENCES) -> bytes | None:
     try:
-        return marshal.dumps(value, _WITHOUT_REFERENCES)
+        return marshal.dumps(value, version)
     except ValueError:
         return None

@@ -40,19 +40,27 @@ def exact_marks(value: object, plan: TypePlan) -> list[bytes] | None:
     return marks if _is_exact(value, plan, marks, 0) else None
 
 
-def _is_exact(value: object, plan: TypePlan, marks: list[bytes], depth: int) -> bool:
+def _is_exact(value: Any, plan: TypePlan, marks: list[bytes], depth: int) -> bool:
     kind = type(value)
     if kind in plan.safe_classes:
         return True
-    return kind in plan.exact_classes and depth < _DEPTH_MAX and _check_for(kind)(value, plan, marks, depth + 1)
+    if kind not in plan.exact_classes or depth >= _DEPTH_MAX:
+        return False
+    if kind is float:
+        return isfinite(value)
+    return _check_for(kind)(value, plan, marks, depth + 1)
 
 
 # -- values with parts -------------------------------------------------------------------------------------------------
 
 
-def _are_items_exact(items: Collection[object], plan: TypePlan, marks: list[bytes], depth: int) -> bool:
+def _are_items_exact(items: Collection[Any], plan: TypePlan, marks: list[bytes], depth: int) -> bool:
+    if not items:
+        return True
     item_plan = plan.of_items
     safe_classes = item_plan.safe_classes
+    if float in item_plan.exact_classes and set(map(type, items)) == {float}:  # such as an embedding
+        return all(map(isfinite, items))
     for item in items:  # noqa: SIM110 - a generator doubles the cost of a short loop
         if type(item) not in safe_classes and not _is_exact(item, item_plan, marks, depth):
             return False
@@ -123,7 +131,7 @@ class _Model:
                 return False
 
             kind = type(part)
-            if kind is float and float in plan.exact_classes and isfinite(part):  # which saves two calls
+            if kind is float and float in plan.exact_classes and isfinite(part):  # which saves a call
                 continue
             if kind not in plan.safe_classes and not _is_exact(part, plan, marks, depth):
                 return False
@@ -169,7 +177,6 @@ _CHECKS: dict[type, _Check] = {
     time: _is_time_exact,
     int: _is_int_exact,
     str: lambda text, plan, _marks, _depth: text in plan.choices,
-    float: lambda number, _plan, _marks, _depth: isfinite(number),
     Decimal: lambda number, _plan, _marks, _depth: number.is_finite(),
     timedelta: lambda duration, _plan, _marks, _depth: duration.days in _USUAL_DAYS,
 }

@@ -6,10 +6,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import cached_property, update_wrapper
-from typing import Any, Generic, NamedTuple, ParamSpec, Protocol, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NoReturn, ParamSpec, Protocol, Self, TypeAlias, TypeVar
 
 from logmq.api.arguments.values import Duration, bytes_of, header_bytes, with_job_headers
 from logmq.api.task_queue.applications import queue_topic
+from logmq.api.task_queue.celery_habits import TASK_METHODS, explaining_options, no_such_attribute
 from logmq.api.task_queue.clients import SessionClient
 from logmq.api.task_queue.conditions import KeyRule, Parent
 from logmq.api.task_queue.identity import Identity
@@ -107,6 +108,12 @@ class TaskDefinition(Definition[P, R_co]):
         if not is_remote:
             log._tasks.add(self)
 
+    if not TYPE_CHECKING:  # or type checkers would accept any name
+
+        def __getattr__(self, name: str) -> NoReturn:
+            raise no_such_attribute(self, name, TASK_METHODS)
+
+    @explaining_options
     def using(
         self,
         *,

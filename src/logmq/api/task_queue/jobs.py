@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, fields, replace
 from functools import cache, partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, Self, TypeVar, cast
 from uuid import UUID
 
 from msgspec import Raw
@@ -21,6 +21,7 @@ from logmq.api.jobs.blocking_waits import blocking_wait
 from logmq.api.kafka.retry import OVERTIME_S, in_time
 from logmq.api.reading.job_output import Sighting
 from logmq.api.task_queue.applications import group_of, queue_of
+from logmq.api.task_queue.celery_habits import JOB_METHODS, no_such_attribute
 from logmq.api.task_queue.current import must_be_awaited, task_context
 from logmq.api.task_queue.merging import Original, merged_into
 from logmq.api.worker.databases import django
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
     from logmq.api.outbox.messages import Refused, Unrelayed
     from logmq.api.task_queue.clients import WorkerClient
-    from logmq.api.task_queue.definition import TaskDefinition
+from logmq.api.task_queue.definition import TaskDefinition
 
 T = TypeVar("T")
 R_co = TypeVar("R_co", covariant=True)
@@ -204,6 +205,11 @@ class _JobOfTask(Generic[R_co]):
         """The topic and the id under which it was last seen. None until it has been seen in a queue."""
         self._ended: JobInfo[bytes] | None = None
         """For the parent of a running job, how it has ended."""
+
+    if not TYPE_CHECKING:  # or type checkers would accept any name
+
+        def __getattr__(self, name: str) -> NoReturn:
+            raise no_such_attribute(self, name, JOB_METHODS)
 
     def __getstate__(self) -> dict[str, Any]:
         """A task is pickled by its name, which a copy from `using` lacks. A job needs only two of its options."""

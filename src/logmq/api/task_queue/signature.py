@@ -9,6 +9,7 @@ from typing import Any, NoReturn, Protocol, TypeVar
 
 from msgspec import Raw
 
+from logmq.api.task_queue.celery_habits import advice_on_options
 from logmq.api.task_queue.conversion.annotations import resolved, signature_of
 from logmq.api.task_queue.conversion.refusals import (
     fault_in_type,
@@ -194,7 +195,8 @@ class TaskSignature:
         try:
             self._signature.bind(*range(positional_count), **dict.fromkeys(keywords))
         except TypeError as error:
-            raise TypeError(f"task {self._name} does not take these arguments: {error}") from None
+            advice = advice_on_options([name for name in keywords if name not in self._signature.parameters])
+            raise TypeError(f"task {self._name} does not take these arguments: {error}{advice}") from None
         return self._positional + [self._other_positional] * (positional_count - len(self._positional))
 
     def _type(self, parameter: str) -> ValueType:

@@ -54,7 +54,18 @@ def _work_flags(command: Callable[..., None]) -> Callable[..., None]:
     return command
 
 
-@click.command(context_settings={"show_default": False})
+class _WorkerCommand(click.Command):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Answer Celery's flag for queues with ours."""
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            if error.option_name != "-Q":
+                raise
+            raise click.UsageError("instead of Celery's -Q, use --queue NAME, once for each queue", ctx) from None
+
+
+@click.command(cls=_WorkerCommand, context_settings={"show_default": False})
 @argument("application", metavar="MODULE:NAME", help="The client with the tasks, such as app:mq, or its factory.")
 @click.option(
     "queues", "--queue", multiple=True, metavar="NAME", help="A queue to work on; by default all. Repeatable."

@@ -49,8 +49,21 @@ def work(handler: Handler, options: WorkOptions, client: ClientThread, *, has_co
     if not has_coroutines:
         return _SupervisedWorker(options, client, partial(ThreadSlots, handler, options, client())).run()
 
+    _check_no_running_loop()
     working = work_beside_loop(handler, options, client, check_open=client)
     return exits.run_despite_exits(working, to_thread.calling_job) if options.survives_exits else asyncio.run(working)
+
+
+def _check_no_running_loop() -> None:
+    """Async tasks need an event loop of their own on this thread. Raises: RuntimeError."""
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return
+    raise RuntimeError(
+        "work() cannot run async tasks while an event loop is running on this thread, as in an async test;"
+        " use `await asyncio.to_thread(mq.work, timeout=0)`, or `await mq.work()` of an AsyncClient"
+    )
 
 
 async def work_beside_loop(

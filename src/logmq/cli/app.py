@@ -17,29 +17,41 @@ from logmq.errors import StartupError
 from logmq.runtime.loading import loading
 from logmq.version import __version__
 
-COMMANDS = {
-    "serve": "Start the broker.",
-    "topic": "List, create, describe, alter, copy and delete topics.",
-    "group": "Inspect and manage consumer groups and their queues.",
-    "user": "List, add and delete users, and change their passwords.",
-    "token": "List, create and revoke API tokens for HTTP.",
-    "acl": "List, add and remove access rules (ACLs).",
-    "produce": "Send a message, or each line of a file or standard input.",
-    "consume": "Print the messages of a topic.",
-    "work": "Run a command for each job in a queue.",
-    "worker": "Run the tasks of a Python application.",
-    "task": "List tasks and workers, and search, retry and cancel their jobs.",
-    "schedule": "List, set, run and delete the schedules of periodic messages.",
-    "schema": "List, show and import the schemas in the registry.",
-    "top": "Show live throughput, the busiest topics and consumer lag.",
-    "bench": "Benchmark a broker's throughput and latency.",
-    "dump": "Show the contents of a data directory's files, without a broker.",
-    "verify": "Check a data directory for corruption, without a broker.",
-    "backup": "Copy a running broker, or check a backup.",
-    "restore": "Rebuild a data directory from a backup.",
-    "migrate": "Copy a data directory into a cluster, or back.",
-    "cluster": "Run a local test cluster, or inspect and maintain one.",
+_SUBJECTS = {
+    "The broker and its jobs": {
+        "serve": "Start the broker.",
+        "worker": "Run the tasks of a Python application.",
+        "task": "List tasks and workers, and search, retry and cancel their jobs.",
+        "schedule": "List, set, run and delete the schedules of periodic messages.",
+    },
+    "Events": {
+        "produce": "Send a message, or each line of a file or standard input.",
+        "consume": "Print the messages of a topic.",
+        "topic": "List, create, describe, alter, copy and delete topics.",
+        "group": "Inspect and manage consumer groups and their queues.",
+        "work": "Run a shell command for each message of a topic, as a job.",
+        "schema": "List, show and import the schemas in the registry.",
+    },
+    "Monitoring": {
+        "top": "Show live throughput, the busiest topics and consumer lag.",
+        "bench": "Benchmark a broker's throughput and latency.",
+    },
+    "Users and rights": {
+        "user": "List, add and delete users, and change their passwords.",
+        "token": "List, create and revoke API tokens for HTTP.",
+        "acl": "List, add and remove access rules (ACLs).",
+    },
+    "Backups and maintenance": {
+        "backup": "Copy a running broker, or check a backup.",
+        "restore": "Rebuild a data directory from a backup.",
+        "migrate": "Copy a data directory into a cluster, or back.",
+        "cluster": "Run a local test cluster, or inspect and maintain one.",
+        "verify": "Check a data directory for corruption, without a broker.",
+        "dump": "Show the contents of a data directory's files, without a broker.",
+    },
 }
+"""The sections of the help, with what most people need first."""
+COMMANDS = {name: help_line for commands in _SUBJECTS.values() for name, help_line in commands.items()}
 """Every command with its line of help, in the order of the help."""
 
 
@@ -58,6 +70,13 @@ class LazyGroup(CommandGroup):
         super().__init__(**attributes)
         for name, help_line in COMMANDS.items():
             self.add_command(click.Command(name, help=help_line))
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write a section for each subject. The names are padded, so that the lines of all sections align."""
+        width = max(map(len, COMMANDS))
+        for title, commands in _SUBJECTS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), help_line) for name, help_line in commands.items()])
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

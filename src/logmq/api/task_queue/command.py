@@ -62,7 +62,10 @@ FLAGS = (
 PROCESS_FLAGS = (
     Flag("heartbeat_file", "file", "Touch this file every 5 s unless the worker is frozen, for a liveness probe."),
     Flag(
-        "log_level", "level", "The least severe messages to log. The default is info, which has a line for each task."
+        "log_level",
+        "level",
+        "The least severe messages to log. Without this flag, the worker logs a line for each task, as with info, but"
+        " your tasks' own messages appear only from warning on, unless you configure logging.",
     ),
     Flag("log_format", "format", "Log to standard error in this format, even if the application has its own handlers."),
 )

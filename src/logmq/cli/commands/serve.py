@@ -11,6 +11,7 @@ import click
 
 from logmq.cli.broker import CONFIG, run_broker
 from logmq.cli.options.parameters import PATH
+from logmq.cli.options.sections import CommandWithSubjects
 from logmq.config import SETTINGS, Setting
 
 _CONFIG = click.Option(
@@ -29,7 +30,7 @@ def _option(setting: Setting[Any]) -> click.Option:
     )
 
 
-@click.command(params=[_CONFIG, *map(_option, SETTINGS.values())])
+@click.command(cls=CommandWithSubjects, params=[_CONFIG, *map(_option, SETTINGS.values())])
 def serve(**flags: Any) -> None:
     """Run the broker in the foreground; Ctrl-C or SIGTERM stops it cleanly.
 

@@ -19,7 +19,15 @@ _CONFIG_VARIABLE = "LOGMQ_CONFIG"
 _JOB_PREFIX = "LOGMQ_JOB_"
 """Of the variables that `logmq work` sets for its command, which may start a broker itself."""
 _OTHER_VARIABLES = frozenset(
-    {_CONFIG_VARIABLE, "LOGMQ_SERVER", "LOGMQ_USER", "LOGMQ_PASSWORD", "LOGMQ_PASSWORD_FILE", "LOGMQ_RELEASE"}
+    {
+        _CONFIG_VARIABLE,
+        "LOGMQ_SERVER",
+        "LOGMQ_USER",
+        "LOGMQ_PASSWORD",
+        "LOGMQ_PASSWORD_FILE",
+        "LOGMQ_RELEASE",
+        "LOGMQ_APPLICATION",
+    }
 )
 """LogMQ's variables that are not settings of the broker, and must not prevent its start."""
 

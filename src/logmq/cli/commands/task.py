@@ -13,7 +13,7 @@ from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
 from logmq.cli.jobs import task_changes, task_failures, task_job, task_outboxes
 from logmq.cli.jobs.group_queues import counted_jobs, first_line, one_line
-from logmq.cli.jobs.task_applications import name_others, name_others_with_workers
+from logmq.cli.jobs.task_applications import name_others, name_others_with_workers, name_similar_task
 from logmq.cli.jobs.task_selection import (
     SINCE_HELP,
     TASK_HELP,
@@ -67,12 +67,12 @@ def list_tasks(group: str, queue: str | None, server: Address, output: OutputFor
     _advise(server, group, output, is_empty=not tasks)
 
 
-def _advise(server: Address, group: str, output: OutputFormat, *, is_empty: bool) -> None:
+def _advise(server: Address, group: str, output: OutputFormat, *, is_empty: bool, name: str | None = None) -> None:
     """Tell a person where the jobs may be that a list lacks."""
     if output is not OutputFormat.JSON:
         task_outboxes.warn_of_stalls(server, group)
         if is_empty:
-            name_others(server, group)
+            name_similar_task(server, group, name)
 
 
 def _task_row(one: calls.TaskLine) -> list[Cell]:
@@ -150,7 +150,7 @@ def _print_failures(server: Address, query: calls.FailuresQuery, limit: int) -> 
     task_failures.advise_on_failed(query, found)
     task_failures.advise_on_unfinished(query, found, history, queues)
     if not everything.job_count and not any(history.day.retried):
-        name_others(server, query.group)
+        name_similar_task(server, query.group, query.task)
     task_outboxes.warn_of_stalls(server, query.group)
     return found
 
@@ -259,7 +259,7 @@ def jobs(
             _print_found(one)
     else:
         print_list(output, found, headers, rows, "no job matches")
-    _advise(server, group, output, is_empty=not found)
+    _advise(server, group, output, is_empty=not found, name=name)
     if page.next is not None:
         click.echo(f"stopped after {counted_jobs(limit)}; there may be more, so raise --limit to see them", err=True)
     if query.release is not None and state is None and query.retrying is None:

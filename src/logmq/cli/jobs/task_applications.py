@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
+from difflib import get_close_matches
 from functools import wraps
 from typing import Any, cast
 
@@ -19,10 +20,11 @@ from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
 from logmq.wire.http.outboxes import LIST_OUTBOXES, OutboxLine
 from logmq.wire.http.queues import FIND_JOB, QueueLine
-from logmq.wire.http.tasks import DEFAULT_GROUP
+from logmq.wire.http.tasks import DEFAULT_GROUP, LIST_TASKS, ApplicationQuery
 from logmq.wire.job_records import as_uuid
 
 _NAMED_MAX = 20
+_SIMILARITY_MIN = 0.85
 _ADVICE = "pass --application with its name"
 
 
@@ -44,7 +46,16 @@ def application_option(command: F) -> F:
             raise
 
     help = "The application's name, or a group such as django or celery."
-    option = click.option("group", "--group", "--application", default=DEFAULT_GROUP, metavar="NAME", help=help)
+    option = click.option(
+        "group",
+        "--group",
+        "--application",
+        default=DEFAULT_GROUP,
+        metavar="NAME",
+        envvar="LOGMQ_APPLICATION",
+        show_envvar=True,
+        help=help,
+    )
     return cast(F, option(run))
 
 
@@ -52,6 +63,31 @@ def name_others(server: Address, group: str) -> None:
     """After an empty answer, say which other applications there are."""
     if hint := _hint(server, group, None):
         click.echo(hint, err=True)
+
+
+def name_similar_task(server: Address, group: str, name: str | None) -> None:
+    """After an empty answer, name the task that was probably meant, or else the other applications."""
+    if name is not None and (similar := _similar_tasks(name, _task_names(server, group))):
+        meant = " or ".join(similar)
+        click.echo(visible_line(f"{group} knows no task {name}; did you mean {meant}?"), err=True)
+    else:
+        name_others(server, group)
+
+
+def _task_names(server: Address, group: str) -> list[str]:
+    with suppress(LogMQError):  # a hint must not make its command fail
+        return [one.task for one in call(server, LIST_TASKS(ApplicationQuery(group))).tasks]
+    return []
+
+
+def _similar_tasks(name: str, names: list[str]) -> list[str]:
+    """The tasks whose full names end with `name`, or else a task with a similar spelling. None if `name` exists."""
+    if name in names:
+        return []
+    if full_names := [one for one in names if one.endswith(f".{name}")]:
+        return full_names[:_NAMED_MAX]
+    by_spelling = {one.rpartition(".")[2]: one for one in names} if "." not in name else {one: one for one in names}
+    return [by_spelling[one] for one in get_close_matches(name, by_spelling, n=1, cutoff=_SIMILARITY_MIN)]
 
 
 def name_others_with_workers(server: Address, group: str) -> None:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from logmq.cli.exits import ExitCode
 from logmq.cli.jobs import group_queues, task_failures, task_outboxes
 from logmq.cli.jobs.group_queues import counted_jobs
-from logmq.cli.jobs.task_applications import application_option, name_others
+from logmq.cli.jobs.task_applications import application_option, name_similar_task
 from logmq.cli.jobs.task_selection import (
     UNTIL_HELP,
     call_for_records,
@@ -81,7 +81,7 @@ def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
 
     click.echo(f"{counted_jobs(count)} made ready", err=True)
     if not count:
-        name_others(server, change.group)
+        name_similar_task(server, change.group, change.task)
     if count and (change.release or change.failure):
         query = calls.FailuresQuery(change.group)  # a child can be in another queue than its parent
         task_failures.advise_on_unstarted(query, call_for_records(server, calls.LIST_FAILURES(query)))
@@ -104,7 +104,7 @@ def cancel(server: Address, yes: bool, refused: bool, **options: Any) -> None:
     if count is not None:
         click.echo(f"{counted_jobs(count)} cancelled", err=True)
     if count == 0:
-        name_others(server, change.group)
+        name_similar_task(server, change.group, change.task)
 
 
 def _cancel_refused(server: Address, change: calls.TaskToCancel, yes: bool) -> int | None:
@@ -112,17 +112,17 @@ def _cancel_refused(server: Address, change: calls.TaskToCancel, yes: bool) -> i
         raise click.UsageError("--refused can be narrowed only by a task, the id of a row, or --queue")
     rows = task_outboxes.refused_rows(server, change.group, change.task, change.queue)
     if change.dry_run:
-        _print_count(server, change.group, len(rows))
+        _print_count(server, change, len(rows))
         return None
     if rows and not yes:
         ask_to_delete(f"{len(rows)} of the refused rows of the outbox")
     return task_outboxes.cancel(server, change.group, rows)
 
 
-def _print_count(server: Address, group: str, count: int) -> None:
+def _print_count(server: Address, change: _Change, count: int) -> None:
     click.echo(count)
     if not count:
-        name_others(server, group)
+        name_similar_task(server, change.group, change.task)
 
 
 def _change_fields(
@@ -149,7 +149,7 @@ def _change(server: Address, change: _Change, yes: bool) -> int | None:
         return _change_one(server, change, change.task)
 
     if change.dry_run:
-        _print_count(server, change.group, _send(server, change).count)
+        _print_count(server, change, _send(server, change).count)
         return None
     is_whole_task = filters.keys() == {"task"}
     if yes or (is_whole_task and isinstance(change, calls.TaskToRetry)):

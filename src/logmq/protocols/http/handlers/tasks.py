@@ -58,9 +58,10 @@ async def list_tasks(request: Request) -> Response:
             is_counting = not await context_of(request).broker.queues.failures.count_stored(query.group, topics)
 
     by_task: defaultdict[str, dict[str, TaskCounters]] = defaultdict(dict)
-    for report in await _reports(request, counts_latest=True):
+    for report in await _reports(request, counts_latest=True, lists_tasks=True):
+        announced = {task: _NO_ATTEMPTS for worker in report.workers for task in worker.profile.tasks or ()}
         stalled = {one.task: _NO_ATTEMPTS for one in report.stalled_tasks if one.task != report.topic}
-        for task, counters in (stalled | report.tasks).items():
+        for task, counters in (announced | stalled | report.tasks).items():
             by_task[task][queue_name(report.group, report.topic)] = counters
     lines = [_task_line(task, by_task[task]) async for task in in_turns(sorted(by_task))]
     return answer_json(TaskList(lines, is_counting))

@@ -65,6 +65,5 @@ def described(value):
 
 
 def zone_name(moment):
-    """msgspec and pydantic read a plain offset into different classes, which spell its name differently."""
-    name = getattr(moment.tzinfo, "key", None) or moment.tzname() or ""
-    return name.removeprefix("UTC")
+    """The name of a zone with rules. A fixed offset has at most a label, which no calculation uses."""
+    return getattr(moment.tzinfo, "key", "")

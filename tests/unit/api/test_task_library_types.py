@@ -10,6 +10,7 @@ from datetime import datetime, timedelta, timezone
 from fractions import Fraction
 from ipaddress import IPv4Address, IPv6Network
 from typing import Annotated, Any, Generic, NewType, TypeVar
+from zoneinfo import ZoneInfo
 
 import msgspec
 import pydantic
@@ -274,13 +275,19 @@ CET = timezone(timedelta(hours=1), "CET")
         (Details, {"ids": (1,), "anything": (1,)}, r"value\['anything'\] of task shop.task changes from tuple"),
         (Open, Open(pair=(1, 2)), "value.pair of task shop.task changes from tuple"),
         (Annotated[list[int] | tuple[int, ...], Field()], (1,), "from tuple to list"),
-        (frozenset[datetime], frozenset([datetime(2030, 1, 1, tzinfo=CET)]), "time zone"),
+        (frozenset[datetime], frozenset([datetime(2030, 1, 1, tzinfo=ZoneInfo("Europe/Paris"))]), "time zone"),
         (deque[int], deque([1], maxlen=3), "maxlen"),
     ],
 )
 def test_a_change_between_equal_or_similar_values_is_reported(kind, value, problem):
     with pytest.raises(TypeError, match=problem):
         received(signature(kind, strict=True), value)
+
+
+def test_the_local_time_with_its_fixed_offset_is_accepted():
+    """`datetime.now().astimezone()` returns such a time. Its label is dropped, but no calculation depends on that."""
+    moment = datetime(2030, 1, 1, tzinfo=CET)
+    assert received(signature(datetime, strict=True), moment).isoformat() == moment.isoformat()
 
 
 # -- secrets -----------------------------------------------------------------------------------------------------------

@@ -99,7 +99,7 @@ def _time_change(sent: datetime | time, arrived: Any) -> str | None:
         return None
     if sent.utcoffset() != arrived.utcoffset() and is_equal(sent, arrived):
         return "changes its time zone"
-    if has_named_zone(sent):
+    if has_zone_rules(sent):
         return "keeps only the current offset of its time zone"
     is_second_hour = isinstance(sent, datetime) and sent.tzinfo is None and sent.fold
     if is_second_hour and sent.timestamp() != arrived.timestamp():  # type: ignore[union-attr]
@@ -107,12 +107,9 @@ def _time_change(sent: datetime | time, arrived: Any) -> str | None:
     return None
 
 
-def has_named_zone(moment: datetime | time) -> bool:
-    """Whether a time's zone is more than an offset: it has daylight saving time, or a name such as CET."""
-    if moment.tzinfo is None:
-        return False
-    name = moment.tzname() or "UTC"
-    return moment.tzinfo.utcoffset(None) is None or (name.isalpha() and name not in ("UTC", "GMT", "Z"))
+def has_zone_rules(moment: datetime | time) -> bool:
+    """Whether a time's zone has several offsets. A fixed offset with a label, as from `astimezone()`, has only one."""
+    return moment.tzinfo is not None and moment.tzinfo.utcoffset(None) is None
 
 
 def _is_harmless(sent: object, arrived: object, plan: TypePlan) -> bool:

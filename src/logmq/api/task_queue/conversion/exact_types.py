@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from logmq.api.arguments.plans import PlanCache, plan_of
-from logmq.api.task_queue.conversion.changes import has_named_zone, is_intact
+from logmq.api.task_queue.conversion.changes import has_zone_rules, is_intact
 from logmq.api.task_queue.conversion.fields import Part, has_factory, is_constant_default
 from logmq.api.task_queue.conversion.plans import TypePlan, field_plans
 from logmq.api.task_queue.conversion.unset.marked_json import NO_MARK, Mark
@@ -162,7 +162,7 @@ def _is_time_exact(moment: datetime | time, _plan: TypePlan, _marks: list[bytes]
     if moment.tzinfo is UTC:
         return True
     offset = moment.utcoffset()
-    return offset is not None and not offset % _MINUTE and not has_named_zone(moment)
+    return offset is not None and not offset % _MINUTE and not has_zone_rules(moment)
 
 
 def _is_int_exact(number: int, plan: TypePlan, _marks: list[bytes], _depth: int) -> bool:

@@ -78,14 +78,17 @@ class Revocations:
     def verdict(self, message: kombu.Message, sent_ms: int) -> Verdict:
         """Whether a message is a revoked task."""
         headers, state = message.headers, worker_state()
-        if state is None or "task" not in headers or not (task_id := str(headers.get("id") or "")):
+        if state is None or not (task_id := _task_id(message)):
             return Verdict.UNKNOWN
         is_suspect = task_id in state.revoked or self._loaded_filter()[_slot(task_id.encode(errors="replace"))]
         if not is_suspect or (record := _look_up(self._namespace, task_id)) is None:
             return Verdict.UNKNOWN
         stored_ms, is_forgotten = record.timestamp_ms or 0, _REVOKED in record.headers
         end_ms = int(record.headers.get(_REVOKED) or stored_ms) + state.REVOKE_EXPIRES * 1000
-        if sent_ms < (min(end_ms, stored_ms) if is_forgotten else end_ms):
+        is_revoked = sent_ms < (min(end_ms, stored_ms) if is_forgotten else end_ms)
+        if "task" not in headers:  # protocol 1, whose headers say nothing about groups and retries
+            return Verdict.REVOKED if is_revoked else Verdict.UNKNOWN
+        if is_revoked:
             return Verdict.FORGOTTEN if is_forgotten and not headers.get("group") else Verdict.REVOKED
         # A retry or a link of a chain may belong to the revoked task although it was sent later.
         return Verdict.UNKNOWN if headers.get("retries") or headers.get("parent_id") else Verdict.REUSED
@@ -111,6 +114,12 @@ class Revocations:
         self._filter = None
 
 
+def _task_id(message: kombu.Message) -> str:
+    """With `task_protocol = 1`, the id is in the body, and Celery repeats it as the correlation id."""
+    id = message.headers.get("id") if "task" in message.headers else message.properties.get("correlation_id")
+    return str(id or "")
+
+
 def _slot(task_id: bytes | None) -> int:
     return zlib.crc32(task_id or b"") % _FILTER_SIZE
 
@@ -119,7 +128,7 @@ def tell_worker(message: kombu.Message, verdict: Verdict) -> None:
     """Make the worker of this process discard a task, with the usual result, event and signal, or run a reused id."""
     if verdict is Verdict.UNKNOWN:
         return
-    state, task_id = worker_state(), message.headers["id"]
+    state, task_id = worker_state(), _task_id(message)
     if verdict is Verdict.REVOKED:
         state.revoked.add(task_id)
     elif task_id in state.revoked:

@@ -13,8 +13,8 @@ from tests.integration.celery.project import WAIT_S, Project, lines
 import logmq
 
 
-def project_with(url: str, serializer: str) -> Project:
-    return Project(url, task_serializer=serializer, accept_content=[serializer, "json"])
+def project_with(url: str, serializer: str, **settings: int) -> Project:
+    return Project(url, task_serializer=serializer, accept_content=[serializer, "json"], **settings)
 
 
 @pytest.mark.parametrize("serializer", ["json", "pickle", "yaml", "reversed"])
@@ -48,9 +48,11 @@ def test_a_command_that_its_sender_cannot_decode_is_sent_with_a_warning(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("serializer", ["pickle", "reversed"])
-def test_a_delayed_task_stays_revoked_for_a_worker_that_starts_later(url: str, tmp_path: Path, serializer: str) -> None:
-    with project_with(url, serializer) as project:
+@pytest.mark.parametrize(("serializer", "protocol"), [("pickle", 2), ("reversed", 2), ("json", 1)])
+def test_a_delayed_task_stays_revoked_for_a_worker_that_starts_later(
+    url: str, tmp_path: Path, serializer: str, protocol: int
+) -> None:
+    with project_with(url, serializer, task_protocol=protocol) as project:
         result = project.task("record").apply_async([str(tmp_path / "ran")], countdown=0.5)
         result.revoke()
         project.worker()

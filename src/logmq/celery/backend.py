@@ -269,7 +269,9 @@ class Backend(KeyValueStoreBackend):
 
         def finish_part(value: Any, _: str | None) -> Completion | None:
             entry = ensure_bytes(self.encode([request.id, state, self.encode_result(value, state)]))
-            return translating_errors(chord.finish_part)(request.id, request.group_index, entry)
+            finish = partial(chord.finish_part, request.id, request.group_index, entry)
+            namespace = self._namespace
+            return translating_errors(namespace.size_limits.retrying)(namespace.topic("chord-parts").name, finish)
 
         completion = store_to_fit(finish_part, state, result)
         if completion is None:

@@ -9,6 +9,8 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from contextvars import ContextVar
+from functools import partial
+from typing import Any
 
 import logmq
 from logmq.api.repeating import RepeatableSend
@@ -116,9 +118,14 @@ class Publisher:
             priority = redis.job_priority(priority)
         with setting(is_in_job, is_in_job.get() or acts_for_task()):
             for topic, key in routes:
-                _storing_once(topic, message).send(
-                    message.body, key=key, headers=headers, delay=delay, dedup_id=dedup_id, priority=priority or None
-                )
+                options: dict[str, Any] = {
+                    "headers": headers,
+                    "delay": delay,
+                    "dedup_id": dedup_id,
+                    "priority": priority or None,
+                }
+                send = partial(_storing_once(topic, message).send, message.body, key=key, **options)
+                self._namespace.size_limits.retrying(topic.name, send)
 
     def flush(self) -> None:
         """Wait a moment for the transient messages to be sent."""
@@ -135,7 +142,7 @@ class Publisher:
         Their consumers create that of a named exchange, but perhaps with a lower size limit than this process needs.
         """
         namespace = self._namespace
-        if namespace.size_limits is None:
+        if not namespace.size_limits.size:
             needs_check = not exchange and exchange not in self._known_exchanges
         else:
             needs_check = exchange not in self._known_exchanges or namespace.is_check_due(f"exchange.{exchange}")

@@ -18,6 +18,7 @@ no attempt, so it has no record. job_keys.py has the other keys.
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 
 import logmq
 from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS
@@ -88,7 +89,8 @@ class TaskStore:
         topic = self.queue_topic(call.queue_name)
 
         self._results.set(key_of(call.id), encode(Result(call)), self._options.first_lifetime_s(call), first_kind(call))
-        receipt = topic.send(encode(call), due=call.run_after, priority=call.priority)
+        send = partial(topic.send, encode(call), due=call.run_after, priority=call.priority)
+        receipt = self.namespace.size_limits.retrying(topic.name, send)
         with suppress(logmq.LogMQError):  # the task will run, so the caller must not think otherwise
             self.job_keys.save_first_job(call, receipt)
 

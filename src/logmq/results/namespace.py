@@ -27,6 +27,7 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
+from difflib import get_close_matches
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -97,6 +98,8 @@ class Url(NamedTuple):
                 url = url._replace(follows_redis=True)
             elif name == _MESSAGE_SIZE:
                 url = url._replace(message_size_max=_parse_message_size(value))
+            elif meant := get_close_matches(name, (_CONVENTIONS, _MESSAGE_SIZE), n=1):
+                raise ValueError(f"invalid option {name!r} in the URL: did you mean {meant[0]}?")
             else:
                 others.append(option)
         return url._replace(query=_query_of(others))
@@ -162,7 +165,7 @@ class Namespace:
         self._asked_for_purpose: set[tuple[str, int, int]] = set()
         """Topics by name, time of creation and epoch. A refused request is not repeated."""
         self._check_due_s: dict[str, float] = {}
-        self.size_limits = None if url.message_size_max is None else SizeLimits(self, url.message_size_max)
+        self.size_limits = SizeLimits(self, url.message_size_max or 0)
 
     @staticmethod
     def of(url: Url, options: Mapping[str, Any]) -> Namespace:
@@ -220,8 +223,7 @@ class Namespace:
         info = self.log._administer(lambda admin: self._missing_settings.add(admin, found, wanted, only_if_new))
         self._runner.call_soon(partial(self._restorer.note_topic, topic.name, as_it_is(info, wanted)))
         self._store_purpose(info)
-        if self.size_limits is not None:
-            self.size_limits.raise_limit(info)
+        self.size_limits.raise_limit(info)
         return info
 
     def _store_purpose(self, topic: logmq.TopicInfo) -> None:

@@ -8,7 +8,8 @@ larger size.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import TYPE_CHECKING, TypeVar
 
 import logmq
 from logmq.config.quantities import parse_size, show_size
@@ -17,6 +18,8 @@ from logmq.limits import DEAD_LETTER_HEADROOM_SIZE, GIB
 
 if TYPE_CHECKING:
     from logmq.results.namespace import Namespace
+
+T = TypeVar("T")
 
 _log = logger(__name__)
 
@@ -28,11 +31,11 @@ _OF_BOOKKEEPING = frozenset({_NOTES, "bindings", "chords", "leases", "revoked"})
 
 
 class SizeLimits:
-    """Gives the topics of one namespace a limit of at least `size`. Thread-safe."""
+    """Gives the topics of one namespace a limit of at least `size`, which is 0 without the option. Thread-safe."""
 
     def __init__(self, namespace: Namespace, size: int) -> None:
         self._namespace = namespace
-        self._size = size
+        self.size = size
         self._left_alone: dict[str, int] = {}
         """By topic, the lower limit about which a warning has been logged."""
 
@@ -40,7 +43,7 @@ class SizeLimits:
         """Raise the limit of a topic if it is lower, or else log once why it stays. Raises: LogMQError."""
         kind = topic.name.removeprefix(f"{self._namespace.name}.")
         limit = _limit_of(topic)
-        if kind in _OF_BOOKKEEPING or limit is None or limit >= self._size or self._left_alone.get(topic.name) == limit:
+        if kind in _OF_BOOKKEEPING or limit is None or limit >= self.size or self._left_alone.get(topic.name) == limit:
             return
 
         try:
@@ -53,7 +56,33 @@ class SizeLimits:
         except (logmq.NotAuthorized, logmq.InvalidSetting) as error:
             reason = str(error)
         self._left_alone[topic.name] = limit
-        _warn(topic.name, self._size, reason)
+        _warn(topic.name, self.size, reason)
+
+    def retrying(self, topic: str, send: Callable[[], T]) -> T:
+        """Call `send`. If the topic refuses the message as too large, check the topic's limit, and try once more.
+
+        The broker may have lost the limit since the last check, or may now have a higher default.
+        """
+        try:
+            return send()
+        except logmq.MessageTooLarge:
+            default_size = self._default_size()
+            if not (self.size or default_size):
+                raise
+
+        info = self._namespace.log.describe_topic(topic)
+        if default_size > self.size and self._is_noted(topic, _limit_of(info) or 0):
+            SizeLimits(self._namespace, default_size).raise_limit(info)
+        else:
+            self.raise_limit(info)
+        return send()
+
+    def _default_size(self) -> int:
+        """The broker's default, which the topic of the notes has. 0 if no URL has ever set a limit."""
+        try:
+            return _limit_of(self._namespace.log.describe_topic(self._namespace.topic(_NOTES).name)) or 0
+        except (logmq.UnknownTopic, logmq.NotAuthorized):
+            return 0
 
     def _is_noted(self, topic: str, limit: int) -> bool:
         try:
@@ -64,11 +93,11 @@ class SizeLimits:
     def _replace(self, topic: logmq.TopicInfo, limit: int) -> None:
         notes = self._namespace.topic(_NOTES)
         self._namespace.ensure_topic(notes, _NOTES_SETTINGS)
-        notes.send(b"set by max_message_bytes", key=f"{topic.name} {self._size}")
+        notes.send(b"set by max_message_bytes", key=f"{topic.name} {self.size}")
 
         if topic.name.startswith(f"{self._namespace.name}.queue."):
             self._raise_for_dead_letters(topic.name, limit)
-        self._namespace.log.alter_topic(topic.name, settings={_LIMIT: self._size})
+        self._namespace.log.alter_topic(topic.name, settings={_LIMIT: self.size})
 
         if _LIMIT not in topic.defaulted:
             notes.send(None, key=f"{topic.name} {limit}")
@@ -83,7 +112,7 @@ class SizeLimits:
         if name is None:
             return
 
-        size = min(GIB, self._size + DEAD_LETTER_HEADROOM_SIZE)
+        size = min(GIB, self.size + DEAD_LETTER_HEADROOM_SIZE)
         try:
             limit = _limit_of(log.describe_topic(name))
             if limit == old_limit + DEAD_LETTER_HEADROOM_SIZE:

@@ -46,7 +46,9 @@ class ResultStore:
 
     def set(self, key: bytes, value: bytes | None, lifetime_s: float, kind: str = RESULTS) -> None:
         """Store a value durably, or remove the key with None. The lifetime may be infinite."""
-        self.topic(kind, lifetime_s).send(value, key=key, headers=expiry_headers(time.time() + lifetime_s))
+        topic = self.topic(kind, lifetime_s)
+        send = partial(topic.send, value, key=key, headers=expiry_headers(time.time() + lifetime_s))
+        self._namespace.size_limits.retrying(topic.name, send)
 
     def get(self, key: bytes, kind: str = RESULTS) -> logmq.Record[bytes] | None:
         """The newest record of a key, unless it has expired."""

@@ -16,6 +16,7 @@ from tests.integration.celery.project import WAIT_S, Project
 from tests.support.waiting import until
 
 import logmq
+from logmq.results.namespace import Url
 
 directory_with_root = users_stage.directory_with_root
 stage = users_stage.stage
@@ -127,3 +128,26 @@ def test_the_rights_of_an_application_are_enough(stage: users_stage.Stage, caplo
     send(f"{url}/shop", "8MiB", LARGE * 2)
     (warning,) = warnings_of(caplog)
     assert "logmq topic alter dlq.shop.queue.work.shop --set max.message.bytes=8208KiB" in warning
+
+
+def test_a_limit_that_the_broker_has_lost_is_set_again_at_once(url: str, namespace: str, log: logmq.Client) -> None:
+    send(url, "4MiB")
+    log.alter_topic(f"{namespace}.queue.work", settings={LIMIT: None})
+    send(url, "4MiB", LARGE)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("option", ["", "?max_message_bytes=2MiB"])
+def test_the_option_does_not_keep_a_topic_below_a_later_default(tmp_path: Path, option: str) -> None:
+    with BrokerProcess(tmp_path) as broker:
+        send(f"logmq://127.0.0.1:{broker.port}", "2MiB")
+    with (
+        BrokerProcess(tmp_path, "--message-size-max-bytes=8MiB") as broker,
+        Connection(f"logmq://127.0.0.1:{broker.port}{option}") as connection,
+    ):
+        connection.Producer().publish(LARGE, routing_key="work")
+
+
+def test_a_misspelt_option_names_the_right_one(url: str) -> None:
+    with pytest.raises(ValueError, match="did you mean max_message_bytes"):
+        Url.parse(f"{url}?max_mesage_bytes=2MiB")

@@ -59,7 +59,13 @@ def connect(protocol: str, staged: Stage, security: Security, config: Config) ->
         context = KafkaContext(
             staged.broker, config, time, "::1", 8080, "c" * 22, security, security.session("kafka", ""), SharedState()
         )
-        more = {"loop": time.loop, "clock": time, "intake": staged.intake, "on_lost": lambda _: None}
+        more = {
+            "loop": time.loop,
+            "clock": time,
+            "transit": staged.broker.transit,
+            "buffers": staged.buffers,
+            "on_lost": lambda _: None,
+        }
         connection, question = KafkaConnection(lambda _: context, config, **more), VERSIONS
     transport.set_protocol(connection)
     connection.connection_made(transport)

@@ -109,7 +109,7 @@ class Line:
         self._timer: asyncio.TimerHandle | None = None
         self._trials = WeakValueDictionary[str, asyncio.Semaphore]()
 
-    def passes(self, size: int) -> bool:
+    def passes(self, size: float) -> bool:
         """Whether a transfer of this size would go ahead without waiting."""
         return size <= TRANSIT_SMALL_SIZE or not self.is_full
 

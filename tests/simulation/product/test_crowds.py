@@ -294,18 +294,18 @@ READS = {
 }
 
 
-async def fill_backlog(simulation: Simulation) -> None:
-    """Three batches of 900 kB."""
-    mq = simulation.client()
+async def fill_backlog(simulation: Simulation, compression: str | None = None) -> None:
+    """Three batches of 900 kB, which shrink to a few kilobytes if they are compressed."""
+    mq = simulation.client(compression=compression)
     await mq.create_topic("backlog")
     value = Random(0).randbytes(500).hex().encode()
     for _ in range(3):
         await mq.topic("backlog").send_many([value] * 900)
 
 
-@pytest.mark.parametrize("protocol", READS)
+@pytest.mark.parametrize(("protocol", "compression"), [*[(one, None) for one in READS], ("follow", "gzip")])
 @on_one_broker(**SETTINGS)
-async def test_clients_that_do_not_read_delay_no_small_call(simulation, protocol):
+async def test_clients_that_do_not_read_delay_no_small_call(simulation, protocol, compression):
     """Each keeps its response in memory, and nothing besides. A stream can be cut anywhere, so it keeps little."""
     ends = []
     kept_size = 0
@@ -326,7 +326,7 @@ async def test_clients_that_do_not_read_delay_no_small_call(simulation, protocol
         finally:
             tracemalloc.stop()
 
-    await fill_backlog(simulation)
+    await fill_backlog(simulation, compression)
     async with small_calls(simulation) as calls:
         await check_delays(simulation, calls, [measure(), *[never_read() for _ in range(CROWD_SIZE)]])
 

@@ -13,7 +13,7 @@ from tests.support.waiting import eventually, turns
 from tests.unit.protocols.http.connection_session import HttpConnectionSession
 from tests.unit.protocols.http.connection_session import request as http_request
 from tests.unit.protocols.http.http_session import http_stage, scraped
-from tests.unit.protocols.kafka.kafka_session import Stage, batch, encode_request, fetch_fields, produce_fields
+from tests.unit.protocols.kafka.kafka_session import NOW_MS, Stage, batch, encode_request, fetch_fields, produce_fields
 from tests.unit.protocols.kafka.stream_worker import Worker, send
 from tests.unit.protocols.kafka.text_client import Nc
 from tests.unit.protocols.text_session import ManualTime
@@ -23,6 +23,8 @@ from logmq.broker.queues.operations.job_watcher import JobWatcher
 from logmq.broker.queues.records.results import Results
 from logmq.limits import KIB, MIB, READ_SIZE, TRANSIT_PATIENCE_S
 from logmq.model import Format
+from logmq.records.batches import Compression
+from logmq.records.records import BatchRecord, encode
 from logmq.runtime.transit import Share, Transit, Upload
 from logmq.wire.job_messages import STREAM_JOBS, JobsRequest
 from logmq.wire.jobs import TakeRequest
@@ -159,6 +161,27 @@ async def test_small_answers_never_wait(http, staged, transit):
         for path in ("/topics/c/keys/k", "/topics/c/keys/k/records", "/topics/t/records/0", f"{QUEUE}/jobs/0-0"):
             assert (await http.client.get(path)).is_success
     assert transit.size == 0
+
+
+async def test_a_small_batch_that_expands_a_lot_waits_for_memory(http, staged, transit):
+    compressed = encode([BatchRecord(0, NOW_MS, None, LARGE)], compression=Compression.GZIP)
+    await staged.session().ask("produce", 9, **produce_fields("t", compressed))
+    with filling(transit.answers):
+        reading = asyncio.gather(http.read("t"), Nc(staged).say("CONSUME t 0\n"))
+        await eventually(lambda: len(transit.answers.waiting) == 2)
+        assert await fetched_size(staged.session()) == len(compressed)  # Kafka's clients decompress it themselves
+    await reading
+
+
+async def test_a_read_ends_if_its_client_leaves_while_it_waits_for_memory(staged, transit):
+    await send(staged, LARGE)
+    text = Nc(staged)
+    with filling(transit.answers):
+        text.connection.data_received(b"CONSUME t 0\n")
+        await eventually(lambda: transit.answers.waiting)
+        text.transport.lose()
+        await turns(2)
+    await eventually(lambda: text.connection._task is None and transit.size == 0)
 
 
 async def test_few_lookups_of_a_topic_read_without_memory_at_a_time(transit):

@@ -9,12 +9,15 @@ A chunk that contains the requested offset costs one comparison. Any other is ac
 
 from __future__ import annotations
 
+from math import inf
+
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import LogMQError, NotLeader
 from logmq.limits import READ_SIZE, TRANSIT_SMALL_SIZE
-from logmq.model import TopicPartition
+from logmq.model import Format, TopicPartition
 from logmq.records import batches
 from logmq.records.batches import CONTROL, TRANSACTIONAL, BatchHeader
+from logmq.records.compression import is_small
 from logmq.runtime.transit import Share
 from logmq.storage.engine import Chunk, RecordStore
 from logmq.storage.read_checks import wrong_read
@@ -50,12 +53,18 @@ async def wait_to_read(logs: TopicLogs, share: Share, partition: TopicPartition,
         return size
 
     try:
-        batch_size = len((await _read(logs.records, partition, offset, 1, uncommitted=False)).data)
+        batch_size = unpacked_size(await _read(logs.records, partition, offset, 1, uncommitted=False))
     except LogMQError:
         batch_size = 0  # the caller's own read gets the error
     if batch_size <= TRANSIT_SMALL_SIZE:
         return min(size_max, TRANSIT_SMALL_SIZE)
     return await share.wait_for_answer(size_max)
+
+
+def unpacked_size(chunk: Chunk) -> float:
+    """The size of a chunk for a reader that decodes it. Compressed batches that are not small count as endless."""
+    is_too_large = chunk.format is Format.BATCH and not is_small(chunk.data, TRANSIT_SMALL_SIZE)
+    return inf if is_too_large else len(chunk.data)
 
 
 async def _read(

@@ -17,9 +17,10 @@ from functools import partial
 from typing import Protocol, TypeAlias
 
 from logmq.broker.broker import BrokerCore
+from logmq.broker.consuming.chunks import unpacked_size
 from logmq.broker.consuming.values import ChunkMessages, LargeBatch, messages_of
 from logmq.errors import LogMQError, OffsetOutOfRange, UnknownPartition
-from logmq.limits import KIB, READ_SIZE
+from logmq.limits import KIB, READ_SIZE, TRANSIT_SMALL_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.text.answers import EOF, code_of, end, error_line, messages
 from logmq.protocols.text.errors import TopicReplaced
@@ -128,7 +129,8 @@ class ChunkCursor:
             return held
         self.forget()
         chunk = self.broker.records.read_nowait(partition, offset, size)
-        if chunk is None or not self._share.line.passes(len(chunk.data)):
+        line = self._share.line
+        if chunk is None or (line.is_full and not line.passes(unpacked_size(chunk))):
             return None
         return self.hold(partition, chunk)
 
@@ -136,7 +138,7 @@ class ChunkCursor:
         """Read a chunk for `hold`. A large chunk waits for memory. Raises: LogMQError, as `Records.read`."""
         self._is_set_aside = False
         read = partial(self.broker.records.read, partition, offset)
-        return await self._share.load(read, lambda chunk: len(chunk.data), size)
+        return await self._share.load(read, unpacked_size, size)
 
     async def wait_to_unpack(self) -> None:
         """Wait for the memory to decode a large batch."""
@@ -155,6 +157,12 @@ class ChunkCursor:
         self._is_set_aside = False
         return decoded
 
+    def count_decoded(self) -> None:
+        """Charge the share for what has been decompressed since the chunk was read."""
+        if self._messages is not None and (size := self._messages.size) > max(self._share.size, TRANSIT_SMALL_SIZE):
+            self._share.hold(size)
+            self._is_set_aside = False
+
     def set_aside(self) -> None:
         """Keep the chunk for the client's next request, without letting other readers wait for its memory."""
         if not self._is_set_aside:
@@ -170,9 +178,10 @@ class ChunkCursor:
             self.set_aside()
 
     def forget(self) -> None:
-        """Release the chunk."""
+        """Release the chunk. A read that waits for memory goes on waiting."""
         self._messages = None
-        self._share.release()
+        if self._share.size:
+            self._share.release()
 
     def _held(self, partition: TopicPartition, offset: int) -> ChunkMessages | None:
         held = self._messages
@@ -448,8 +457,10 @@ class MessageReading:
 
     def _answer(self, found: ChunkMessages) -> bytes:
         count_max = _STEP_COUNT if self._left is None else min(_STEP_COUNT, self._left)
+        found.find(self.offset, 1)  # so that the sizes of some messages are known
+        count_max = min(count_max, found.count_within(_STEP_SIZE))
         index = found.find(self.offset, count_max + 1)
-        stop = min(len(found.offsets), index + min(count_max, found.count_within(_STEP_SIZE)))
+        stop = min(len(found.offsets), index + count_max)
         if stop < len(found.offsets):
             self.offset = found.offsets[stop]
         else:

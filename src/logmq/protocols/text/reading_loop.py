@@ -45,6 +45,7 @@ class ReadingLoop:
             progress = reading.step()
             if isinstance(progress, ReadingStep):
                 return progress
+            self._cursor.count_decoded()
             self._output.write(progress)
             size += len(progress)
             if bucket is not None:
@@ -67,9 +68,8 @@ class ReadingLoop:
                     reading.fail(error)
                 need = self.burst(reading)
         finally:
-            if self._output.is_open:
-                self._cursor.set_aside()
-            else:
+            self._cursor.set_aside()
+            if not self._output.is_open:
                 self._cursor.forget()
 
     async def _provide(self, reading: Reading, need: ReadingStep | None) -> None:

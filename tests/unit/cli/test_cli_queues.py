@@ -348,5 +348,6 @@ def test_dump_shows_the_changes_to_queues(tmp_path: Path, name: str, capsys: Any
     own = {row["change"]: row["fields"] for row in rows if row["queue"] == number}
     assert (own["Locked"]["lock"]["worker"], own["Failed"]["failures"]["0"]["reason"]) == ("w1", "no")
     assert f'Created {number} group="{name}"' in printed(capsys, "dump", str(segment))
-    Path(segment.name).write_bytes(b"\x00\x00\x00\x01\xc1")
-    assert logmq("dump", segment.name) == 1
+    damaged = tmp_path / segment.name
+    damaged.write_bytes(b"\x00\x00\x00\x01\xc1")
+    assert logmq("dump", str(damaged)) == 1

@@ -126,7 +126,7 @@ def test_a_wait_does_not_search_for_a_result_that_the_index_lacks(
 ) -> None:
     backend = project.app.backend
     assert project.app.AsyncResult("done").ready()  # which loads the index
-    calls = calls_of(monkeypatch, key_watcher, "find_newest")
+    calls = calls_of(monkeypatch, key_watcher, "look_up_for_client")
     assert next(backend.get_many(["absent", "done"], WAIT_S))[0] == "done"
     assert [key for *_, key, _ in calls] == [backend.get_key_for_task("done")]
 

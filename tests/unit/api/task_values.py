@@ -65,5 +65,5 @@ def described(value):
 
 
 def zone_name(moment):
-    """The name of a zone with rules. A fixed offset has at most a label, which no calculation uses."""
-    return getattr(moment.tzinfo, "key", "")
+    """The name of a zone with rules. UTC or a fixed offset has at most a label, which no calculation uses."""
+    return getattr(moment.tzinfo, "key", "").removeprefix("UTC")

@@ -70,7 +70,8 @@ def find_change(sent: Any, arrived: Any, plan: TypePlan = UNCONSTRAINED, *, is_p
 
 def _own_change(sent: Any, arrived: Any, plan: TypePlan) -> Change | None:
     """What has changed about a value, apart from its parts."""
-    if type(sent) is not type(arrived) and not _is_harmless(sent, arrived, plan):
+    is_same_class = type(sent) is type(arrived)
+    if not (is_same_class or _is_harmless(sent, arrived, plan) or _is_converted(sent, arrived, plan)):
         return Change("", f"changes from {type(sent).__name__} to {type(arrived).__name__}")
     if isinstance(sent, datetime | time) and (what := _time_change(sent, arrived)) is not None:
         return Change("", what)
@@ -78,8 +79,6 @@ def _own_change(sent: Any, arrived: Any, plan: TypePlan) -> Change | None:
         return Change("", "does not keep which of its fields were set", is_hidden=True)
     if isinstance(sent, Mapping | list | tuple | deque | Set) and len(sent) != len(arrived):
         return Change("", f"changes its length from {len(sent)} to {len(arrived)}")
-    if type(sent) is type(arrived) is Decimal and sent == arrived and str(sent) != str(arrived):
-        return Change("", "does not keep its digits")
     if type(sent) is type(arrived) is deque and sent.maxlen != arrived.maxlen:
         return Change("", "does not keep its maxlen")
     if type(sent) is type(arrived) is defaultdict and sent.default_factory != arrived.default_factory:
@@ -97,8 +96,6 @@ def _time_change(sent: datetime | time, arrived: Any) -> str | None:
     """What `==` overlooks. The class of a zone does not count, since each library reads offsets into its own."""
     if not isinstance(arrived, datetime | time):
         return None
-    if sent.utcoffset() != arrived.utcoffset() and is_equal(sent, arrived):
-        return "changes its time zone"
     if has_zone_rules(sent):
         return "keeps only the current offset of its time zone"
     is_second_hour = isinstance(sent, datetime) and sent.tzinfo is None and sent.fold
@@ -124,6 +121,12 @@ def _is_harmless(sent: object, arrived: object, plan: TypePlan) -> bool:
         return True
     are_collections = isinstance(sent, _COLLECTIONS) and isinstance(arrived, _COLLECTIONS)
     return not plan.is_open and (are_collections or isinstance(sent, type(arrived)))
+
+
+def _is_converted(sent: object, arrived: object, plan: TypePlan) -> bool:
+    """Whether a built-in value has become an equal one of the class that the task asks for, as 0 a `Decimal`."""
+    is_other_member = plan.is_union and type(sent) in plan.classes
+    return not is_other_member and is_builtin(sent) and is_equal(sent, arrived)
 
 
 def is_only_iterable(value: object) -> bool:
@@ -219,7 +222,7 @@ def _are_intact(sent: Iterable[Any], arrived: Iterable[Any]) -> bool:
         elif kind is list or kind is tuple:
             is_same = len(before) == len(after) and (not before or _are_intact(before, after))
         elif kind is datetime or kind is time:
-            is_same = before == after and _time_change(before, after) is None
+            is_same = before == after and before.utcoffset() == after.utcoffset() and not _time_change(before, after)
         elif kind is Decimal:
             is_same = before == after and str(before) == str(after)
         elif kind is dict:

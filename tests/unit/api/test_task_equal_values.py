@@ -1,0 +1,79 @@
+"""A value that arrives equal, with its annotated type or as the user's serializer makes it, is no change."""
+
+import dataclasses
+import enum
+from collections import OrderedDict
+from datetime import UTC, datetime, timedelta, timezone
+from decimal import Decimal
+from typing import Annotated, Generic, TypeVar
+
+import pytest
+from pydantic import AfterValidator, PlainSerializer, create_model
+from tests.unit.api.task_values import received, returned, signature
+
+T = TypeVar("T")
+NOON = datetime(2020, 6, 1, 12, tzinfo=timezone(timedelta(hours=2)))
+
+
+class Size(enum.StrEnum):
+    SMALL = "s"
+
+
+class Level(enum.IntEnum):
+    LOW = 1
+
+
+@dataclasses.dataclass
+class Box(Generic[T]):
+    part: T
+
+
+def in_model(kind, part, **settings):
+    model = create_model("Holder", __config__=settings, part=(kind, ...))
+    return model, model(part=part)
+
+
+def in_dataclass(kind, part):
+    holder = dataclasses.make_dataclass("Holder", [("part", kind)])
+    return holder, holder(part)
+
+
+def in_utc(moment):
+    return moment.astimezone(UTC)
+
+
+@pytest.mark.filterwarnings("ignore:`json_encoders` is deprecated")
+@pytest.mark.parametrize(
+    ("make", "expected"),
+    [
+        (lambda: in_model(Annotated[Decimal, PlainSerializer(float)], "19.90"), Decimal("19.9")),
+        (lambda: in_model(Annotated[Decimal, PlainSerializer("{:.2f}".format)], "19.9"), Decimal("19.90")),
+        (lambda: in_model(Decimal, "5.50", json_encoders={Decimal: float}), Decimal("5.5")),
+        (lambda: in_model(Annotated[datetime, PlainSerializer(in_utc)], NOON), in_utc(NOON)),
+        (lambda: in_dataclass(Decimal, 0), Decimal(0)),
+        (lambda: in_dataclass(Decimal | None, 0), Decimal(0)),
+        (lambda: in_dataclass(list[Decimal], [0]), [Decimal(0)]),
+        (lambda: in_dataclass(set[Size], {"s"}), {Size.SMALL}),
+        (lambda: in_dataclass(dict[Size, Level], {"s": 1}), {Size.SMALL: Level.LOW}),
+        (lambda: in_dataclass(Size, "s"), Size.SMALL),
+        (lambda: in_dataclass(bytearray, b"a"), bytearray(b"a")),
+        (lambda: (Box[Decimal], Box(0)), Decimal(0)),
+    ],
+)
+def test_an_equal_field_is_accepted_by_a_strict_task(make, expected):
+    kind, value = make()
+    task = signature(kind, strict=True)
+    for arrived in (received(task, value), returned(task, value)):
+        assert (type(arrived.part), str(arrived.part)) == (type(expected), str(expected))
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Annotated[Decimal, PlainSerializer(float)], Decimal("1.10")),
+        (Annotated[datetime, AfterValidator(in_utc)], NOON),
+        (Annotated[dict[str, int], AfterValidator(OrderedDict)], {"a": 1}),
+    ],
+)
+def test_an_equal_argument_is_accepted_by_a_strict_task(kind, value):
+    assert received(signature(kind, strict=True), value) == value

@@ -77,6 +77,7 @@ class TaskSignature:
         self._reported_changes: set[str] = set()
         self._reported_drops: set[str] = set()
         """The dropped parameters that have been warned of."""
+        self._has_reported_secret = False
 
         self._types = {one.name: self._type_of(one.name) for one in parameters}
         self._takes_iterables = any(one.takes_iterable for one in self._types.values())
@@ -170,7 +171,12 @@ class TaskSignature:
 
     def encode_result(self, value: object) -> Raw:
         """Check and encode a return value. Raises: TypeError."""
-        return self._encode(_RETURN, value)
+        stored = self._encode(_RETURN, value)
+        if not self._has_reported_secret and self._return_type.reveals_secret(value, bytes(stored)):
+            self._has_reported_secret = True
+            problem = f"{self._describe(_RETURN)} has a secret, which your serializer reveals"
+            _log.warning("%s; results are stored and shown without a mask, so leave the secret out", problem)
+        return stored
 
     def decode_result(self, stored: Raw) -> Any:
         """Check and decode a return value. Raises: TypeError."""

@@ -35,7 +35,7 @@ from logmq.api.task_queue.conversion.annotations import (
 )
 from logmq.api.task_queue.conversion.fields import reads_key
 from logmq.api.task_queue.conversion.schemas import built, has_node, nodes_in
-from logmq.api.task_queue.conversion.secrets import has_secrets, secrets_in
+from logmq.api.task_queue.conversion.secrets import SECRET_IN_RESULT, has_secrets, secrets_in
 
 _NO_DATA = ("any", "callable", "generator", "is-instance", "is-subclass")
 """The core schemas of `object`, `Callable` and the like, which pydantic accepts although JSON cannot carry them."""
@@ -47,6 +47,8 @@ class Format(NamedTuple):
     whole: Encoder
     only_set: Encoder
     """Leaves out the unset fields of models."""
+    is_new: bool = False
+    """Whether release 0.11 lacks it."""
 
 
 class Library(Protocol):
@@ -148,9 +150,11 @@ class Msgspec:
                 schemas.append(built(model.__pydantic_core_schema__))
 
         options = _in_order(schemas)
+        encoder = partial(json_encoder, pydantic_encoder)
+        formats = _formats(encoder, *options)
         if has_node(schemas, "json"):  # only with this option is a field of the type `Json` written as text
-            options += tuple(one | {"round_trip": True} for one in options)
-        return _formats(partial(json_encoder, pydantic_encoder), *options)
+            formats += [one._replace(is_new=True) for one in _formats(partial(encoder, round_trip=True), *options)]
+        return formats
 
     def accepted(self, value: object) -> object:
         """See `Library`."""
@@ -177,7 +181,7 @@ class Pydantic:
 
     def _dump(self, value: object, **options: bool) -> bytes:
         if self._refuses_secrets and has_secrets(value):
-            raise ValueError("it has a secret, which a task cannot return")
+            raise ValueError(SECRET_IN_RESULT)
         return self._adapter.dump(value, round_trip=True, warnings=False, **options)
 
     def accepted(self, value: object) -> object:

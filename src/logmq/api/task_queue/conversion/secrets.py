@@ -8,19 +8,29 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Iterator, Mapping, Set
+from functools import reduce
+from operator import getitem
 from types import ModuleType
 from typing import Any
 
 import msgspec
 
 from logmq.api.arguments.json_losses import fields_of, is_secret
+from logmq.api.arguments.json_values import is_model, is_typed_dict
 from logmq.api.arguments.plans import SCALARS
-from logmq.api.task_queue.conversion.annotations import annotations_in, is_declared_in_full, is_foreign, is_unresolved
+from logmq.api.task_queue.conversion.annotations import (
+    annotations_in,
+    class_of,
+    is_declared_in_full,
+    is_foreign,
+    is_unresolved,
+)
 from logmq.api.task_queue.conversion.changes import attributes_of, is_builtin
 from logmq.api.task_queue.conversion.fields import parts_of, without_root
 from logmq.api.task_queue.conversion.unset.marked_json import decode_exactly, has_marks, set_part
 from logmq.wire.masking import MASK, JsonPath
 
+SECRET_IN_RESULT = "it has a secret, which a task cannot return"
 _MASK_IN_JSON = msgspec.json.encode(MASK)
 
 
@@ -32,8 +42,13 @@ def declares_secrets(kind: object) -> bool:
 def may_have_secrets(kind: object) -> bool:
     """The same, or whether it leaves a part of its values open, or has a class whose parts it does not name."""
     return declares_secrets(kind) or any(
-        is_foreign(one) or not is_declared_in_full(one) for one in annotations_in(kind)
+        is_foreign(one) or _keeps_other_keys(class_of(one)) or not is_declared_in_full(one)
+        for one in annotations_in(kind)
     )
+
+
+def _keeps_other_keys(owner: Any) -> bool:
+    return is_typed_dict(owner) or (is_model(owner) and owner.model_config.get("extra") == "allow")
 
 
 def has_secrets(value: object) -> bool:
@@ -64,6 +79,14 @@ def secrets_in(value: object) -> Iterator[Any]:
 def secret_paths(value: object, stored: bytes) -> list[JsonPath]:
     """Where the JSON of a value has secrets."""
     return list(_paths_in(value, decode_exactly(stored))) if has_secrets(value) else []
+
+
+def reveals_secret(value: object, stored: bytes) -> bool:
+    """Whether the JSON of a value has more than a mask for one of its secrets, as a user's serializer may write."""
+    if not has_secrets(value):
+        return False
+    tree = decode_exactly(stored)
+    return any(reduce(getitem, path, tree) not in (MASK, "") for path in _paths_in(value, tree))
 
 
 def refuse_masks(value: object, stored: bytes) -> None:

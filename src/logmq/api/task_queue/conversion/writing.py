@@ -29,6 +29,10 @@ class Encoding(NamedTuple):
     change: Change | None
 
 
+class NewEncoding(Encoding):
+    """The encoding of a value that release 0.11 had no way to write."""
+
+
 class _Decoded(dict[bytes, Any]):
     """The values of JSON texts. All checks of one attempt share it, so that each text is decoded once."""
 
@@ -82,6 +86,8 @@ class Writer:
             except Exception as error:
                 errors.setdefault(library, error)
                 continue
+            if one.is_new:
+                encoding = NewEncoding(*encoding)
             if encoding.change is None:
                 return encoding
             inexact.append(encoding)
@@ -129,7 +135,7 @@ class Writer:
             stored = _marked_by_trial(one, value, one.whole(value), decoded)
             if type(value) is type(decoded[stored]) and find_change(value, decoded[stored], ANYTHING) is None:
                 library.refuse_loss(value, value, stored, decoded.__getitem__)
-                return Encoding(stored, None)
+                return NewEncoding(stored, None)
         raise TypeError("the value does not come back as it is")
 
     def _change(self, value: object, arrived: object) -> Change | None:
@@ -153,7 +159,7 @@ def _may_have_models(value: object, whole: bytes) -> bool:
 
 def _revealing(one: Format) -> Format:
     """The same format, with secrets in place of their masks."""
-    return Format(partial(_revealed, one.whole), partial(_revealed, one.only_set))
+    return one._replace(whole=partial(_revealed, one.whole), only_set=partial(_revealed, one.only_set))
 
 
 def _revealed(dump: Callable[[Any], bytes], value: object) -> bytes:

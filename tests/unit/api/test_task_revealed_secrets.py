@@ -1,0 +1,95 @@
+"""Secrets whose own serializer reveals them: arguments mask them, and results refuse them or warn."""
+
+from collections.abc import Iterable
+from typing import Annotated, Any, Generic, Literal, TypeVar
+
+import pytest
+from pydantic import BaseModel, Field, Json, PlainSerializer, SecretStr
+from tests.unit.api.task_values import received, returned, shown, signature
+from typing_extensions import TypedDict
+
+T = TypeVar("T")
+PASSWORD = "hunter2"
+Revealed = Annotated[SecretStr, PlainSerializer(SecretStr.get_secret_value, when_used="json")]
+
+
+class Login(BaseModel):
+    password: Revealed
+
+
+class Page(BaseModel, Generic[T]):
+    items: list[T]
+
+
+class Webhook(BaseModel):
+    login: Login
+    body: Json[list[int]]
+
+
+class Question(TypedDict):
+    role: Literal["user"]
+    content: str | Iterable[str]
+
+
+class Answer(TypedDict):
+    role: Literal["assistant"]
+
+
+class Open(BaseModel, extra="allow"):
+    pass
+
+
+LOGIN = Login(password=PASSWORD)
+MESSAGES = [{"role": "assistant", "login": LOGIN}]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Page[Login], Page(items=[LOGIN])),
+        (Webhook, Webhook(login=LOGIN, body="[1]")),
+        (Json[Login], LOGIN),
+        (list[Question | Answer], MESSAGES),
+        (Annotated[list[Question | Answer], Field(min_length=1)], MESSAGES),
+    ],
+)
+def test_a_result_is_refused_if_no_release_has_stored_it(kind, value):
+    with pytest.raises(TypeError, match="it has a secret, which a task cannot return") as refusal:
+        signature(kind).encode_result(value)
+    assert PASSWORD not in str(refusal.value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Login, LOGIN),
+        (list[Login], [LOGIN]),
+        (Page[Login], Page[Login](items=[LOGIN])),
+        (Revealed, SecretStr(PASSWORD)),
+    ],
+)
+def test_a_result_that_earlier_releases_have_stored_is_logged_once(kind, value, caplog):
+    task = signature(kind, strict=True)
+    assert [returned(task, value), returned(task, value)] == [value, value]
+    assert caplog.text.count("the return value of task shop.task has a secret") == 1
+    assert PASSWORD not in caplog.text
+
+
+def test_a_result_without_an_annotation_is_logged_too(caplog):
+    assert returned(signature(Any), LOGIN) == {"password": PASSWORD}
+    assert "has a secret" in caplog.text
+
+
+def test_a_masked_default_in_a_result_is_not_logged(caplog):
+    class Settings(BaseModel):
+        password: SecretStr = SecretStr(PASSWORD)
+
+    assert PASSWORD.encode() not in bytes(signature(Settings).encode_result(Settings()))
+    assert not caplog.text
+
+
+@pytest.mark.parametrize(("kind", "value"), [(list[Question | Answer], MESSAGES), (Open, Open(login=LOGIN))])
+def test_a_secret_under_an_undeclared_key_is_masked(kind, value):
+    task = signature(kind)
+    assert PASSWORD not in shown(task, value)
+    assert PASSWORD in str(received(task, value))

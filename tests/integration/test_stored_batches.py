@@ -30,4 +30,4 @@ def test_the_losses_and_the_failures_of_batches_are_kept(source, tmp_path):
             calls.append((events, logmq.current_job().attempt))
 
         until(lambda: log.work(timeout=0, raise_errors=True) or log.lag("lost", "orders") == 0)
-        assert calls == [([first, first + 1], 1) for first in range(0, 64, 2)]
+        assert calls == [([0, 1], 1), ([2, 3], 1), (list(range(4, 64)), 1)]

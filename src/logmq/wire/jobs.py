@@ -386,6 +386,11 @@ class Ack(Struct, frozen=True, array_like=True):
         """For RETURN: whether the job itself has asked to run again. A worker that puts it off gives a reason."""
         return self.duration_ms is not None and not self.reason
 
+    @property
+    def is_rejected_batch(self) -> bool:
+        """Whether a batch is split because of a rejection, which is no sign of an outage. The delay 0 says so."""
+        return self.splits_batch and self.duration_ms == 0
+
     def __reduce__(self) -> tuple[type[Ack], tuple[object, ...]]:
         """A worker process pickles it for its parent, whose release may lack the fields from `ran_ms` on."""
         fields = astuple(self)[:-1]  # the parent sets `is_out_of_attempts`

@@ -100,10 +100,10 @@ async def test_an_api_with_a_rate_limit_gets_full_batches(simulation: Simulation
 
 
 @with_any_size
-@pytest.mark.parametrize(("kill_count", "calls_max"), [(1, 40), (2, 160)])
+@pytest.mark.parametrize(("kill_count", "calls_max"), [(1, 40), (2, 40)])
 @on_one_broker
 async def test_batches_outlive_their_worker(simulation: Simulation, size, key_count, kill_count, calls_max) -> None:
-    """The second loss is evidence, but even then the events do not come one at a time."""
+    """The second loss is evidence, but batches are full again once the smaller ones succeed."""
     sink = await Sink(simulation, key_count).create(20 * size)
 
     async def hang(_: list[int]) -> None:
@@ -163,7 +163,7 @@ async def test_an_outage_costs_few_calls(simulation: Simulation, size, key_count
 @pytest.mark.parametrize("attempts_max", [1, 10])
 @on_one_broker
 async def test_calls_that_all_fail_slow_down_until_one_succeeds(simulation: Simulation, attempts_max) -> None:
-    sink, calls = await Sink(simulation, 1).create(64), []
+    sink, calls = await Sink(simulation).create(64), []
 
     @sink.topic.handler("sum", batch_size=64, max_attempts=attempts_max, backoff=600)
     async def add(numbers: list[int]) -> None:
@@ -175,8 +175,8 @@ async def test_calls_that_all_fail_slow_down_until_one_succeeds(simulation: Simu
     worker.cancel()
     pauses_s = [later - earlier for (earlier, _), (later, _) in pairwise(calls)]
     assert [size for _, size in calls[:7]] == [64, 32, 16, 8, 4, 2, 1]
-    assert pauses_s[:6] == pytest.approx([0, 0, 0.1, 0.2, 0.4, 0.8], abs=0.06)
-    assert len(calls) < 15
+    assert pauses_s[:19] == pytest.approx([0] * 15 + [0.1, 0.2, 0.4, 0.8], abs=0.06)
+    assert len(calls) < 30
 
 
 @pytest.mark.parametrize(("fault", "options"), [("raise", {"timeout": 0}), ("reject", {"timeout": 1})])
@@ -210,6 +210,153 @@ async def test_batches_are_full_again_soon_after_a_bad_event(simulation: Simulat
     await sink.work()
     assert [job.id for job in await sink.queue.list_jobs("dead")] == [f"0-{bad}"]
     assert len(sink.batches) <= (6 if bad == 0 else 10), sink.sizes
+
+
+# -- bad events are no outage ------------------------------------------------------------------------------------------
+
+
+class Picky:
+    """A handler whose calls take 20 ms, and fail if they have a negative number."""
+
+    def __init__(self, simulation: Simulation, sink: Sink, **options) -> None:
+        self.alone_s: dict[int, float] = {}
+        """For each bad event, how long after the start it first had a call to itself."""
+        self.began_s = simulation.now_s
+
+        @sink.topic.handler("sum", **options)
+        async def add(numbers: list[int]) -> None:
+            await asyncio.sleep(0.02)
+            if min(numbers) >= 0:
+                sink.add(numbers)
+                return
+            if len(numbers) == 1:
+                self.alone_s.setdefault(numbers[0], simulation.now_s - self.began_s)
+            raise ValueError
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("key_count", [0, 40, 10**9])
+@pytest.mark.parametrize("bad", [-1, "cannot be decoded"])
+@on_one_broker
+async def test_a_bad_event_in_every_partition_does_not_hold_up_the_rest(simulation: Simulation, key_count, bad) -> None:
+    sink = await Sink(simulation, key_count).create(0, partition_count=8)
+    for index in range(8):
+        await sink.mq.topic("numbers", type(bad)).send(bad, key=f"bad {index}", partition=index)
+    await sink.send(4000)
+    handler = Picky(simulation, sink, batch_size=500)
+
+    await sink.work()
+    print(f"done after {sink.times_s[-1] - handler.began_s:.1f} s")
+    assert sink.times_s[-1] - handler.began_s < 10
+
+
+@pytest.mark.slow
+@on_one_broker
+async def test_a_run_of_bad_events_does_not_hold_up_the_backlog(simulation: Simulation) -> None:
+    sink = await Sink(simulation, 10**9).create()
+    await sink.topic.send_many(range(-20, 0), key=str)
+    await sink.send(4980)
+    handler = Picky(simulation, sink, batch_size=500)
+
+    await sink.work()
+    print(f"successes from {sink.times_s[0] - handler.began_s:.1f} to {sink.times_s[-1] - handler.began_s:.1f} s")
+    assert sink.times_s[-1] - handler.began_s < 5
+    assert len(handler.alone_s) == 20
+
+
+@pytest.mark.slow
+@on_one_broker
+async def test_a_run_of_bad_events_does_not_hold_up_live_traffic(simulation: Simulation) -> None:
+    sink, waiting_counts = await Sink(simulation, 10**9).create(), []
+    handler = Picky(simulation, sink, batch_size=500)
+    worker = asyncio.create_task(simulation.work(sink.mq, concurrency=4))
+    await sink.topic.send_many(range(-100, 0), key=str)
+    for _ in range(30):
+        await asyncio.gather(sink.send(50), asyncio.sleep(1))
+        waiting_counts.append(sink.sent_count - sum(sink.sizes))
+    worker.cancel()
+
+    print(f"waiting: {waiting_counts}; {len(handler.alone_s)} bad events found")
+    assert max(waiting_counts) <= 150
+    assert len(handler.alone_s) == 100
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("slots", [{}, {"processes": 1}])
+@on_one_broker
+async def test_batches_that_cannot_be_decoded_cause_no_pause(simulation: Simulation, slots) -> None:
+    sink = await Sink(simulation).create(0, partition_count=8)
+    for index in range(8):
+        await sink.mq.topic("numbers", str).send_many(["no number"] * 32, partition=index)
+    Picky(simulation, sink, batch_size=32)
+
+    worker = asyncio.create_task(simulation.work(sink.mq, **slots))
+    await asyncio.sleep(10)
+    worker.cancel()
+    assert (await sink.queue.info()).dead == 256
+
+
+@pytest.mark.slow
+@on_one_broker
+async def test_an_event_that_kills_its_workers_is_found_in_a_large_batch(simulation: Simulation) -> None:
+    """The search costs one more worker than in a small batch, since full batches return after the second loss."""
+    sink, crashes, crash_count = await Sink(simulation).create(500), asyncio.Queue(), 0
+    await sink.queue.configure(max_attempts=1, lock_time=2)
+
+    async def add(numbers: list[int]) -> None:
+        if 333 in numbers:
+            crashes.put_nowait(None)
+            await asyncio.Event().wait()
+        sink.add(numbers)
+
+    while True:
+        mq, party = simulation.client(), simulation.party(f"worker-{crash_count}")
+        mq.topic("numbers", int).handler("sum", batch_size=500, max_attempts=1)(add)
+        working = party.start(simulation.work(mq))
+        try:
+            await asyncio.wait_for(crashes.get(), 60)
+        except TimeoutError:
+            break
+        simulation.network.kill(party, 0)
+        crash_count += 1
+        await asyncio.sleep(5)
+
+    working.cancel()
+    assert [job.id for job in await sink.queue.list_jobs("dead")] == ["0-333"]
+    assert (sum(sink.sizes), crash_count) == (499, 6)
+
+
+@on_one_broker
+async def test_one_bad_event_is_found_without_a_pause(simulation: Simulation) -> None:
+    sink = await Sink(simulation).create()
+    await sink.topic.send_many(range(-1, 500), key="stuck")
+    handler = Picky(simulation, sink, batch_size=500, never_skip=True)
+
+    worker = asyncio.create_task(simulation.work(sink.mq))
+    await asyncio.sleep(15)
+    worker.cancel()
+    print(f"alone after {handler.alone_s[-1]:.1f} s")
+    assert handler.alone_s[-1] < 1
+
+
+@pytest.mark.slow
+@on_one_broker
+async def test_retries_wait_for_other_events_during_an_outage(simulation: Simulation) -> None:
+    sink, up_s = await Sink(simulation, 1000).create(), simulation.now_s + 30
+
+    @sink.topic.handler("sum", batch_size=500, max_attempts=3)
+    async def add(numbers: list[int]) -> None:
+        await asyncio.sleep(0.02)
+        if simulation.now_s < up_s:
+            raise ConnectionError
+        sink.add(numbers)
+
+    worker = asyncio.create_task(simulation.work(sink.mq, concurrency=4))
+    for _ in range(150):
+        await asyncio.gather(sink.send(40), asyncio.sleep(0.2))
+    await asyncio.sleep(15)
+    worker.cancel()
+    assert ((await sink.queue.info()).dead, sum(sink.sizes)) == (0, 6000)
 
 
 # -- waiting -----------------------------------------------------------------------------------------------------------

@@ -305,6 +305,7 @@ class Attempt(Struct, eq=False):
         offsets = self.offsets if self.others else [self.record.offset]
         if self.others and outcome in {Outcome.RETRY, Outcome.REJECT}:
             reason = reason or "the handler has failed its batch"  # without a reason, a delay would mean a snooze
+            delay_ms = 0 if outcome is Outcome.REJECT else delay_ms or None  # see `Ack.is_rejected_batch`
             ack = Ack(self.topic, self.partition, offsets, Outcome.RETURN, self.token, delay_ms, reason)
             return replace(ack, splits_batch=True)
         if self.is_cut_short and self.others and outcome is Outcome.DONE:

@@ -58,7 +58,7 @@ def _apply(queue: Queue, ack: Ack, held: dict[Lock, list[int]], results: Mapping
     for lock, offsets in held.items():
         if ack.ran_ms:
             _note_starts(lock, ack, queue.context.clock.now_ms())
-        if lock.is_batch or queue.batches.failures.failed_rounds:
+        if lock.is_batch or queue.batches.failures.failed_count:
             _note_call(queue, lock, offsets, ack)
         if ack.outcome is Outcome.DONE:
             outcomes.done(lock, offsets, results)
@@ -85,6 +85,8 @@ def _apply(queue: Queue, ack: Ack, held: dict[Lock, list[int]], results: Mapping
 
 def _note_call(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
     """Learn from an outcome whether a handler that takes batches works. Retries have their own back-off."""
+    if ack.is_rejected_batch:
+        return
     failures = queue.batches.failures
     if ack.outcome is Outcome.DONE:
         failures.note_succeeded(lock.partition, offsets)

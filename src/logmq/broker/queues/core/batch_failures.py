@@ -10,6 +10,9 @@ alone. A snooze is no evidence, and neither is the first loss of a worker:
 If a batch has a bad job and its first half succeeds, its second half fails. So after two such successes in a row, the
 culprit has been found or there was none, and the limits are *lifted*. They apply again after the next failure, so
 the search loses nothing. Only the limits are stored.
+
+Calls that all fail may mean an outage, or many bad jobs. Only a call without those jobs can tell. So while the queue
+pauses between calls, every other call of a partition is a *probe*, with the jobs that are least likely to be bad.
 """
 
 from __future__ import annotations
@@ -29,8 +32,8 @@ from logmq.runtime.clock import Clock
 
 _PARTS_AFTER_LOSS = 32
 _SUCCESSES_TO_LIFT = 2
-_QUICK_ROUNDS = 2
-"""So many rounds of calls may fail before the first pause. The search for a bad job seldom has more in a row."""
+_QUICK_FAILURES = 16
+"""So many calls may fail in a row before the first pause. The search for one bad job among 1,000 has up to 11."""
 _FIRST_PAUSE_S = 0.1
 _LONGEST_PAUSE_S = 5.0
 
@@ -39,8 +42,8 @@ class BatchFailures:
     """The batch limits and the pace of one queue. Not thread-safe."""
 
     def __init__(self, state: QueueState, owner: StateOwner, clock: Clock) -> None:
-        self.failed_rounds = 0
-        """Since the last success. Calls that have run side by side are one round."""
+        self.failed_count = 0
+        """The calls that have failed since the last success."""
         self._state = state
         self._apply = owner.apply
         self._clock = clock
@@ -48,11 +51,22 @@ class BatchFailures:
         self._paused_until_s = 0.0
         self._latest_token = 0
         self._round_token = 0
-        """The locks up to this one belong to rounds that have been counted."""
+        """The locks up to this one have run side by side with the call that last made the pause longer."""
+        self._probed: set[int] = set()
+        """The partitions whose last call was a probe."""
         self._successes = Counter[int]()
         """By partition, the calls with limited jobs that have succeeded since the last failure."""
 
     # -- the pace ------------------------------------------------------------------------------------------------------
+
+    @property
+    def is_pacing(self) -> bool:
+        """Whether so many calls have failed in a row that the queue pauses between them."""
+        return self._pause_s > 0
+
+    def is_probe_next(self, index: int) -> bool:
+        """Whether the next call of a partition should be a probe, provided that the queue is pacing."""
+        return index not in self._probed
 
     def pause_left_s(self) -> float:
         """How long the next call has to wait."""
@@ -61,16 +75,16 @@ class BatchFailures:
     def note_started(self, lock: Lock) -> None:
         """Note a new batch. While calls fail, the other slots wait for a pause too."""
         self._latest_token = lock.token
-        self._paused_until_s = self._clock.monotonic() + self._pause_s
+        if self._pause_s:
+            self._paused_until_s = self._clock.monotonic() + self._pause_s
+            self._probed ^= {lock.partition}
 
     def note_failed(self, lock: Lock) -> None:
         """Note that the call for a batch has failed. The batch may have a single job."""
         self._successes.pop(lock.partition, None)
-        if self.failed_rounds and lock.token <= self._round_token:
-            return
-        self._round_token = self._latest_token
-        self.failed_rounds += 1
-        if self.failed_rounds > _QUICK_ROUNDS:
+        self.failed_count += 1
+        if self.failed_count >= _QUICK_FAILURES and (not self._pause_s or lock.token > self._round_token):
+            self._round_token = self._latest_token
             self._pause_s = min(max(_FIRST_PAUSE_S, 2 * self._pause_s), _LONGEST_PAUSE_S)
             self._paused_until_s = self._clock.monotonic() + self._pause_s
 
@@ -82,15 +96,16 @@ class BatchFailures:
 
     def resume(self) -> None:
         """Return to the full pace, since the handler works."""
-        self.failed_rounds = 0
+        self.failed_count = 0
         self._pause_s = 0.0
+        self._probed.clear()
 
     # -- the limits ----------------------------------------------------------------------------------------------------
 
     def limit_of(self, index: int, offset: int) -> int:
         """The size of the largest batch that a job may be in now; NEVER if nothing has happened to the job."""
         limit = self._state.partitions[index].batch_limits.of(offset)
-        is_lifted = self._successes[index] >= _SUCCESSES_TO_LIFT and limit.size > 0 and limit.losses <= 1
+        is_lifted = self._successes[index] >= _SUCCESSES_TO_LIFT and _may_be_lifted(limit)
         return NEVER if is_lifted else limit.size
 
     def is_suspect(self, index: int, offset: int) -> bool:
@@ -99,6 +114,7 @@ class BatchFailures:
 
     def halve(self, index: int, offsets: list[int]) -> None:
         """Note that these jobs have failed together."""
+        self._successes.pop(index, None)
         half = ceil(len(offsets) / 2)
         old = self._limits_of(index, offsets)
         self._store(index, {offset: BatchLimit(min(one.size, half), one.losses) for offset, one in old.items()})
@@ -118,6 +134,13 @@ class BatchFailures:
         if limits:
             packed = Columns.of([one.entry(offset) for offset, one in limits.items()]).pack()
             self._apply(FactsSet(self._state.number, index, {"batch_limits": packed}))
+
+
+def _may_be_lifted(limit: BatchLimit) -> bool:
+    """If a job kills its workers, lifting its limit costs another worker. So that happens only early in the search."""
+    if limit.losses <= 1:
+        return limit.size > 0
+    return limit.losses == 2 and limit.size > 1
 
 
 def _size_after_loss(old: BatchLimit, lock: Lock) -> int:

@@ -6,6 +6,7 @@ has a bookmark is never in a batch. batch_filling.py tells when a batch is full,
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator
 from heapq import heappop, heappush
 from math import ceil
@@ -18,8 +19,12 @@ from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.state import QueueState
 from logmq.config.groups import QueueSettings
+from logmq.limits import JOBS_BATCHED_MAX
 from logmq.runtime.clock import Clock
 from logmq.wire.jobs import Batching
+
+_PROBED_JOBS_MAX = 3 * JOBS_BATCHED_MAX
+"""A probe is chosen among so many ready jobs. That limits its time, and how many jobs get limits in a long outage."""
 
 
 class Batch(NamedTuple):
@@ -73,6 +78,9 @@ class Batches:
 
         `ready` has the used attempts of the most urgent jobs that can start, by their ascending offsets.
         """
+        if self.failures.is_pacing:
+            ready = self._while_pacing(index, count) or ready
+
         jobs = self._state.partitions[index]
         has_followers = jobs.blocked.count and self._chains.orders is not None
         has_limits = jobs.batch_limits.count or jobs.conditional.count or jobs.bookmarks.size
@@ -105,6 +113,28 @@ class Batches:
                 if follower is not None and (used := jobs.blocked.attempts_of(follower)) is not None:
                     heappush(heap, (follower, used, offset))
         return batch
+
+    def _while_pacing(self, index: int, count: int) -> dict[int, int]:
+        """What replaces `ready` while all calls fail. Retries go last, so that an outage does not use them up."""
+        limits = self._limits_of_ready(index)
+        if not limits or not self.failures.is_probe_next(index):
+            return dict.fromkeys(list(limits)[:count], 0)
+
+        # The higher a job's limit, the less often it has failed. The other calls search from the oldest job on.
+        highest = max(limits.values())
+        offsets = [offset for offset, limit in limits.items() if limit == highest]
+        if highest != NEVER:
+            count = min(count, highest, ceil(len(offsets) / 2))
+        return dict.fromkeys(offsets[-count:], 0)
+
+    def _limits_of_ready(self, index: int) -> dict[int, int]:
+        """The limits of the most urgent jobs that can start in a batch, by their ascending offsets."""
+        offsets, attempts = self._state.partitions[index].most_urgent()[1].front(_PROBED_JOBS_MAX)
+        tried = dict(zip(offsets, attempts, strict=True))
+        if self._chains.orders is not None:
+            del offsets[bisect_left(offsets, self._chains.known_end(index)) :]
+            offsets = sorted(set(offsets).difference(self._chains.followers(index, offsets)))
+        return {offset: limit for offset in offsets if (limit := self._limit_of(index, offset, tried[offset]))}
 
     def _limit_of(self, index: int, offset: int, tried: int) -> int:
         """The size of the largest batch that a job may be in."""

@@ -379,7 +379,7 @@ class Queue:
         if self._due_ms != NEVER:
             delay_s = min(delay_s, _TIMER_MAX_S, (self._due_ms - self._clock.now_ms()) / 1000)
         self._set_timer(max(_TIMER_MIN_S, delay_s))
-        if self._rate is not None or self.batches.filling.since_s or self.batches.failures.failed_rounds:
+        if self._rate is not None or self.batches.filling.since_s or self.batches.failures.is_pacing:
             self.wake()
 
     def _promote(self) -> None:
@@ -618,7 +618,7 @@ class Queue:
 
     def _may_delay(self, batching: Batching) -> bool:
         """Whether anything can keep ready jobs from the free slot of a handler that takes batches."""
-        return bool(batching.wait_ms or self._rate is not None or self.batches.failures.failed_rounds)
+        return bool(batching.wait_ms or self._rate is not None or self.batches.failures.is_pacing)
 
     def _batch_wait_s(self, index: int, request: TakeRequest, batching: Batching) -> float:
         """For how much longer the ready jobs of a partition have to wait before they go to this worker."""

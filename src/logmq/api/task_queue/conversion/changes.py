@@ -79,6 +79,8 @@ def _own_change(sent: Any, arrived: Any, plan: TypePlan) -> Change | None:
         return Change("", "does not keep which of its fields were set", is_hidden=True)
     if isinstance(sent, Mapping | list | tuple | deque | Set) and len(sent) != len(arrived):
         return Change("", f"changes its length from {len(sent)} to {len(arrived)}")
+    if type(sent) is type(arrived) is Decimal and sent == arrived and sent.is_signed() != arrived.is_signed():
+        return Change("", "does not keep its sign")  # msgspec reads the key "-0" of a dict as 0
     if type(sent) is type(arrived) is deque and sent.maxlen != arrived.maxlen:
         return Change("", "does not keep its maxlen")
     if type(sent) is type(arrived) is defaultdict and sent.default_factory != arrived.default_factory:

@@ -1025,8 +1025,11 @@ TRANSIT_SMALL_SIZE = 128 * KIB
 TRANSIT_PATIENCE_S = 1.0
 """How long others wait for the memory of one read or decoded request, which usually takes some milliseconds."""
 
-TRANSIT_QUICK_UPLOAD_S = 0.1
-"""An upload that overtakes others counts as slow after this time: a megabyte at 80 Mbit/s."""
+TRANSIT_UPLOAD_RATE_MIN = MIB
+"""Bytes per second below which an upload that overtakes others counts as slow. A usual request then takes a second."""
+
+TRANSIT_UPLOAD_GRACE_S = 0.1
+"""For how long an upload is read before its rate is judged, since bytes arrive in bursts."""
 
 MEMORY_SIZE_MIN = 64 * MIB
 """The smallest memory budget. The interpreter and its modules need most of it."""

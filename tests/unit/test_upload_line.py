@@ -8,7 +8,7 @@ import pytest
 from tests.support.waiting import turns
 from tests.unit.protocols.text_session import ManualTime
 
-from logmq.limits import KIB, MIB, TRANSIT_QUICK_UPLOAD_S, TRANSIT_SMALL_SIZE
+from logmq.limits import KIB, MIB, TRANSIT_SMALL_SIZE
 from logmq.runtime.transit import Transit, Upload
 
 LINE_SIZE = 20 * MIB
@@ -99,17 +99,41 @@ async def test_slow_uploads_leave_half_of_the_spare_memory_to_quick_uploads(tran
         time.advance(1)
         for client in clients:
             client.send(20 * KIB)
-    assert SPARE_SIZE / 2 - MIB < transit.size - LINE_SIZE <= SPARE_SIZE / 2
+    assert SPARE_SIZE / 2 - MIB < transit.size - LINE_SIZE <= SPARE_SIZE / 2 + MIB
 
     quick = Client(transit, 4 * MIB)
     quick.send(4 * MIB)
     assert quick.received_size == quick.size
 
 
+@pytest.mark.parametrize(("size", "rate"), [(9 * MIB, 20 * MIB), (MIB, 2 * MIB)])
+async def test_an_upload_at_an_ordinary_rate_is_not_paused_for_taking_long(transit, time, size, rate):
+    begun(transit, 10 * MIB, 2)
+    client = Client(transit, size)
+    while client.received_size < size:
+        assert client.is_read
+        time.advance(0.01)
+        client.send(rate // 100)
+
+
+async def test_slow_uploads_finish_in_the_spare_memory_while_the_line_stands_still(transit, time):
+    begun(transit, 10 * MIB, 2)
+    clients = begun(transit, MIB, 30)
+    for second in range(400):
+        time.advance(1)
+        if second < 10:  # these begin quickly, and so take memory beyond the half for slow uploads
+            clients.append(Client(transit, MIB))
+            clients[-1].send(200 * KIB)
+        for client in clients:
+            client.send(100 * KIB)
+        await turns(2)
+    assert [client.received_size for client in clients] == [MIB] * 40
+
+
 async def test_stalled_uploads_do_not_keep_out_a_much_smaller_upload(transit, time):
     for client in begun(transit, 16 * MIB, 5):
         client.send(16 * MIB - 1)
-    time.advance(2 * TRANSIT_QUICK_UPLOAD_S)
+    time.advance(1)
     assert transit.size > LINE_SIZE + SPARE_SIZE
 
     quick = Client(transit, 8 * MIB)
@@ -131,7 +155,7 @@ async def test_any_uploads_are_bounded_and_all_finish(transit, time, seed):
     while sending := [client for client in sending if client.received_size < client.size]:
         await turns(2)
         random.choice([client for client in sending if client.is_read]).send(random.choice([100 * KIB, 2 * MIB]))
-        time.advance(random.choice([0, 0, TRANSIT_QUICK_UPLOAD_S]))
+        time.advance(random.choice([0, 0, 1]))
         held_size = sum(max(0, client.received_size - 256 * KIB) for client in sending)
         assert held_size <= LINE_SIZE + SPARE_SIZE + 4 * MIB
     assert (transit.size, transit.waiting_count) == (0, 0)

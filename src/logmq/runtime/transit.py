@@ -24,7 +24,14 @@ from math import inf
 from typing import Self, TypeVar
 from weakref import WeakValueDictionary
 
-from logmq.limits import MIB, READ_SIZE, TRANSIT_PATIENCE_S, TRANSIT_QUICK_UPLOAD_S, TRANSIT_SMALL_SIZE
+from logmq.limits import (
+    MIB,
+    READ_SIZE,
+    TRANSIT_PATIENCE_S,
+    TRANSIT_SMALL_SIZE,
+    TRANSIT_UPLOAD_GRACE_S,
+    TRANSIT_UPLOAD_RATE_MIN,
+)
 
 T = TypeVar("T")
 
@@ -261,20 +268,26 @@ class UploadLine(Line):
         self._spare_size = size_max // 2
         self._spare_used = 0
         self._overtaking: dict[Upload, _Overtaking] = {}
+        self._finishing: Upload | None = None
+        """The one slow upload that may exceed their half, or they could fill it with parts and all be paused."""
 
     def overtake(self, upload: Upload) -> bool:
         """Charge a waiting upload for what has arrived, and return whether it may read on."""
+        now_s = self._loop.time()
         if (overtaking := self._overtaking.get(upload)) is not None:
+            overtaking.note_progress(upload.received_size, now_s)
             self._charge(overtaking, upload.received_size)
 
-        if not self._fits_spare(upload, self._spare_used):
+        if not self._make_room(upload, self._spare_used):
             self.paused[upload] = None
+            if overtaking is not None:
+                overtaking.pause()
             return False
 
         self.paused.pop(upload, None)
         if overtaking is None:
-            self._overtaking[upload] = _Overtaking(max(upload.received_size, TRANSIT_SMALL_SIZE), self._loop.time())
-        elif self._is_slow(overtaking):  # in advance, or the next chunks of many slow uploads would add up
+            self._overtaking[upload] = _Overtaking(upload.received_size, now_s)
+        elif overtaking.is_slow:  # in advance, or the next chunks of many slow uploads would add up
             self._charge(overtaking, upload.received_size + TRANSIT_SMALL_SIZE)
         return True
 
@@ -284,10 +297,12 @@ class UploadLine(Line):
         if (overtaking := self._overtaking.pop(upload, None)) is None:
             return
         self._charge(overtaking, 0)
+        if self._finishing is upload:
+            self._finishing = None
 
         expected_use = self._spare_used
         for paused in list(reversed(self.paused)):  # the newest is the least likely to be slow
-            if self._fits_spare(paused, expected_use):
+            if self._make_room(paused, expected_use):
                 expected_use += TRANSIT_SMALL_SIZE  # its next chunk is probably waiting
                 del self.paused[paused]
                 self._loop.call_soon(paused.on_admitted)
@@ -305,15 +320,16 @@ class UploadLine(Line):
         self._spare_used += growth
         self.transit.count(growth)
 
-    def _is_slow(self, overtaking: _Overtaking) -> bool:
-        return self._loop.time() - overtaking.began_s > TRANSIT_QUICK_UPLOAD_S
-
-    def _fits_spare(self, upload: Upload, used_size: int) -> bool:
-        """Whether all of an upload would fit. Slow uploads leave half of the spare memory to quick uploads."""
+    def _make_room(self, upload: Upload, used_size: int) -> bool:
+        """Whether all of an upload would fit into the spare memory, of which slow uploads get only about half."""
         overtaking = self._overtaking.get(upload)
         needed_size = used_size + upload.expected_size - (0 if overtaking is None else overtaking.size)
-        if overtaking is not None and self._is_slow(overtaking):
-            return needed_size <= self._spare_size // 2
+        if overtaking is not None and overtaking.is_slow:
+            if needed_size <= self._spare_size // 2:
+                return True
+            if self._finishing is None and needed_size <= self._spare_size * 3 // 4:
+                self._finishing = upload
+            return self._finishing is upload and needed_size <= self._spare_size
         if needed_size <= self._spare_size:
             return True
 
@@ -324,14 +340,29 @@ class UploadLine(Line):
 
 
 class _Overtaking:
-    """What an upload has received in spare memory: `size` bytes from the position `start` on."""
+    """An upload in spare memory: it is charged for `size` bytes from the position `start` on."""
 
-    __slots__ = ("began_s", "size", "start")
+    __slots__ = ("_reading_since", "is_slow", "size", "start")
 
-    def __init__(self, start: int, began_s: float) -> None:
-        self.start = start
-        self.began_s = began_s
+    def __init__(self, received_size: int, now_s: float) -> None:
+        self.start = max(received_size, TRANSIT_SMALL_SIZE)
         self.size = 0
+        self.is_slow = False
+        self._reading_since: tuple[int, float] | None = received_size, now_s
+        """The position and the time from which its pace is measured. None while it is paused."""
+
+    def note_progress(self, received_size: int, now_s: float) -> None:
+        """Judge the client's pace. A pause does not count, and leaves the verdict as it is."""
+        if self._reading_since is None:
+            self._reading_since = received_size, now_s
+            return
+        position, since_s = self._reading_since
+        if now_s - since_s > TRANSIT_UPLOAD_GRACE_S:
+            self.is_slow = received_size - position < TRANSIT_UPLOAD_RATE_MIN * (now_s - since_s)
+
+    def pause(self) -> None:
+        """Stop measuring the pace."""
+        self._reading_since = None
 
 
 class Upload(Share):

@@ -252,6 +252,7 @@ async def test_uploads_delay_no_small_call(simulation, protocol, missing_size):
         ("chunked", "kafka", CROWD_SIZE, 3 * MIB, 2e6),
         ("kafka", "kafka", CROWD_SIZE, 3 * MIB, 1e9),
         ("kafka", "kafka", 100, MIB, 3e5),
+        ("chunked", "http", 2, 3 * MIB, 1e5),
     ],
 )
 @on_one_broker(**SETTINGS)

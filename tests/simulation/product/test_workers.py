@@ -89,7 +89,7 @@ async def test_a_task_past_its_time_limit_is_cancelled(simulation: Simulation) -
 
 @on_one_broker
 async def test_a_long_suspect_holds_up_others_for_thirty_seconds(simulation: Simulation) -> None:
-    """The next suspect then starts beside it, and other jobs after the last suspect."""
+    """The next suspects and other jobs then start beside it."""
 
     async def take_all() -> None:
         async with simulation.client().worker("g", ["t"], lock_time=5) as worker:
@@ -110,8 +110,34 @@ async def test_a_long_suspect_holds_up_others_for_thirty_seconds(simulation: Sim
     worker = asyncio.create_task(mq.topic("t").work(jobs.handle, "g", concurrency=50))
     await mq.topic("t").send(b"innocent")
     await asyncio.sleep(120)
-    assert [start_s - began_s for start_s in jobs.starts_s] == pytest.approx([0, 30, 60, 90], abs=3 * ANSWER_S)
+    assert [start_s - began_s for start_s in jobs.starts_s] == pytest.approx([0, 30, 30, 30], abs=3 * ANSWER_S)
     worker.cancel()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("place", [0, 1, 3])
+@on_one_broker
+async def test_only_the_job_that_kills_its_workers_fails_among_long_suspects(simulation: Simulation, place) -> None:
+    mq, crashes = simulation.client(), asyncio.Queue()
+    await mq.queue("g", "t").configure(backoff=0, max_attempts=5, lock_time=5)
+    await mq.topic("t").send_many([b"long"] * place + [b"killer"] + [b"long"] * (3 - place))
+
+    async def handle(job: logmq.AsyncJob[bytes]) -> None:
+        await asyncio.sleep(2)
+        if job.value == b"killer":
+            crashes.put_nowait(None)
+        await asyncio.sleep(10 if job.value == b"short" else 60)
+
+    for number in range(5):
+        party = simulation.party(f"worker-{number}")
+        party.start(simulation.client().topic("t").work(handle, "g", concurrency=50))
+        await mq.topic("t").send(b"short")
+        await asyncio.wait_for(crashes.get(), 600)
+        simulation.network.kill(party, 0)
+        await asyncio.sleep(6)
+
+    await mq.topic("t").work(handle, "g", concurrency=50, timeout=1)
+    assert [job.id for job in await mq.queue("g", "t").list_jobs("dead")] == [f"0-{place}"]
 
 
 @on_one_broker

@@ -258,8 +258,23 @@ def test_a_suspect_that_has_run_for_thirty_seconds_does_not_hold_up_the_next(num
 
     words = play.deliver("t", number, is_suspect=True)
     assert (words == []) == (waited_s > 0)
-    assert (words + play.wait(waited_s), play.machine.credit()) == (["Start t"], 0)
+    assert (words + play.wait(waited_s), play.machine.credit()) == (["Start t"], 0 if number == 3 else 1)
     assert (play.end("t"), play.machine.credit()) == (["Finish t"], 2)
+
+
+def test_after_thirty_seconds_only_a_last_attempt_waits_for_further_suspects():
+    play = Play(concurrency=5)
+    assert play.deliver("s", 2, is_suspect=True) + play.wait(30) == ["Start s"]
+    assert play.deliver("t", 2, is_suspect=True) + play.deliver("a") == ["Start t", "Start a"]
+    assert (play.deliver("b", 3) + play.wait(29), play.machine.credit()) == ([], 1)
+    assert play.wait(2) == ["Start b"]
+    assert (play.deliver("u", 2, is_suspect=True), play.machine.credit()) == ([], 0)
+
+
+def test_a_suspect_that_arrives_much_later_runs_alone_again():
+    play = Play(concurrency=3)
+    assert play.deliver("s", 2, is_suspect=True) + play.wait(60) == ["Start s"]
+    assert (play.deliver("t", 2, is_suspect=True), play.machine.credit()) == (["Start t"], 0)
 
 
 def test_a_prefetched_suspect_does_not_start_without_a_slot():

@@ -12,6 +12,7 @@ A job starts when it arrives, or waits in line if it was taken in advance. It ha
 A batch counts as one job. The broker forms it, and splits it after a failure.
 
 A job is *blocked* while its lock is in doubt, or while it would run beside one that has lost its lock (claims.py).
+In its last attempt, a job is also blocked while a suspect may be about to kill the worker.
 
 The worker as a whole goes through four phases. Stopping does not by itself cost a job an attempt:
 
@@ -181,6 +182,8 @@ class Machine:
         """The jobs that were given up, but whose handlers have not returned."""
         self._abandoned_max = max(_STUCK_MAX, 2 * options.concurrency)
         self._suspect: Attempt | None = None
+        self._unsafe_until_s = -inf
+        """When the last suspect that has started beside other jobs will be cleared."""
         self._results = UnconfirmedResults()
         self._starved: dict[str, None] = {}
         """The groups whose jobs got no slot, in the order of their turns."""
@@ -213,8 +216,8 @@ class Machine:
             return  # the slots have to hear of these jobs before more can start
         if self.line.attempts:
             self._start_waiting(now_s)
-        if self._suspect is not None and self._may_start_suspect(self._suspect, now_s):
-            self._start_suspect(self._suspect, now_s)
+        if self._suspect is not None and self._suspect not in self._running:
+            self._advance_suspect(self._suspect, now_s)
         if self._starved and self.credit() and self._end_head_start not in self.deadlines:
             self.deadlines.set(self._end_head_start, now_s + _HEAD_START_S)
 
@@ -343,6 +346,8 @@ class Machine:
             self._return_starved(attempt)  # it would fail if the worker died meanwhile
         elif attempt.is_suspect:
             self._isolate(attempt, now_s)
+        elif now_s < self._unsafe_until_s and attempt.is_last:
+            self._block(attempt, now_s)
         elif attempt.state is WAITING:
             self._add_waiting(attempt, now_s)
         else:
@@ -574,6 +579,8 @@ class Machine:
                 self.line.discard(attempt)
                 self._isolate(attempt, now_s)
                 return False
+            elif now_s < self._unsafe_until_s and attempt.is_last:
+                continue
             elif has_slot and self._claims.acquire(attempt):
                 self.line.discard(attempt)
                 attempt.end_wait(now_s)
@@ -658,7 +665,8 @@ class Machine:
     # -- suspects ----------------------------------------------------------------------------------------------------
     # A job that kills the process costs all running jobs an attempt. The broker marks those as suspects, and each
     # suspect then runs alone, so that only the culprit fails. A suspect that has survived `_ALONE_S` is *cleared*: it
-    # may go on for hours, so the next suspect does not wait for its end.
+    # may go on for hours, so the next suspect does not wait for its end. The worker has then held other jobs up for
+    # long enough, so the suspects that come next start beside them, unless a job is in its last attempt.
 
     def is_isolating(self, suspect: Attempt) -> bool:
         """Whether it has kept a suspect that has just arrived, to run it alone."""
@@ -670,10 +678,26 @@ class Machine:
         if not attempt.is_last:
             self.deadlines.set(self._admit_others, now_s + _ALONE_S)
 
-    def _may_start_suspect(self, suspect: Attempt, now_s: float) -> bool:
-        """Whether it waits, and the death of the process would now cost only cleared jobs an attempt."""
-        if suspect in self._running or len(self._running) >= self._options.concurrency:
+    def _advance_suspect(self, suspect: Attempt, now_s: float) -> None:
+        """Start the suspect that waits, if its time has come."""
+        if len(self._running) >= self._options.concurrency:
+            return
+        if self._may_skip_isolation(suspect, now_s):
+            self._unsafe_until_s = now_s + _ALONE_S
+            self._start_suspect(suspect, now_s)
+            self._end_isolation()
+        elif self._is_quiet(now_s):
+            self._start_suspect(suspect, now_s)
+
+    def _may_skip_isolation(self, suspect: Attempt, now_s: float) -> bool:
+        """Whether another suspect has just been cleared, and a crash would fail no job for good."""
+        if any(attempt.is_last for attempt in (suspect, *self._running)):
             return False
+        ages_s = [now_s - run.started_s for attempt, run in self._running.items() if attempt.is_suspect]
+        return any(_ALONE_S <= age_s < 2 * _ALONE_S for age_s in ages_s)
+
+    def _is_quiet(self, now_s: float) -> bool:
+        """Whether the death of the process would now cost only cleared jobs an attempt."""
         if not all(attempt.is_suspect and now_s >= run.started_s + _ALONE_S for attempt, run in self._running.items()):
             return False
         return not any(source.expects_jobs or source.has_pending_outcomes for source in self._sources)

@@ -24,6 +24,10 @@ DOCUMENTED = {
 
 ALLOWED = {
     "api/outbox/liveness.py": ({"_sock", "_socket", "_usock"}, "these drivers have no public way to their socket"),
+    "api/task_queue/conversion/adapters.py": (
+        {"_use_prebuilt"},
+        "pydantic would ignore the corrected schema of a model",
+    ),
     "api/waiting.py": (
         {"_log_destroy_pending", "_interrupt_count"},
         "asyncio would log a task that outlives its loop, and only its runner tells Ctrl-C from a cancellation",
@@ -77,7 +81,7 @@ ALLOWED = {
 }
 """By file, the names for which there is no public way, and why. tests/unit/test_private_names.py guards each."""
 
-_OTHER_NODES = (ast.Import, ast.ImportFrom, ast.Call, ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
+_OTHER_NODES = (ast.Import, ast.ImportFrom, ast.Call, ast.keyword, ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
 _BY_NAME = {"getattr", "hasattr", "setattr", "delattr", "__setattr__"}
 
 
@@ -148,6 +152,8 @@ def _foreign_names(node: ast.AST, imported: set[str], defined: set[str], mention
         case ast.Call(ast.Name(function) | ast.Attribute(attr=function), [owner, ast.Constant(str(name)), *_]):
             if function in _BY_NAME and (name not in defined or _root(owner) in imported):
                 yield name
+        case ast.keyword(str(name)) if name not in defined:
+            yield name
         case ast.ClassDef(bases=bases, body=body) if any(_root(base) in imported for base in bases):
             has_only_foreign_bases = all(_root(base) in imported for base in bases)
             for method in body:

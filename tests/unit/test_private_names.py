@@ -58,6 +58,7 @@ OWNERS = {
         ("import threading\n_active = threading._active", ["_active"]),
         ("def f(task): return task._state", ["_state"]),
         ("def f(task): return getattr(task, '_state', None)", ["_state"]),
+        ("def f(build): return build(_cached=False)", ["_cached"]),
         ("from kombu import Queue\nclass Ours(Queue):\n  def _create_queue(self): pass", ["_create_queue"]),
         ("from logmq.api import _x\nclass A:\n  def _f(self): self._g = 1\nA()._f()._g._replace().__doc__", []),
     ],
@@ -80,6 +81,7 @@ def test_every_allowed_name_is_guarded() -> None:
     """The others fail loudly: imports, a function that each forked child calls, and names of other Python versions."""
     others = {"_protobuf", "_socket", "_clear", "_run_exitfuncs", "_thread_shutdown", "_shutdown_locks", "_tstate_lock"}
     others |= {"_create_worker_context", "_initializer"}
+    others |= {"_use_prebuilt"}  # of compiled code; tests/unit/api/test_task_library_types.py fails without it
     others |= {"_usock"}  # of pg8000, which the tests do not install
     others |= {"_ConnectionRecord__pool"}  # it is not spelled out; tests/integration/databases fails without it
     others |= {"_Session__binds", "_ShardedSession__shards"}  # likewise, with tests/integration/outbox/test_sessions.py

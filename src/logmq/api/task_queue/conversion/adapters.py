@@ -87,8 +87,7 @@ class Adapter:
 
 def _compiled(compiler: Callable[..., Any], schema: Node) -> Any:
     """Unless it is told not to, pydantic uses a model's own schema in place of ours. Before 2.13, it cannot be told."""
-    options = {"_use_prebuilt": False}
-    return compiler(schema, **options) if _takes(compiler, *options) else compiler(schema)
+    return compiler(schema, _use_prebuilt=False) if _takes(compiler, "_use_prebuilt") else compiler(schema)
 
 
 def _corrected(part: Any, *, is_in_model: bool) -> Any:

@@ -116,6 +116,23 @@ def test_a_wrong_message_is_refused_in_a_few_words(openai, message, fault):
     assert len(str(refusal.value)) < 240
 
 
+def test_an_answer_that_is_still_a_model_is_refused_with_its_place_and_the_remedy(openai):
+    task = signature(list[openai.ChatCompletionMessageParam], strict=True)
+    answer = openai.ChatCompletionMessage(**OPENAI_MESSAGES[3])
+    faults = [
+        (answer, "value[5]", answer),
+        ({"role": "assistant", "tool_calls": answer.tool_calls}, "value[5]['tool_calls'][0]", answer.tool_calls[0]),
+    ]
+    for message, place, culprit in faults:
+        with pytest.raises(TypeError) as refusal:
+            received(task, [*OPENAI_MESSAGES, message])
+        assert f"argument {place} of task shop.task: a dict is expected, not {type(culprit).__name__};" in str(
+            refusal.value
+        )
+        assert "convert the model to a dict, as with .to_dict()" in str(refusal.value)
+    assert received(task, [answer.to_dict()]) == [OPENAI_MESSAGES[3]]
+
+
 def test_the_messages_and_tools_of_anthropic(anthropic):
     assert_arrives(list[anthropic.MessageParam], ANTHROPIC_MESSAGES)
     assert_arrives(list[anthropic.ToolParam], [{"name": "weather", "input_schema": SCHEMA}])

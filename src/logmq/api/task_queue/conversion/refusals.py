@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Set
 from typing import Any
 
 from logmq.api.arguments.json_losses import fields_of
-from logmq.api.arguments.json_values import UnencodableError
+from logmq.api.arguments.json_values import UnencodableError, is_model
 from logmq.api.task_queue.conversion.annotations import class_of, is_foreign, paths_in
 from logmq.api.task_queue.conversion.libraries import is_known_to_pydantic
 
@@ -17,6 +17,7 @@ _PROBLEMS_SHOWN_MAX = 3
 _MESSAGE_LENGTH_MAX = 150
 _WRONG_TAG = "literal_error"
 _MODULES = re.compile(r"(?:[\w<>]+\.)+(?=\w)")
+_AS_DICT = "convert the model to a dict, as with .to_dict() or .model_dump(exclude_unset=True)"
 _REMEDY = "use a string, an id, a dataclass, a msgspec struct or a type that pydantic can convert"
 
 
@@ -44,9 +45,11 @@ def fault_in_type(kind: Any) -> tuple[str, str]:
 
 
 def path_of_fault(error: Exception, value: object) -> str:
-    """The path of the part of a value that an encoder does not know. It is empty for any other error."""
+    """The path of the part of a value that no encoder knows, or that should be a dict; or else empty."""
     if isinstance(error, UnencodableError):
         return _path_to(value, lambda part: part is error.part, set()) or ""
+    if (model := _model_for_dict(validation_error_in(error))) is not None:
+        return _path_to(value, lambda part: part is model, set()) or ""
     if _is_from_pydantic(error) and not _is_validation_error(error):
         return _path_to(value, _is_unknown_to_pydantic, set()) or ""
     return ""
@@ -57,7 +60,7 @@ def _path_to(value: object, is_at_fault: Callable[[object], bool], seen: set[int
         parts = [(f"[{key!r}]", part) for key, part in value.items()]
     elif isinstance(value, list | tuple | deque | Set):
         parts = [(f"[{index}]", item) for index, item in enumerate(value)]
-    elif (fields := fields_of(value)) is not None:
+    elif (fields := fields_of(value)) is not None and not is_at_fault(value):
         parts = [(f".{name}", part) for name, part in fields.items()]
     else:
         return "" if is_at_fault(value) else None
@@ -103,7 +106,21 @@ def _is_validation_error(error: BaseException) -> bool:
     return _is_from_pydantic(error) and hasattr(error, "errors")
 
 
+def _model_for_dict(error: Any) -> object:
+    """The model that was given where only dicts fit, such as an answer among OpenAI's messages; or else None."""
+    if error is None:
+        return None
+    problems = _likeliest(error.errors())
+    depth = max((len(one["loc"]) for one in problems), default=0)
+    deepest = [one for one in problems if len(one["loc"]) == depth]
+    models = [one.get("input") for one in deepest if one["type"] == "dict_type"]
+    return next((one for one in models if is_model(type(one))), None)
+
+
 def _problems_of(error: Any, detail: str) -> str:
+    if (model := _model_for_dict(error)) is not None:
+        return f"a dict is expected, not {type(model).__name__}; {_AS_DICT}"
+
     lines = []
     for problem in _likeliest(error.errors()):
         path = ".".join(str(step) for step in problem["loc"] if "[" not in str(step))  # no label such as `list[...]`

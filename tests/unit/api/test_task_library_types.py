@@ -254,6 +254,34 @@ def test_a_refused_value_names_the_field_and_its_type(kind, value, path):
         received(signature(kind), value)
 
 
+@pytest.mark.parametrize(
+    "wrap", [lambda kind: kind, lambda kind: Annotated[kind, Field()]], ids=["msgspec", "pydantic"]
+)
+@pytest.mark.parametrize("convert", [received, returned])
+def test_a_model_within_a_json_field_keeps_its_unset_fields(wrap, convert):
+    hook = create_model("Hook", body=(Json[Item], ...), attempt=(int, 1))
+    arrived = convert(signature(wrap(hook), strict=True), hook(body='{"sku": "tea"}'))
+    assert described(arrived) == described(hook(body='{"sku": "tea"}'))
+
+
+class Measure(BaseModel, ser_json_inf_nan="constants"):
+    size: float
+    unit: str = "NaN or Infinity"
+
+
+@pytest.mark.parametrize("size", ["inf", "-inf", "nan"])
+def test_a_constant_that_json_lacks_is_refused(size):
+    task = signature(Measure)
+    with pytest.raises(TypeError, match=r"cannot store the argument value .* JSON has no Infinity or NaN"):
+        task.call_of([Measure(size=size)], {})
+    with pytest.raises(TypeError, match=r"cannot store the return value .* JSON has no Infinity or NaN"):
+        task.encode_result(Measure(size=size))
+    assert received(task, Measure(size=1)) == Measure(size=1)
+
+    advised = create_model("Measure", __config__={"ser_json_inf_nan": "strings"}, size=(float, ...))
+    assert str(received(signature(advised, strict=True), advised(size=size)).size) == size
+
+
 # -- changes that `==` overlooks ---------------------------------------------------------------------------------------
 
 

@@ -218,11 +218,10 @@ class TaskSignature:
         # Only the worker of a remote task knows the types that it will make of the JSON.
         if change is not None and not self.is_remote and parameter not in self._reported_changes:
             problem = f"{self._describe(parameter, change.path)} {change.what} when it is stored as JSON"
-            remedy = "annotate it with its exact type, or convert it yourself"
             if self._is_strict:
-                raise TypeError(f"{problem}; {remedy}")
+                raise TypeError(f"{problem}; {change.remedy}")
             self._reported_changes.add(parameter)
-            _log.warning("%s; %s. A task with strict=True refuses such a value", problem, remedy)
+            _log.warning("%s; %s. A task with strict=True refuses such a value", problem, change.remedy)
         return Raw(stored)
 
     def _refuse(self, parameter: str, value: object, error: Exception) -> NoReturn:

@@ -30,6 +30,11 @@ class Change(NamedTuple):
     what: str
     is_hidden: bool = False
     """Whether it is in what a model keeps beside its fields: which of them were set, or a private attribute."""
+    remedy: str = "annotate it with its exact type, or convert it yourself"
+
+
+class UsedUp(list[Any]):
+    """The empty list that stands for an iterator whose items somebody has read before."""
 
 
 class _Pair(NamedTuple):
@@ -64,12 +69,15 @@ def find_change(sent: Any, arrived: Any, plan: TypePlan = UNCONSTRAINED, *, is_p
         is_part_private = pair.step.startswith("._")
         change = find_change(pair.sent, pair.arrived, pair.plan, is_private=is_private or is_part_private)
         if change is not None:
-            return Change(pair.step + change.path, change.what, change.is_hidden or is_part_private)
+            return change._replace(path=pair.step + change.path, is_hidden=change.is_hidden or is_part_private)
     return None
 
 
 def _own_change(sent: Any, arrived: Any, plan: TypePlan) -> Change | None:
     """What has changed about a value, apart from its parts."""
+    if type(sent) is UsedUp and not sent:
+        what = "is an iterator that has already been used, so it is empty"
+        return Change("", what, remedy="declare the field that it comes from as a list")
     is_same_class = type(sent) is type(arrived)
     if not (is_same_class or _is_harmless(sent, arrived, plan) or _is_converted(sent, arrived, plan)):
         return Change("", f"changes from {type(sent).__name__} to {type(arrived).__name__}")

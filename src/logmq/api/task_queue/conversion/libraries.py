@@ -13,6 +13,8 @@ from functools import cached_property, partial
 from types import NoneType
 from typing import Any, NamedTuple, Protocol, get_args
 
+import msgspec
+
 from logmq.api.arguments.json_losses import find_loss
 from logmq.api.arguments.json_values import (
     Decoder,
@@ -36,6 +38,7 @@ from logmq.api.task_queue.conversion.annotations import (
 from logmq.api.task_queue.conversion.fields import reads_key
 from logmq.api.task_queue.conversion.schemas import built, has_node, nodes_in
 from logmq.api.task_queue.conversion.secrets import SECRET_IN_RESULT, has_secrets, secrets_in
+from logmq.api.task_queue.conversion.unset.marked_json import decode_exactly
 
 _NO_DATA = ("any", "callable", "generator", "is-instance", "is-subclass")
 """The core schemas of `object`, `Callable` and the like, which pydantic accepts although JSON cannot carry them."""
@@ -118,6 +121,25 @@ def _formats(encoder: Callable[..., Encoder], *options: dict[str, bool]) -> list
     return [Format(encoder(**one), encoder(**one, exclude_unset=True)) for one in options]
 
 
+def _with_short_texts(formats: list[Format]) -> list[Format]:
+    """The text of a `Json` field cannot have marks, so these formats leave the unset fields out of that text."""
+
+    def dump(one: Format, value: object) -> bytes:
+        return msgspec.json.encode(
+            _with_texts_of(decode_exactly(one.whole(value)), decode_exactly(one.only_set(value)))
+        )
+
+    return [Format(partial(dump, one), one.only_set, is_new=True) for one in formats]
+
+
+def _with_texts_of(whole: Any, only_set: Any) -> Any:
+    if type(whole) is type(only_set) is dict:
+        return {key: _with_texts_of(part, only_set.get(key)) for key, part in whole.items()}
+    if type(whole) is type(only_set) is list and len(whole) == len(only_set):
+        return list(map(_with_texts_of, whole, only_set))
+    return only_set if type(whole) is type(only_set) is str else whole
+
+
 _BY_ALIAS = {"by_alias": True}
 _BY_NAME = {"by_alias": False}
 
@@ -153,7 +175,8 @@ class Msgspec:
         encoder = partial(json_encoder, pydantic_encoder)
         formats = _formats(encoder, *options)
         if has_node(schemas, "json"):  # only with this option is a field of the type `Json` written as text
-            formats += [one._replace(is_new=True) for one in _formats(partial(encoder, round_trip=True), *options)]
+            with_texts = _formats(partial(encoder, round_trip=True), *options)
+            formats += [one._replace(is_new=True) for one in with_texts] + _with_short_texts(with_texts)
         return formats
 
     def accepted(self, value: object) -> object:
@@ -177,7 +200,9 @@ class Pydantic:
     @cached_property
     def formats(self) -> list[Format]:
         """See `Library`."""
-        return _formats(lambda **options: partial(self._dump, **options), *_in_order([self._adapter.schema]))
+        schema = self._adapter.schema
+        formats = _formats(lambda **options: partial(self._dump, **options), *_in_order([schema]))
+        return formats + _with_short_texts(formats) if has_node(schema, "json") else formats
 
     def _dump(self, value: object, **options: bool) -> bytes:
         if self._refuses_secrets and has_secrets(value):

@@ -15,7 +15,7 @@ from logmq.api.task_queue.conversion.annotations import with_lists, without_alia
 from logmq.api.task_queue.conversion.changes import Change, is_only_iterable
 from logmq.api.task_queue.conversion.exact_types import exact_marks
 from logmq.api.task_queue.conversion.fields import has_set
-from logmq.api.task_queue.conversion.iterators import replace_iterators
+from logmq.api.task_queue.conversion.iterators import items_of, replace_iterators
 from logmq.api.task_queue.conversion.libraries import Pydantic, libraries_for
 from logmq.api.task_queue.conversion.plans import TypePlan
 from logmq.api.task_queue.conversion.reading import Reader
@@ -77,7 +77,7 @@ class ValueType:
 
     def listed(self, value: Any) -> object:
         """The items of a value if the annotation is `Iterable`, or else the value. Raises: what an iterator raises."""
-        return list(value) if self.takes_iterable and is_only_iterable(value) else value
+        return items_of(value) if self.takes_iterable and is_only_iterable(value) else value
 
     def encode(self, value: Any) -> tuple[bytes, Change | None]:
         """The JSON of a value, and what would be different when it is decoded. Raises: whatever a validator raises."""
@@ -92,9 +92,10 @@ class ValueType:
         if self._plan.may_have_iterators:
             value = replace_iterators(value, self._plan)
         encoding = self._writer.encode(value)
+        _refuse_constants(encoding.stored)
         if not self._stores_secrets and self._is_newly_revealed(value, encoding):
             raise ValueError(SECRET_IN_RESULT)
-        return encoding
+        return encoding.stored, encoding.change
 
     def reveals_secret(self, value: object, stored: bytes) -> bool:
         """Whether a serializer of the user has written a secret of the value into its JSON."""
@@ -146,3 +147,12 @@ class ValueType:
         if self.declares_secrets:
             paths += secret_paths(self.decode(stored), stored)
         return list(dict.fromkeys(paths))
+
+
+def _refuse_constants(stored: bytes) -> None:
+    """With `ser_json_inf_nan="constants"`, pydantic writes and reads words that make a job's message invalid JSON."""
+    if b"Infinity" in stored or b"NaN" in stored:
+        try:
+            msgspec.json.decode(stored, type=msgspec.Raw)
+        except msgspec.DecodeError:
+            raise ValueError('JSON has no Infinity or NaN; give the model ser_json_inf_nan="strings"') from None

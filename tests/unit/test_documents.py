@@ -138,7 +138,7 @@ def test_every_make_target_that_a_document_names_exists() -> None:
 def test_every_variable_that_a_document_names_is_a_setting() -> None:
     """LOGMQ_ names in documents and in what is deployed exist; LOGMQ_SEED is the tests' own, LOGMQ_JOB_* a job's."""
     known = {each.variable for each in SETTINGS.values()} | {"LOGMQ_CONFIG", "LOGMQ_SERVER", "LOGMQ_NAME", "LOGMQ_SEED"}
-    known |= {"LOGMQ_USER", "LOGMQ_PASSWORD", "LOGMQ_PASSWORD_FILE", "LOGMQ_RELEASE"}
+    known |= {"LOGMQ_USER", "LOGMQ_PASSWORD", "LOGMQ_PASSWORD_FILE", "LOGMQ_RELEASE", "LOGMQ_APPLICATION"}
     known |= {"LOGMQ_SERVICE_HOST", "LOGMQ_PORT"}  # Kubernetes sets these for a service of that name
     for file in [*DOCUMENTS, *DEPLOYED]:
         assert set(re.findall(r"LOGMQ_(?!JOB_)[A-Z_]*[A-Z]", file.read_text())) <= known, file

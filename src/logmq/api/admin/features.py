@@ -34,11 +34,8 @@ class BrokerFeatures:
             return frozenset()
 
         link, found = await self._cluster.retry(_ACTION).run(self._ask)
-        if not found:
-            from logmq.client.older_brokers import probe_job_conditions  # noqa: PLC0415 - only for old brokers
-
-            if await probe_job_conditions(RetryingCaller(self._cluster, _ACTION)):
-                found = frozenset({Feature.JOB_CONDITIONS})
+        if not found and await probe_job_conditions(RetryingCaller(self._cluster, _ACTION)):
+            found = frozenset({Feature.JOB_CONDITIONS})
         link.features = found
         return wanted - found
 
@@ -46,3 +43,10 @@ class BrokerFeatures:
         with self._cluster.any_broker() as address:
             link = await self._cluster.links.to(address, timeout_s)
             return link, await announced_features(link, timeout_s)
+
+
+async def probe_job_conditions(caller: RetryingCaller) -> bool:
+    """Whether a broker that announces no features has conditions for jobs."""
+    from logmq.client import older_brokers  # noqa: PLC0415 - only old brokers need it, and it slows a first send
+
+    return await older_brokers.probe_job_conditions(caller)

@@ -137,6 +137,7 @@ async def test_an_outage_costs_few_calls(simulation: Simulation, size, key_count
     """Events for 16 batches arrive within 40 seconds, and the service is down for 30 of those seconds."""
     sink, failed_s = await Sink(simulation, key_count).create(), []
     down_s = simulation.now_s + 5
+    recovery_s = 36 if key_count == 1 else 6  # a single key waits for the back-off of its first event
 
     @sink.topic.handler("sum", batch_size=size, batch_wait=5)
     async def add(numbers: list[int]) -> None:
@@ -149,7 +150,7 @@ async def test_an_outage_costs_few_calls(simulation: Simulation, size, key_count
     worker = asyncio.create_task(simulation.work(sink.mq, concurrency=concurrency))
     for _ in range(80):
         await asyncio.gather(sink.send(size // 5), asyncio.sleep(0.5))
-    await asyncio.sleep(15)
+    await asyncio.sleep(recovery_s + 9)
     worker.cancel()
 
     print(f"{len(sink.batches)} calls instead of 16; {len(failed_s)} failed; {len(caplog.text)} bytes logged")
@@ -157,7 +158,7 @@ async def test_an_outage_costs_few_calls(simulation: Simulation, size, key_count
     assert len(sink.batches) <= 32
     assert len(failed_s) <= 40
     assert len(caplog.text) < 30_000
-    assert min(time_s for time_s in sink.times_s if time_s > down_s + 30) < down_s + 36
+    assert min(time_s for time_s in sink.times_s if time_s > down_s + 30) < down_s + 30 + recovery_s
 
 
 @pytest.mark.parametrize("attempts_max", [1, 10])

@@ -76,8 +76,8 @@ def find_change(sent: Any, arrived: Any, plan: TypePlan = UNCONSTRAINED, *, is_p
 def _own_change(sent: Any, arrived: Any, plan: TypePlan) -> Change | None:
     """What has changed about a value, apart from its parts."""
     if type(sent) is UsedUp and not sent:
-        what = "is an iterator that has already been used, so it is empty"
-        return Change("", what, remedy="declare the field that it comes from as a list")
+        problem = "is an iterator that has already been used, so it is empty"
+        return Change("", problem, remedy="declare the field that it comes from as a list")
     is_same_class = type(sent) is type(arrived)
     if not (is_same_class or _is_harmless(sent, arrived, plan) or _is_converted(sent, arrived, plan)):
         return Change("", f"changes from {type(sent).__name__} to {type(arrived).__name__}")

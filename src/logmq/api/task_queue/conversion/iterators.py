@@ -26,7 +26,7 @@ from logmq.api.arguments.plans import SCALARS
 from logmq.api.task_queue.conversion.changes import UsedUp, is_builtin
 from logmq.api.task_queue.conversion.plans import ANYTHING, TypePlan, field_plans
 
-_REWINDABLE = (type(iter([])), type(iter(())))
+_REWINDABLE: tuple[type, ...] = (type(iter([])), type(iter(())))
 
 _lock = RLock()
 """Held while an iterator is read. All share this lock, since a busy wrapper does not tell what it wraps."""

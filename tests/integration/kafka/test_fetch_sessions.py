@@ -26,9 +26,9 @@ def test_a_consumer_gets_all_messages_in_one_session(library: Client, monkeypatc
     epochs = [0]
     begin = FetchSessions.begin
 
-    def noting(sessions, request, *others):
+    def noting(sessions, frame, request, context):
         epochs.append(request.session_epoch)
-        return begin(sessions, request, *others)
+        return begin(sessions, frame, request, context)
 
     monkeypatch.setattr(FetchSessions, "begin", noting)
     with Broker() as broker, ThreadPoolExecutor(1) as pool:

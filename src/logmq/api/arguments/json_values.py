@@ -27,12 +27,16 @@ Decoder = Callable[[bytes], Any]
 class UnencodableError(TypeError):
     """A part of a value has a class that msgspec cannot write."""
 
+    part: object = None
+
     def __init__(self, message: str, part: object = None) -> None:
         super().__init__(message)
-        self.part = part
+        if part is not None:
+            self.part = part
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return type(self), self.args  # the part may refuse to be pickled too
+        state = {name: value for name, value in vars(self).items() if name != "part"}  # it may refuse to be pickled
+        return type(self), self.args, state
 
 
 class Conversions(NamedTuple):

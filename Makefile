@@ -99,7 +99,7 @@ $(LONG_TARGETS): test-long-%: $(VENV)/.installed-dev
 
 # Each release samples the next part of the long run.
 SAMPLE_S ?= 180
-SAMPLE_PART ?= $(word $(shell awk '/^.. [0-9]+\.[0-9]+\./ { n++ } END { print n % $(words $(LONG_PARTS)) + 1 }' CHANGELOG.md),$(LONG_PARTS))
+SAMPLE_PART ?= $(word $(shell awk 'END { print NR % $(words $(LONG_PARTS)) + 1 }' tests/compatibility/releases.txt),$(LONG_PARTS))
 test-sample:
 	@$(MAKE) --no-print-directory test-long-$(SAMPLE_PART) PYTEST_ARGS="--sample $(SAMPLE_S)"
 

@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from io import BytesIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 import pytest
 from tests.needs import ROOT, why_missing
@@ -47,9 +48,21 @@ DIFFERENCES = tomllib.loads(Path(__file__).with_name("differences.toml").read_te
 _EXAMPLE = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 
 
+class Release(NamedTuple):
+    number: str
+    commit: str
+    time: str
+
+
+def listed_releases() -> list[Release]:
+    """The rows of `releases.txt`, the newest first."""
+    lines = Path(__file__).with_name("releases.txt").read_text().splitlines()
+    return [Release(*line.split()) for line in lines if not line.startswith("#")]
+
+
 def releases() -> list[str]:
-    """The commits in the changelog's headings, the newest first."""
-    return re.findall(r"^## [\d.]+\+g(\w+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    """The commits of the earlier releases, the newest first."""
+    return [release.commit for release in listed_releases()]
 
 
 def check_out(commit: str, directory: Path, *pathspecs: str) -> None:

@@ -86,20 +86,18 @@ def test_every_promise_has_its_tests() -> None:
 
 
 def test_the_changelog_and_the_chart_have_the_number_of_this_release() -> None:
-    """The version is that number and a commit. The changelog's top heading names no commit yet."""
+    """The version is that number and a commit. The changelog's top heading has no date yet."""
     number = re.fullmatch(r"(\d+\.\d+\.\d+)\+(g[0-9a-f]{8}|unknown)", logmq.__version__)[1]
     assert changelog_headings()[0] == number
     assert f"\nappVersion: {number}\n" in (ROOT / "deploy" / "helm" / "logmq" / "Chart.yaml").read_text()
 
 
-def test_the_changelog_names_the_commit_and_date_of_each_earlier_release() -> None:
-    """The newest is on top, and `make test-previous` finds the commits."""
-    form = r"\d+\.\d+\.\d+\+g(?P<commit>[0-9a-f]{8}) \((?P<date>\d{4}-\d\d-\d\d, \d\d:\d\d) UTC\)"
-    earlier = [re.fullmatch(form, heading) for heading in changelog_headings()[1:]]
-    dates = [release["date"] for release in earlier]
-    commits = [release["commit"] for release in earlier]
-    assert dates == sorted(dates, reverse=True)
-    assert previous_release.releases() == commits
+def test_the_changelog_and_the_list_of_releases_have_the_same_numbers() -> None:
+    """The newest is on top in both. `make test-previous` takes the first row of the list for the last release."""
+    earlier = previous_release.listed_releases()
+    numbers = [re.match(r"\d+\.\d+\.\d+", heading)[0] for heading in changelog_headings()[1:]]
+    assert list(dict.fromkeys(numbers)) == list(dict.fromkeys(release.number for release in earlier))
+    assert earlier == sorted(earlier, key=lambda release: release.time, reverse=True)
 
 
 def changelog_headings() -> list[str]:

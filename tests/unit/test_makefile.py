@@ -177,9 +177,11 @@ def test_the_tests_still_run_if_the_documentation_does_not_build(checkout: Check
 
 
 def test_each_release_samples_another_part_of_the_long_run(checkout: Checkout) -> None:
+    releases = checkout.path / "tests" / "compatibility" / "releases.txt"
+    releases.parent.mkdir(parents=True, exist_ok=True)
     samples = set()
     for release_count in range(1, len(LONG_PARTS) + 1):
-        (checkout.path / "CHANGELOG.md").write_text("## 0.1.0\n" * release_count)
+        releases.write_text("0.1.0 15bfd6aa 2026-12-21T05:41\n" * release_count)
         assert checkout.make("test-sample").returncode == 0
         samples.add(checkout.calls()[-1])
     assert len(samples) == len(LONG_PARTS)

@@ -91,7 +91,7 @@ class Outbox:
         if self._poll_interval_s == 0:
             raise ValueError("poll_interval must be more than 0 seconds")
 
-        self._log = log
+        self._client = log
         self._engine = sync_engine
         self._table = define_table(checked(table_name, str, "table_name"), checked(metadata, sa.MetaData, "metadata"))
         self._name = None if name is None else outbox_name(checked(name, str, "name"))
@@ -107,7 +107,7 @@ class Outbox:
         """A worker moves all rows to its own broker. In tests, each application may have a new one."""
         for other in () if test_brokers else list(_outboxes):
             is_same_table = other._table is self._table and other._engine.url == self._engine.url
-            if is_same_table and _broker_of(other._log) != _broker_of(self._log):
+            if is_same_table and _broker_of(other._client) != _broker_of(self._client):
                 problem = f"the table {self._table.name} is already the outbox for another broker"
                 raise ValueError(f"{problem}; give this one another table_name")
         _outboxes.add(self)
@@ -148,8 +148,8 @@ class Outbox:
         _check_target(session)
         if not isinstance(task, TaskDefinition):
             raise TypeError(f"task must be a function with the decorator mq.task, not {type(task).__name__}")
-        known = self._log._tasks.by_name.get(task.name)
-        if task._log is not self._log or not (task._options.is_remote or known is task._original):
+        known = self._client._tasks.by_name.get(task.name)
+        if task._client is not self._client or not (task._options.is_remote or known is task._original):
             raise ValueError(f"task {task.name!r} belongs to another client than this outbox")
         return self._add(session, [BoundTask(task, args, kwargs)])[0]
 
@@ -161,7 +161,7 @@ class Outbox:
         All calls are checked before the first is added. Otherwise it behaves like `enqueue`.
         """
         _check_target(session)
-        return cast(list[J], self._add(session, checked_calls(self._log, calls)))
+        return cast(list[J], self._add(session, checked_calls(self._client, calls)))
 
     def send(
         self, session: _Target, topic: TopicHandle[R], value: R | None, /, **options: Unpack[SendArguments]
@@ -174,12 +174,12 @@ class Outbox:
         `Topic.send`. Raises `TypeError` for a value of the wrong type, and `ValueError` for a topic of another client.
         """
         _check_target(session)
-        self._insert(session, [event_row(self._log, topic, value, self._owner(), **options)])
+        self._insert(session, [event_row(self._client, topic, value, self._owner(), **options)])
 
     def _add(self, session: _Target, calls: list[BoundTask[Any]]) -> list[TaskJob[Any] | AsyncTaskJob[Any]]:
-        with enqueueing(self._log, calls) as messages:
+        with enqueueing(self._client, calls) as messages:
             if messages:
-                self._insert(session, [job_row(self._log, message, self._owner()) for message in messages])
+                self._insert(session, [job_row(self._client, message, self._owner()) for message in messages])
 
         return [
             (AsyncTaskJob if isinstance(call._task, AsyncTask) else TaskJob)(call._task, message.uuid)
@@ -202,7 +202,7 @@ class Outbox:
             insert_before_commit(session, self._table.insert(), rows)
 
     def _owner(self) -> bytes:
-        return encode_owner(self._log._tasks.group)
+        return encode_owner(self._client._tasks.group)
 
     def _default_name(self) -> str:
         """It has neither the host nor the directory, which often change from one deployment to the next."""
@@ -214,8 +214,8 @@ class Outbox:
         return self._hidden.find(uuid) or find_message(self._table, self._engine, uuid)
 
     def _relay(self, log: WorkerClient) -> Relay:
-        table = OutboxTable(self._table, self._engine, self._log._tasks.group, self._name or self._default_name())
-        return _TaskRelay(log, self._log._tasks, table, self._poll_interval_s, self._hidden)
+        table = OutboxTable(self._table, self._engine, self._client._tasks.group, self._name or self._default_name())
+        return _TaskRelay(log, self._client._tasks, table, self._poll_interval_s, self._hidden)
 
 
 class _Siblings:

@@ -21,7 +21,7 @@ def waiting_calls(broker: Log, task: TaskDefinition[..., Any]) -> list[dict[str,
     """See `Broker.enqueued`."""
     if not isinstance(task, Task | AsyncTask):
         raise TypeError(f"task must be a function with the decorator mq.task, not {type(task).__name__}")
-    relay_outboxes(broker, task._log)
+    relay_outboxes(broker, task._client)
     messages = _waiting_messages(broker, task)
 
     calls = []
@@ -42,7 +42,7 @@ def _waiting_messages(broker: Log, task: Task[..., Any] | AsyncTask[..., Any]) -
     if (chosen := task._sending.topic) is not None:
         topics = [chosen]
     else:
-        topics = [topic for topic in broker.topics() if topic.startswith(queue_prefix(task._log._tasks.group))]
+        topics = [topic for topic in broker.topics() if topic.startswith(queue_prefix(task._client._tasks.group))]
     messages = [message for topic in topics for message in _waiting_in(broker, topic)]
     return sorted(messages, key=lambda message: (message.timestamp, message.partition, message.offset))
 

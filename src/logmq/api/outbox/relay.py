@@ -213,11 +213,11 @@ class Relay(ABC):
     adopts_unknown = True
     """Whether it may move the rows of an application without evidence that this uses the same broker."""
 
-    def __init__(self, log: RelayClient, group: str, table: Table, poll_interval_s: float | None = None) -> None:
-        self._log = log
+    def __init__(self, client: RelayClient, group: str, table: Table, poll_interval_s: float | None = None) -> None:
+        self._client = client
         self._table = table
         self._poll_interval_s = poll_interval_s
-        self._now_ms = log._time_source()
+        self._now_ms = client._time_source()
         self._has_asked_for_limit = False
         self._senders: dict[tuple[SessionThread, str], Sender] = {}
         """The sender for each topic, which got its fencing tokens before the current claim was made or renewed."""
@@ -226,7 +226,7 @@ class Relay(ABC):
         """Whether the rows of a failed batch are still claimed. Until the next try, its error stands."""
         self._row_seen_s = -inf
         self._statement: Statement | None = None
-        self._reporter = Reporter(group, table, self._execute, log._runner, adopts_unknown=self.adopts_unknown)
+        self._reporter = Reporter(group, table, self._execute, client._runner, adopts_unknown=self.adopts_unknown)
 
         self._stop = threading.Event()
         self._wake = threading.Event()
@@ -312,7 +312,7 @@ class Relay(ABC):
                 statement = self._statement
                 if statement is not None and monotonic() - statement.began_s > LOOK_S:
                     with suppress(ClientClosed):
-                        self._log._runner().call(self._follow(statement, watch))
+                        self._client._runner().call(self._follow(statement, watch))
 
     async def _follow(self, statement: Statement, watch: StatementWatch) -> None:
         def is_running() -> bool:
@@ -423,12 +423,12 @@ class Relay(ABC):
                 return claim.during(partial(self._send, topic, rows, stored, sent, sender))
 
             # The cause may be a restart or another outbox. Revoking the tokens in turn could go on for ever.
-            self._senders.pop((self._log._runner(), topic), None)
+            self._senders.pop((self._client._runner(), topic), None)
             sender = self._sender(TokensRequest(topic), claim)
 
     def _sender(self, request: TokensRequest, claim: _Claim) -> Sender | None:
         """A sender that any successor will fence off; None if the broker is too old for that."""
-        runner = self._log._runner()
+        runner = self._client._runner()
         sender = self._senders.pop((runner, request.topic), None)
         if sender is None or request.revoke:
             sender = claim.during(lambda: runner.call(runner.session.fenced_senders.open(request)))
@@ -443,7 +443,7 @@ class Relay(ABC):
     def _learn_request_limit(self, rows: list[Row]) -> None:
         """Ask for the broker's request limit at first and after a failure, since exceeding it looks like an outage."""
         if not self._has_asked_for_limit or any(row.try_count > 1 for row in rows):
-            runner = self._log._runner()
+            runner = self._client._runner()
             runner.call(runner.session.look_up_request_limit())
             self._has_asked_for_limit = True
 
@@ -478,7 +478,7 @@ class Relay(ABC):
         timestamp_ms = max([self._now_ms(), *(row.first_try_ms for row in rows)])
         messages = {row.id: decode_message(row.message) for row in rows}
         missing = [row.id for row in rows if row.id not in stored]
-        runner = self._log._runner()
+        runner = self._client._runner()
         too_new = runner.call(job_features.refusals(runner.session, [messages[id] for id in missing]))
         refusals: dict[int, BaseException] = {missing[index]: error for index, error in too_new.items()}
 
@@ -494,7 +494,7 @@ class Relay(ABC):
                 return refusals
 
     def _topic(self, name: str) -> Topic[bytes]:
-        topic = self._log.topic(name)
+        topic = self._client.topic(name)
         topic._is_internal = True  # a message keeps the trace in which it was enqueued
         return topic
 

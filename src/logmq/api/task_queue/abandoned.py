@@ -73,16 +73,16 @@ class _Application(msgspec.Struct, frozen=True):
 class AbandonedSchedules(QueueDeclarations):
     """Declares that some schedules of a queue are gone. Unlike other declarations, it gives way to any worker."""
 
-    def __init__(self, log: WorkerClient, topic: str, names: set[str], moves: Mapping[Place, _Move]) -> None:
+    def __init__(self, client: WorkerClient, topic: str, names: set[str], moves: Mapping[Place, _Move]) -> None:
         """`moves` is that of `_Findings`."""
-        super().__init__(log, topic, f"the deletion of schedules of {topic}", "abandoned", has_entries=True)
+        super().__init__(client, topic, f"the deletion of schedules of {topic}", "abandoned", has_entries=True)
         self._names = names
         self._moves = {name: move for (old, name), move in moves.items() if old == topic}
 
     def start(self) -> None:
         """Delete the schedules at once if the queue has no workers. Otherwise `check` waits until they have gone."""
         with suppress(NotAuthorized):
-            if self._existing() and not _has_workers(self._log, self._topic.name):
+            if self._existing() and not _has_workers(self._client, self._topic.name):
                 self.apply()
 
     def check(self) -> bool:
@@ -109,13 +109,13 @@ class AbandonedSchedules(QueueDeclarations):
     def _existing(self) -> set[str]:
         """The schedules that are still to be deleted."""
         old = self._topic.name
-        names = self._names & _schedule_names(self._log, old)
+        names = self._names & _schedule_names(self._client, old)
         moved = names & self._moves.keys()
-        return names - {name for name in moved if _are_both_wanted(self._log, (old, name), self._moves[name])}
+        return names - {name for name in moved if _are_both_wanted(self._client, (old, name), self._moves[name])}
 
 
 def find_abandoned(
-    log: WorkerClient, topics: Sequence[str], tasks: Collection[TaskDefinition[..., Any]]
+    client: WorkerClient, topics: Sequence[str], tasks: Collection[TaskDefinition[..., Any]]
 ) -> list[AbandonedSchedules]:
     """Call this before the schedules of `topics` are set. It stores what later versions need. Raises: LogMQError."""
     options = [task._options for task in tasks]
@@ -126,7 +126,7 @@ def find_abandoned(
     suspects = set[Place]()
     for topic in used_topics.intersection(topics):
         with suppress(NotAuthorized):  # without the rights, this is up to the operator
-            findings = _review(log, topic, options)
+            findings = _review(client, topic, options)
             abandoned |= findings.abandoned
             suspects |= findings.suspects
             for place, move in findings.moves.items():
@@ -147,7 +147,9 @@ def find_abandoned(
     for topic, name in abandoned:
         names_by_topic[topic].add(name)
     return [
-        AbandonedSchedules(log, topic, names, moves) for topic, names in names_by_topic.items() if topic not in topics
+        AbandonedSchedules(client, topic, names, moves)
+        for topic, names in names_by_topic.items()
+        if topic not in topics
     ]
 
 
@@ -161,9 +163,9 @@ class _Findings(NamedTuple):
     """The namesakes that have just been found, or whose queues have no workers."""
 
 
-def _review(log: WorkerClient, topic: str, options: list[TaskOptions]) -> _Findings:
+def _review(client: WorkerClient, topic: str, options: list[TaskOptions]) -> _Findings:
     """Compare the key `application` of a queue with the code, and update it."""
-    keys = QueueKeys(log, topic)
+    keys = QueueKeys(client, topic)
     record = keys.read(_APPLICATION)
     stored = _Application() if record is None else msgspec.json.decode(record.value, type=_Application)
     own_tasks = sorted(one.name for one in options if one.topic == topic)
@@ -174,70 +176,70 @@ def _review(log: WorkerClient, topic: str, options: list[TaskOptions]) -> _Findi
     known_namesakes = set[Place]()
     if any(one.name in stored.tasks for one in options):
         abandoned = {(other, name) for other, name in stored.own_schedules() if other not in used_topics}
-        known_namesakes = _existing(log, {*stored.schedules, *(stored.namesakes or ())} - stored.own_schedules())
-    new_namesakes = _new_namesakes(log, topic, {name for other, name in declared if other == topic})
+        known_namesakes = _existing(client, {*stored.schedules, *(stored.namesakes or ())} - stored.own_schedules())
+    new_namesakes = _new_namesakes(client, topic, {name for other, name in declared if other == topic})
     namesakes = {(other, name) for other, name in known_namesakes | new_namesakes if other not in used_topics}
 
     topic_of = {name: other for other, name in declared}
     candidates = {
         (other, name): _Move(topic_of[name], has_common_queue=True)
-        for other, name in _existing(log, abandoned)
+        for other, name in _existing(client, abandoned)
         if name in topic_of
     }
     if group_of(topic) != DEFAULT_GROUP:
         pending = candidates.keys() & stored.moved_schedules()
         found = pending | ((namesakes & new_namesakes) - abandoned)
         candidates |= dict.fromkeys(found, _Move(topic, has_common_queue=False))
-    moves = {place: move for place, move in candidates.items() if not _are_both_wanted(log, place, move)}
+    moves = {place: move for place, move in candidates.items() if not _are_both_wanted(client, place, move)}
     abandoned -= candidates.keys()
     namesakes = (namesakes | candidates.keys()) - abandoned - moves.keys()
 
     remembered = {(other, name) for other, name in declared if other != topic}
-    remembered |= _existing(log, abandoned) | moves.keys()
+    remembered |= _existing(client, abandoned) | moves.keys()
     application = _Application()
     if remembered or namesakes:
         application = _Application(own_tasks, sorted(remembered), sorted(namesakes))
     if application != stored:
         keys.set(_APPLICATION, msgspec.json.encode(application))
 
-    unserved = {(other, name) for other, name in namesakes if not _has_workers(log, other)}
+    unserved = {(other, name) for other, name in namesakes if not _has_workers(client, other)}
     return _Findings(abandoned, moves, unserved | (namesakes & new_namesakes))
 
 
-def _are_both_wanted(log: WorkerClient, place: Place, move: _Move) -> bool:
+def _are_both_wanted(client: WorkerClient, place: Place, move: _Move) -> bool:
     """Whether an existing schedule or its successor has been set again, or a namesake is in a third queue too."""
     old, name = place
-    deletion_count = max(QueueKeys(log, topic).deletion_count(name) for topic in (old, move.topic))
+    deletion_count = max(QueueKeys(client, topic).deletion_count(name) for topic in (old, move.topic))
     if move.has_common_queue:
         return deletion_count > 1
-    return deletion_count > 0 or bool(_places_of(log, group_of(old), {name}) - {place, (move.topic, name)})
+    return deletion_count > 0 or bool(_places_of(client, group_of(old), {name}) - {place, (move.topic, name)})
 
 
-def _new_namesakes(log: WorkerClient, topic: str, names: set[str]) -> set[Place]:
+def _new_namesakes(client: WorkerClient, topic: str, names: set[str]) -> set[Place]:
     """Where those of these schedules are that the topic does not have yet."""
-    if not names or not (new_names := names - _schedule_names(log, topic)):
+    if not names or not (new_names := names - _schedule_names(client, topic)):
         return set()
-    return _places_of(log, group_of(topic), new_names)
+    return _places_of(client, group_of(topic), new_names)
 
 
-def _places_of(log: WorkerClient, group: str, names: set[str]) -> set[Place]:
-    topics = [topic for topic in log.topics() if topic.startswith(queue_prefix(group))]
-    return {(topic, name) for topic in topics for name in names & _schedule_names(log, topic)}
+def _places_of(client: WorkerClient, group: str, names: set[str]) -> set[Place]:
+    topics = [topic for topic in client.topics() if topic.startswith(queue_prefix(group))]
+    return {(topic, name) for topic in topics for name in names & _schedule_names(client, topic)}
 
 
-def _has_workers(log: WorkerClient, topic: str) -> bool:
+def _has_workers(client: WorkerClient, topic: str) -> bool:
     try:
-        return bool(log.queue(group_of(topic), topic).info().workers)
+        return bool(client.queue(group_of(topic), topic).info().workers)
     except UnknownQueue:
         return False
 
 
-def _existing(log: WorkerClient, places: set[Place]) -> set[Place]:
-    return {(topic, name) for topic, name in places if name in _schedule_names(log, topic)}
+def _existing(client: WorkerClient, places: set[Place]) -> set[Place]:
+    return {(topic, name) for topic, name in places if name in _schedule_names(client, topic)}
 
 
-def _schedule_names(log: WorkerClient, topic: str) -> set[str]:
+def _schedule_names(client: WorkerClient, topic: str) -> set[str]:
     try:
-        return {schedule.name for schedule in log.topic(topic).schedules()}
+        return {schedule.name for schedule in client.topic(topic).schedules()}
     except (NotAuthorized, UnknownTopic):
         return set()

@@ -56,8 +56,8 @@ class _Attempt(NamedTuple):
 class AttemptLog:
     """The log of one worker. `add` is for its event loop."""
 
-    def __init__(self, log: WorkerClient) -> None:
-        self._log = log
+    def __init__(self, client: WorkerClient) -> None:
+        self._client = client
         self._pending: deque[_Attempt] = deque(maxlen=_PENDING_MAX)
         self._added_count = self._taken_count = 0
         self._settings: dict[str, QueueSettings] = {}
@@ -150,7 +150,7 @@ class AttemptLog:
         """The group's settings as they were at the first failure; None if they cannot be read."""
         if attempt.group not in self._settings:
             with suppress(LogMQError):
-                self._settings[attempt.group] = self._log.queue(attempt.group, attempt.topic).settings()
+                self._settings[attempt.group] = self._client.queue(attempt.group, attempt.topic).settings()
         return self._settings.get(attempt.group)
 
 

@@ -82,7 +82,11 @@ def flag_name(argument: str) -> str:
 
 
 def run_command(
-    log: WorkerClient, work: worker.Work, reloader: Reloader | None, setup: LogSetup | None, heartbeat_file: Path | None
+    client: WorkerClient,
+    work: worker.Work,
+    reloader: Reloader | None,
+    setup: LogSetup | None,
+    heartbeat_file: Path | None,
 ) -> None:
     """Work until there is a reason to stop. If that is a change of the code, replace this process.
 
@@ -90,30 +94,30 @@ def run_command(
     """
     if setup is not None:
         setup.apply()
-        work = _logging_its_life(log, work, setup)
+        work = _logging_its_life(client, work, setup)
     options = work.options._replace(survives_exits=True)
     if reloader is not None:
         options = options._replace(stop=reloader.changed, stop_waits_for_jobs=True)  # a reload interrupts no task
     try:
-        with nullcontext() if heartbeat_file is None else beating(heartbeat_file.absolute(), log._runner()):
-            was_signalled = worker.run(log, work._replace(options=options))
+        with nullcontext() if heartbeat_file is None else beating(heartbeat_file.absolute(), client._runner()):
+            was_signalled = worker.run(client, work._replace(options=options))
     except RuntimeError as error:  # threads are stuck, or children cannot start
         raise LogMQError(str(error)) from error
 
     if reloader is not None and reloader.changed.is_set() and not was_signalled:
         _log.info("restarting, because the code has changed")
-        cast(Any, log).close()  # a restart skips the exit handlers, which would stop an embedded broker
+        cast(Any, client).close()  # a restart skips the exit handlers, which would stop an embedded broker
         reloader.restart()
     _log.info("stopped%s", " after a signal" if was_signalled else "")
 
 
-def _logging_its_life(log: WorkerClient, work: worker.Work, setup: LogSetup) -> worker.Work:
+def _logging_its_life(client: WorkerClient, work: worker.Work, setup: LogSetup) -> worker.Work:
     """The same worker, which says where it is connected, and whose children log as it does."""
     options = work.options
 
     def on_ready() -> None:
         work.on_ready()
-        brokers = ", ".join(map(str, log._runner().session.seeds))
+        brokers = ", ".join(map(str, client._runner().session.seeds))
         names = [queue_name(options.plan.group, topic) for topic in work.task_topics]
         names += [f"{handler.topic} in group {handler.group}" for handler in work.event_handlers]
         queues = ", ".join(names)

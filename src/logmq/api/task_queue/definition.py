@@ -66,9 +66,9 @@ def _default_ids(function: Callable[..., object]) -> list[int]:
 class Definition(ABC, Generic[P, R_co]):
     """What a worker needs of a task, or of a handler of events."""
 
-    def __init__(self, log: TaskClient, function: Callable[P, R_co], options: TaskOptions) -> None:
+    def __init__(self, client: TaskClient, function: Callable[P, R_co], options: TaskOptions) -> None:
         self._options = options
-        self._log = log
+        self._client = client
         self._function = function
         self._identity = Identity(function)
 
@@ -94,10 +94,10 @@ class TaskDefinition(Definition[P, R_co]):
     """A function with its options and its client. `Task` and `AsyncTask` add the ways to enqueue it."""
 
     def __init__(
-        self, log: TaskClient, function: Callable[P, R_co], arguments: TaskArguments, *, is_remote: bool = False
+        self, client: TaskClient, function: Callable[P, R_co], arguments: TaskArguments, *, is_remote: bool = False
     ) -> None:
-        options = task_options(function, log._tasks.defaults | arguments, log._tasks.group)
-        super().__init__(log, function, options._replace(is_remote=is_remote))
+        options = task_options(function, client._tasks.defaults | arguments, client._tasks.group)
+        super().__init__(client, function, options._replace(is_remote=is_remote))
         self._replacement: Callable[..., object] | None = None
         """The function that was defined in place of this one, until somebody has been told."""
         self._sending = _Sending(priority=self._options.priority)
@@ -106,7 +106,7 @@ class TaskDefinition(Definition[P, R_co]):
         self._has_compared_arguments = False
         update_wrapper(self, function, updated=())
         if not is_remote:
-            log._tasks.add(self)
+            client._tasks.add(self)
 
     if not TYPE_CHECKING:  # or type checkers would accept any name
 
@@ -146,7 +146,7 @@ class TaskDefinition(Definition[P, R_co]):
         Raises `TypeError` or `ValueError` for a wrong option.
         """
         raw_key = None if key is None else bytes_of(key, "key")
-        topic = None if queue is None else queue_topic(queue, self._log._tasks.group)
+        topic = None if queue is None else queue_topic(queue, self._client._tasks.group)
         if headers is not None:
             headers = {**(self._sending.own_headers or {}), **checked_headers(headers)}
         given = _Sending(delay, due, dedup_id, priority, raw_key, topic, headers)._asdict()
@@ -185,13 +185,13 @@ class TaskDefinition(Definition[P, R_co]):
 
     def _other_task(self, name: str) -> TaskDefinition[..., Any]:
         """The client's task with this name, or else a remote task like this one."""
-        known = self._log._tasks.by_name.get(name)
-        return known or type(self)(self._log, self._function, {"name": name}, is_remote=True)
+        known = self._client._tasks.by_name.get(name)
+        return known or type(self)(self._client, self._function, {"name": name}, is_remote=True)
 
     def _encode(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Call:
         """Check and encode a call. Raises: TypeError."""
         if (replacement := self._original._replacement) is not None:
-            self._log._tasks.check_replaced(self)
+            self._client._tasks.check_replaced(self)
             self._warn_of_replacement(replacement)
         return self._signature.call_of(args, kwargs)
 

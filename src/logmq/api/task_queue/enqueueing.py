@@ -52,20 +52,20 @@ def bound_for_later(
 ) -> BoundTask[Any]:
     """See `Task.bind`. Keys and middleware look at the arguments later, when the caller may have changed them."""
     bound: BoundTask[Any] = BoundTask(task, args, kwargs)
-    if task._conditions.has_keys or task._log._tasks.middleware:
+    if task._conditions.has_keys or task._client._tasks.middleware:
         bound._args, bound._kwargs = deepcopy((args, kwargs))
     return bound
 
 
 def checked_calls(
-    log: TaskClient, calls: Iterable[BoundTask[Any]], method: str = "enqueue_many"
+    client: TaskClient, calls: Iterable[BoundTask[Any]], method: str = "enqueue_many"
 ) -> list[BoundTask[Any]]:
     """The argument of a method. Raises: TypeError, ValueError."""
     listed = list(calls)
     for one in listed:
         if not isinstance(one, BoundTask):
             raise TypeError(f"{method} takes what task.bind(...) returns, not {type(one).__name__}")
-        if one._task._log is not log:
+        if one._task._client is not client:
             raise ValueError(f"task {one._task.name!r} belongs to another client")
     return listed
 
@@ -74,12 +74,12 @@ def checked_calls(
 
 
 def enqueueing(
-    log: TaskClient, calls: Sequence[BoundTask[Any]], *, for_schedule: bool = False
+    client: TaskClient, calls: Sequence[BoundTask[Any]], *, for_schedule: bool = False
 ) -> AbstractContextManager[list[TaskMessage]]:
     """The block in which the messages of these calls are sent, added to an outbox, or given to a schedule."""
     messages = [one._task._message(one._call, for_schedule=for_schedule) for one in calls]
-    if calls and log._tasks.middleware:
-        return _within_middleware(log, calls, messages)
+    if calls and client._tasks.middleware:
+        return _within_middleware(client, calls, messages)
 
     for one, message in zip(calls, messages, strict=True):
         if own_headers := one._task._sending.own_headers:
@@ -91,13 +91,13 @@ def enqueueing(
 
 @contextmanager
 def _within_middleware(
-    log: TaskClient, calls: Sequence[BoundTask[Any]], messages: list[TaskMessage]
+    client: TaskClient, calls: Sequence[BoundTask[Any]], messages: list[TaskMessage]
 ) -> Iterator[list[TaskMessage]]:
     visible_calls = tuple(map(_visible_call, calls, messages))
     failure = None
     with ExitStack() as stack:
         try:
-            for middleware in log._tasks.middleware:
+            for middleware in client._tasks.middleware:
                 if (block := middleware.enqueueing(visible_calls)) is not None:
                     stack.enter_context(block)
             for one, call, message in zip(calls, visible_calls, messages, strict=True):
@@ -138,15 +138,15 @@ def _warn_of_changes(one: BoundTask[Any], call: TaskCall) -> None:
 # -- many at once ------------------------------------------------------------------------------------------------------
 
 
-def enqueue_many(log: TaskClient, given: Iterable[BoundTask[Any]]) -> list[TaskJob[Any]]:
+def enqueue_many(client: TaskClient, given: Iterable[BoundTask[Any]]) -> list[TaskJob[Any]]:
     """See `Log.enqueue_many`."""
-    calls = checked_calls(log, given)
-    with enqueueing(log, calls) as messages:
-        if log._tasks.outbox is not None:
-            log._tasks.outbox.add(messages)
+    calls = checked_calls(client, given)
+    with enqueueing(client, calls) as messages:
+        if client._tasks.outbox is not None:
+            client._tasks.outbox.add(messages)
             return _unrelayed(TaskJob, calls, messages)
-        bulk = _Bulk(log, messages)
-        runner = log._runner()
+        bulk = _Bulk(client, messages)
+        runner = client._runner()
         runner.call(bulk.prepare(runner.session))
         for topic in bulk.topics:
             with hooks.sending(hooks.SendCall(topic, None)) as send:
@@ -155,15 +155,15 @@ def enqueue_many(log: TaskClient, given: Iterable[BoundTask[Any]]) -> list[TaskJ
 
 
 @must_be_awaited(lambda _: "no jobs were enqueued, since the call that enqueues many was never awaited")
-async def enqueue_many_async(log: TaskClient, given: Iterable[BoundTask[Any]]) -> list[AsyncTaskJob[Any]]:
+async def enqueue_many_async(client: TaskClient, given: Iterable[BoundTask[Any]]) -> list[AsyncTaskJob[Any]]:
     """See `AsyncLog.enqueue_many`."""
-    calls = checked_calls(log, given)
-    with enqueueing(log, calls) as messages:
-        if log._tasks.outbox is not None:
-            await log._tasks.outbox.add_async(messages)
+    calls = checked_calls(client, given)
+    with enqueueing(client, calls) as messages:
+        if client._tasks.outbox is not None:
+            await client._tasks.outbox.add_async(messages)
             return _unrelayed(AsyncTaskJob, calls, messages)
-        bulk = _Bulk(log, messages)
-        session = log._session()
+        bulk = _Bulk(client, messages)
+        session = client._session()
         await bulk.prepare(session)
         for topic in bulk.topics:
             with hooks.sending(hooks.SendCall(topic, None)) as send:
@@ -178,13 +178,13 @@ def _unrelayed(kind: type[J], calls: list[BoundTask[Any]], messages: list[TaskMe
 class _Bulk:
     """The messages of one `enqueue_many`. They are sent one topic after the other, until one of them fails."""
 
-    def __init__(self, log: TaskClient, messages: list[TaskMessage]) -> None:
-        self._registry = log._tasks
+    def __init__(self, client: TaskClient, messages: list[TaskMessage]) -> None:
+        self._registry = client._tasks
         self._messages = messages
         self._indexes_by_topic = defaultdict[str, list[int]](list)
         for index, message in enumerate(messages):
             self._indexes_by_topic[message.topic].append(index)
-        self.topics = [TopicHandle[bytes](name, bytes, log._time_source()) for name in self._indexes_by_topic]
+        self.topics = [TopicHandle[bytes](name, bytes, client._time_source()) for name in self._indexes_by_topic]
         self._ids: dict[int, str | None] = {}
         """The job ids of the stored messages, by index. None if the broker has not told the offset."""
 

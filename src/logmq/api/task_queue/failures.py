@@ -93,14 +93,14 @@ def _rejection(job: HeldJob[Any]) -> TaskFailed:
 
 def report(task: Definition[..., Any], call: TaskCall, error: BaseException) -> None:
     """Call `failed` of each middleware, the innermost first."""
-    for middleware in reversed(task._log._tasks.middleware):
+    for middleware in reversed(task._client._tasks.middleware):
         with _logging_errors(middleware, call):
             middleware.failed(call, error)
 
 
 async def report_async(task: Definition[..., Any], call: TaskCall, error: BaseException) -> None:
     """The same for an async task."""
-    for middleware in reversed(task._log._tasks.middleware):
+    for middleware in reversed(task._client._tasks.middleware):
         with _logging_errors(middleware, call):
             await middleware.afailed(call, error)
 

@@ -51,7 +51,7 @@ class EventHandler(Definition[..., Any]):
 
     def __init__(
         self,
-        log: TaskClient,
+        client: TaskClient,
         codec: ValueCodec,
         group: str,
         function: Callable[..., Any],
@@ -64,14 +64,14 @@ class EventHandler(Definition[..., Any]):
     ) -> None:
         """Raises: TypeError, ValueError, RequestError."""
         _check_function(function)
-        if group_name(group) in {DEFAULT_GROUP, log._tasks.group}:
+        if group_name(group) in {DEFAULT_GROUP, client._tasks.group}:
             raise ValueError(f"the group {group!r} runs the tasks; give the handler a group of its own")
-        if codec.topic.startswith((TASK_TOPIC_PREFIX, queue_prefix(log._tasks.group))):
+        if codec.topic.startswith((TASK_TOPIC_PREFIX, queue_prefix(client._tasks.group))):
             raise ValueError(f"topic {codec.topic} has the jobs of tasks, and cannot have a handler")
         if checked(never_skip, bool, "never_skip"):
             arguments = _without_last_attempt(arguments)
         options = task_options(function, {**arguments, "keep_result": False})
-        super().__init__(log, function, options._replace(rules=options.rules._replace(handler=options.name)))
+        super().__init__(client, function, options._replace(rules=options.rules._replace(handler=options.name)))
         self.group = group
         self.topic = codec.topic
         self.never_skips = never_skip
@@ -84,7 +84,7 @@ class EventHandler(Definition[..., Any]):
 
     def register(self) -> None:
         """Add it to its client. A function that is defined again replaces itself. Raises: ValueError."""
-        handlers = self._log._tasks.handlers
+        handlers = self._client._tasks.handlers
         earlier = handlers.get((self.group, self.topic))
         if earlier is not None and self._identity.conflict_with(earlier._identity, has_own_name=False):
             problem = f"group {self.group!r} already handles topic {self.topic} with {earlier.name}"

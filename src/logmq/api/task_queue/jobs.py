@@ -354,7 +354,7 @@ class _JobOfTask(Generic[R_co]):
     async def _cause_of_wait(self, admin: Admin, found: Unrelayed) -> str:
         if found.refused is None:
             return "is a worker running?"
-        reason = await OutboxAdmin(admin, self._task._log._tasks.group).reason_of(self.uuid)
+        reason = await OutboxAdmin(admin, self._task._client._tasks.group).reason_of(self.uuid)
         return f"the broker has refused it: {reason or 'the log of the workers says why'}"
 
     async def _locate(self, admin: Admin) -> JobInfo[bytes] | Unrelayed:
@@ -364,7 +364,7 @@ class _JobOfTask(Generic[R_co]):
             self._check(job)
             return job
 
-        lookups = self._task._log._tasks.outbox_lookups
+        lookups = self._task._client._tasks.outbox_lookups
         if lookups:
             with suppress(UnknownJob):  # most jobs have been relayed, and need no query
                 return await self._search(admin)
@@ -384,7 +384,7 @@ class _JobOfTask(Generic[R_co]):
     def _unrelayed(self, found: Unrelayed) -> JobInfo[bytes]:
         """A job that is still in an outbox."""
         message = found.message
-        now_ms = self._task._log._time_source()()
+        now_ms = self._task._client._time_source()()
         due_ms, _, _ = read_job_headers(message.headers, now_ms)
         is_delayed = due_ms is not None and due_ms > now_ms
         task, uuid = identity_in(message.value)
@@ -476,9 +476,9 @@ class _JobOfTask(Generic[R_co]):
         return await self._queue(admin).history(job.id)
 
     async def _cancel(self, admin: Admin) -> bool:
-        log = self._task._log
-        if log._tasks.outbox is not None and django.is_testing():
-            await asyncio.to_thread(log._tasks.relay_for_test, cast("WorkerClient", log))
+        client = self._task._client
+        if client._tasks.outbox is not None and django.is_testing():
+            await asyncio.to_thread(client._tasks.relay_for_test, cast("WorkerClient", client))
         job = await self._find_in_queue(admin, _RELAY_WAIT_S, cancels_refused=True)
         if job is None:
             return True
@@ -585,7 +585,7 @@ class TaskJob(_JobOfTask[R_co]):
         if self._ended is not None:
             return self._status_of(self._ended)
         lookup = self._lookup()
-        report = self._task._log._runner().session.job_lookups.find(lookup)
+        report = self._task._client._runner().session.job_lookups.find(lookup)
         return self._status_of(self._looked_up(lookup, report) or self._run(self._find_original))
 
     def result(self, timeout: Duration | None = None) -> R_co:
@@ -616,7 +616,7 @@ class TaskJob(_JobOfTask[R_co]):
         if self._place is None or self._uuid is None:
             return None
         topic, id = self._place
-        job = self._task._log._runner().session.direct_watch.wait(group_of(topic), topic, JobId.parse(id), wait_s)
+        job = self._task._client._runner().session.direct_watch.wait(group_of(topic), topic, JobId.parse(id), wait_s)
         if job is None or job.outcome != "done":
             return None
         is_this_job = job.identity() == (self._task.name[:TASK_NAME_LENGTH_MAX], self._uuid)  # see `_check`
@@ -635,7 +635,7 @@ class TaskJob(_JobOfTask[R_co]):
         return self._run(self._cancel)
 
     def _run(self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
-        runner = self._task._log._runner()
+        runner = self._task._client._runner()
         return runner.call(call(runner.session.admin))
 
 
@@ -650,7 +650,7 @@ class AsyncTaskJob(_JobOfTask[R_co]):
         if self._ended is not None:
             return self._status_of(self._ended)
         lookup = self._lookup()
-        report = await self._task._log._session().job_lookups.find_async(lookup)
+        report = await self._task._client._session().job_lookups.find_async(lookup)
         return self._status_of(self._looked_up(lookup, report) or await self._find_original(self._admin()))
 
     async def result(self, timeout: Duration | None = None) -> R_co:  # noqa: ASYNC109 - the broker does the waiting
@@ -676,4 +676,4 @@ class AsyncTaskJob(_JobOfTask[R_co]):
         return await self._cancel(self._admin())
 
     def _admin(self) -> Admin:
-        return self._task._log._session().admin
+        return self._task._client._session().admin

@@ -38,15 +38,15 @@ class NewRow(NamedTuple):
     message: bytes
 
 
-def job_row(log: TaskClient, job: TaskMessage, owner: bytes | None = None) -> NewRow:
+def job_row(client: TaskClient, job: TaskMessage, owner: bytes | None = None) -> NewRow:
     """The row for a job."""
-    topic = TopicHandle[bytes](job.topic, bytes, log._time_source())
+    topic = TopicHandle[bytes](job.topic, bytes, client._time_source())
     message = encode_message(job.uuid, topic, job.value, job.key, job.headers, owner=owner)
     return NewRow(job.uuid, job.topic, message)
 
 
 def event_row(
-    log: TaskClient,
+    client: TaskClient,
     topic: TopicHandle[Any],
     value: object,
     owner: bytes | None = None,
@@ -56,7 +56,7 @@ def event_row(
     """Check and encode the arguments of `send`. Raises: TypeError, ValueError."""
     if not isinstance(topic, TopicHandle):
         raise TypeError(f"topic must be what mq.topic(name, type) returns, not {type(topic).__name__}")
-    if topic._client is not log:
+    if topic._client is not client:
         raise ValueError(f"topic {topic.name} belongs to another client than this outbox")
     known = SendArguments.__annotations__
     for option in options.keys() - known:
@@ -74,10 +74,10 @@ class ClientRelay(Relay):
     """Relays the jobs and events of a client."""
 
     def __init__(
-        self, log: WorkerClient, tasks: TaskRegistry, table: Table, poll_interval_s: float | None = None
+        self, client: WorkerClient, tasks: TaskRegistry, table: Table, poll_interval_s: float | None = None
     ) -> None:
-        super().__init__(log, tasks.group, table, poll_interval_s)
-        self._worker_client = log
+        super().__init__(client, tasks.group, table, poll_interval_s)
+        self._worker_client = client
         self._tasks = tasks
 
     def prepare(self, topic: str, message: bytes) -> None:

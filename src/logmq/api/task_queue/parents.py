@@ -23,7 +23,7 @@ def parents_of(task: TaskDefinition[..., Any]) -> list[TaskJob[Any]]:
     """See `Task.parents`."""
     context = current_context()
     if _needs_request(context):
-        runner = task._log._runner()
+        runner = task._client._runner()
         runner.call(_fetch(context, runner.session.admin))
     return _jobs_of(TaskJob, task, context.parents or [])
 
@@ -32,7 +32,7 @@ async def parents_of_async(task: TaskDefinition[..., Any]) -> list[AsyncTaskJob[
     """See `Task.aparents`."""
     context = current_context()
     if _needs_request(context):
-        await _fetch(context, task._log._session().admin)
+        await _fetch(context, task._client._session().admin)
     return _jobs_of(AsyncTaskJob, task, context.parents or [])
 
 

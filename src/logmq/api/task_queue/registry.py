@@ -106,24 +106,24 @@ class Registry(Generic[T]):
         """The topics that the decorators name, which a worker serves by default."""
         return {topic for task in self.tasks() for topic in task._options.topics}
 
-    def declarations(self, log: WorkerClient, topics: Sequence[str]) -> list[QueueSchedules]:
+    def declarations(self, client: WorkerClient, topics: Sequence[str]) -> list[QueueSchedules]:
         """What the tasks in these topics declare."""
-        return [QueueSchedules(log, topic, self.tasks()) for topic in topics]
+        return [QueueSchedules(client, topic, self.tasks()) for topic in topics]
 
-    def relays(self, log: WorkerClient) -> list[Relay]:
+    def relays(self, client: WorkerClient) -> list[Relay]:
         """New relays for all outboxes."""
-        return [relay for new_relays in self.outboxes for relay in new_relays(log)]
+        return [relay for new_relays in self.outboxes for relay in new_relays(client)]
 
-    def relay_for_test(self, log: WorkerClient) -> None:
+    def relay_for_test(self, client: WorkerClient) -> None:
         """Relay what the outboxes have now, since a test has no worker running. Call this outside an event loop."""
         with django.lent_by_writers():
-            for relay in self.relays(log):
+            for relay in self.relays(client):
                 with relay.running(is_brief=True):
                     asyncio.run(relay.flush())
 
-    def prepare(self, log: SessionClient, topic: str, *, to_send: bool = False) -> None:
+    def prepare(self, client: SessionClient, topic: str, *, to_send: bool = False) -> None:
         """As `prepare_async`, for a blocking client."""
-        runner = log._runner()
+        runner = client._runner()
         if topic not in self._prepared.get(runner.session, ()):
             runner.call(self.prepare_async(runner.session, topic, to_send=to_send))
 

@@ -56,7 +56,7 @@ class TaskRunner:
         self._tasks = tasks
         self._handlers = {(handler.group, handler.topic): handler for handler in handlers}
         self._waits = Waits()
-        self._unchecked_set_up = {part for one in (*tasks.values(), *handlers) for part in _set_up_of(one._log)}
+        self._unchecked_set_up = {part for one in (*tasks.values(), *handlers) for part in _set_up_of(one._client)}
         """What the client had when the worker was planned, until this process is known to have it too."""
         self.awaited: set[Attempt] = set()
         """The jobs of async tasks that are running within middleware."""
@@ -103,7 +103,7 @@ class TaskRunner:
             self._leave_to_other_workers(job, missing_task(call.task), covers_shape=True)
             return None
         if self._unchecked_set_up:
-            self._check_set_up(task._log)
+            self._check_set_up(task._client)
         try:
             args, kwargs = task._signature.arguments_of(call)
         except TypeError as error:
@@ -115,7 +115,7 @@ class TaskRunner:
 
     def _handle_event(self, job: AnyJob, handler: EventHandler) -> Awaitable[None] | None:
         if self._unchecked_set_up:
-            self._check_set_up(handler._log)
+            self._check_set_up(handler._client)
         try:
             event = handler.argument_for(job._attempt)
         except DecodeError as error:
@@ -131,7 +131,7 @@ class TaskRunner:
         self, job: AnyJob, task: Definition[..., Any], args: list[Any], kwargs: dict[str, Any]
     ) -> Awaitable[None] | None:
         is_async = task._options.rules.is_async
-        if task._log._tasks.middleware or task._options.provided:
+        if task._client._tasks.middleware or task._options.provided:
             call_in_middleware = self._await_in_middleware if is_async else self._call_in_middleware
             call = _task_call(job, task, args, kwargs)
             return call_in_middleware(job, task, call)
@@ -141,9 +141,9 @@ class TaskRunner:
             _finish(context, task, task._function(*args, **kwargs))
         return None
 
-    def _check_set_up(self, log: TaskClient) -> None:
+    def _check_set_up(self, client: TaskClient) -> None:
         """A process that is not forked has only what its imports and its `lifespan` set up. Raises: WrongHandler."""
-        if missing := self._unchecked_set_up - _set_up_of(log):
+        if missing := self._unchecked_set_up - _set_up_of(client):
             raise WrongHandler(
                 f"the client in this worker process lacks {' and '.join(sorted(missing))}; set the client up"
                 " when its module is imported, in a lifespan, or in a factory that `logmq worker` calls"
@@ -154,7 +154,7 @@ class TaskRunner:
         raised = None
         try:
             with _in_context(job, task) as context, ExitStack() as stack:
-                for middleware in task._log._tasks.middleware:
+                for middleware in task._client._tasks.middleware:
                     if (block := middleware.running(call)) is not None:
                         stack.enter_context(block)
                 _finish(context, task, call._run())
@@ -172,7 +172,7 @@ class TaskRunner:
         try:
             with _in_context(job, task) as context:
                 async with AsyncExitStack() as stack:
-                    for middleware in task._log._tasks.middleware:
+                    for middleware in task._client._tasks.middleware:
                         if isinstance(block := middleware.arunning(call), AbstractAsyncContextManager):
                             await stack.enter_async_context(block)
                         elif block is not None:
@@ -205,10 +205,10 @@ def _task_call(job: Record[bytes], task: Definition[..., Any], args: list[Any], 
     return call
 
 
-def _set_up_of(log: TaskClient) -> set[str]:
+def _set_up_of(client: TaskClient) -> set[str]:
     """In words, what a client was given after it had been created."""
-    parts = {f"the middleware {type(one).__qualname__}" for one in log._tasks.middleware}
-    if log._tasks.is_configured:
+    parts = {f"the middleware {type(one).__qualname__}" for one in client._tasks.middleware}
+    if client._tasks.is_configured:
         parts.add("the call of configure")
     return parts
 

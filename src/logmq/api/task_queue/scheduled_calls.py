@@ -31,24 +31,24 @@ if TYPE_CHECKING:
 class ScheduledCalls:
     """The scheduled calls of one application. The coroutines run on the loop of `session`."""
 
-    def __init__(self, log: TaskClient, session: ClientSession) -> None:
-        self._log = log
+    def __init__(self, client: TaskClient, session: ClientSession) -> None:
+        self._client = client
         self._session = session
-        self._topic_prefix = queue_prefix(log._tasks.group)
+        self._topic_prefix = queue_prefix(client._tasks.group)
 
     @contextmanager
     def message_of(self, call: BoundTask[Any]) -> Iterator[TaskMessage]:
         """The block in which a schedule is set, within the middleware. Raises: TypeError, ValueError."""
-        checked_calls(self._log, [call], "schedule")
+        checked_calls(self._client, [call], "schedule")
         _check_repeatable(call)
-        with enqueueing(self._log, [call], for_schedule=True) as (message,):
+        with enqueueing(self._client, [call], for_schedule=True) as (message,):
             yield message
 
     async def set(self, name: str, message: TaskMessage, *timing: Any) -> ScheduleInfo:
         """Create or replace a schedule. `timing` has the arguments of `Timing.parse`."""
         _check_name(name)
         parsed = Timing.parse(*timing)
-        await self._log._tasks.prepare_async(self._session, message.topic)
+        await self._client._tasks.prepare_async(self._session, message.topic)
         await require_features_async(self._session, [message])
         admin = self._admin(message.topic)
         info = await admin.set(name, message.value, *parsed, message.key, message.headers, is_task=True)
@@ -88,7 +88,7 @@ class ScheduledCalls:
         return [topic for topic in await self._session.admin.topics() if topic.startswith(self._topic_prefix)]
 
     def _admin(self, topic: str) -> ScheduleAdmin:
-        return ScheduleAdmin(self._session.admin, ValueCodec(topic, bytes, self._log._time_source()))
+        return ScheduleAdmin(self._session.admin, ValueCodec(topic, bytes, self._client._time_source()))
 
 
 def _check_name(name: str) -> None:

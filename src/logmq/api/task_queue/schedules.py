@@ -65,9 +65,9 @@ def set_schedules(topic: Topic[bytes], prefix: str, schedules: Sequence[Schedule
 class QueueKeys:
     """The keys of one queue in the topic `<group>.declared`. Each has its own: its workers need not know others."""
 
-    def __init__(self, log: WorkerClient, topic: str) -> None:
-        self._log = log
-        self.table = log.topic(f"{group_of(topic)}.declared")
+    def __init__(self, client: WorkerClient, topic: str) -> None:
+        self._client = client
+        self.table = client.topic(f"{group_of(topic)}.declared")
         self.table._is_internal = True
         self._prefix = f"{topic} ".encode()
 
@@ -80,8 +80,8 @@ class QueueKeys:
 
     def set(self, key: bytes, value: bytes | None) -> None:
         """Store a value durably, or remove the key."""
-        if self.table.name not in self._log.topics():
-            self._log.create_topic(self.table.name, 1, {"cleanup.policy": "compact"}, exist_ok=True)
+        if self.table.name not in self._client.topics():
+            self._client.create_topic(self.table.name, 1, {"cleanup.policy": "compact"}, exist_ok=True)
         self.table.send(value, key=self._prefix + key)
 
     def deletion_count(self, schedule: str) -> int:
@@ -97,11 +97,11 @@ class QueueKeys:
 class QueueDeclarations(Declarations):
     """Declarations about one queue."""
 
-    def __init__(self, log: WorkerClient, topic: str, name: str, entries: object, *, has_entries: bool) -> None:
+    def __init__(self, client: WorkerClient, topic: str, name: str, entries: object, *, has_entries: bool) -> None:
         super().__init__(name, entries, has_entries=has_entries)
-        self._log = log
-        self._topic = log.topic(topic)
-        self._keys = QueueKeys(log, topic)
+        self._client = client
+        self._topic = client.topic(topic)
+        self._keys = QueueKeys(client, topic)
 
     @property
     def table(self) -> Topic[bytes]:
@@ -118,18 +118,18 @@ class QueueDeclarations(Declarations):
 class QueueSchedules(QueueDeclarations):
     """What the tasks of one queue declare. A queue that is only being drained has none, and so loses its schedules."""
 
-    def __init__(self, log: WorkerClient, topic: str, tasks: Collection[DeclaredTask]) -> None:
+    def __init__(self, client: WorkerClient, topic: str, tasks: Collection[DeclaredTask]) -> None:
         own = [task for task in tasks if task._options.topic == topic]
         # With `using(queue=...)`, the jobs of any task can be in this queue.
         self._attempts_max = max((task._options.rules.attempts_max for task in tasks), default=0)
         self._schedules = sorted(_schedule_of(task, timing) for task in own if (timing := task._options.timing))
-        super().__init__(log, topic, f"the schedules of {topic}", self._schedules, has_entries=bool(self._schedules))
+        super().__init__(client, topic, f"the schedules of {topic}", self._schedules, has_entries=bool(self._schedules))
         self._has_started = False
 
     def _apply_entries(self) -> None:
         topic = self._topic.name
-        allow_attempts(self._log.queue(group_of(topic), topic), self._attempts_max)
-        require_features(self._log._runner(), self._schedules)
+        allow_attempts(self._client.queue(group_of(topic), topic), self._attempts_max)
+        require_features(self._client._runner(), self._schedules)
         if self._has_started:
             self._forget_deletions()
         self._refusals += set_schedules(self._topic, SCHEDULE_PREFIX, self._schedules, self._logger)

@@ -61,28 +61,28 @@ class _TaskOfAnyClient(TaskDefinition[P, R_co]):
         return await parents_of_async(self)
 
     def _enqueue(self, args: Sequence[object], kwargs: Mapping[str, object]) -> TaskJob[Any]:
-        log = self._log
-        with enqueueing(log, [BoundTask(self, args, kwargs)]) as (message,):
-            if log._tasks.outbox is not None:
-                log._tasks.outbox.add([message])
+        client = self._client
+        with enqueueing(client, [BoundTask(self, args, kwargs)]) as (message,):
+            if client._tasks.outbox is not None:
+                client._tasks.outbox.add([message])
                 return TaskJob(self, message.uuid)
-            log._tasks.prepare(log, message.topic, to_send=True)
+            client._tasks.prepare(client, message.topic, to_send=True)
             if message.headers:
-                require_features(log._runner(), [message])
-            topic: Topic[bytes] = Topic(message.topic, bytes, log._time_source(), log._runner)
+                require_features(client._runner(), [message])
+            topic: Topic[bytes] = Topic(message.topic, bytes, client._time_source(), client._runner)
             receipt = topic.send(message.value, key=message.key, headers=message.headers)
         return TaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
 
     async def _enqueue_async(self, args: Sequence[object], kwargs: Mapping[str, object]) -> AsyncTaskJob[Any]:
-        log = self._log
-        with enqueueing(log, [BoundTask(self, args, kwargs)]) as (message,):
-            if log._tasks.outbox is not None:
-                await log._tasks.outbox.add_async([message])
+        client = self._client
+        with enqueueing(client, [BoundTask(self, args, kwargs)]) as (message,):
+            if client._tasks.outbox is not None:
+                await client._tasks.outbox.add_async([message])
                 return AsyncTaskJob(self, message.uuid)
-            await log._tasks.prepare_async(log._session(), message.topic, to_send=True)
+            await client._tasks.prepare_async(client._session(), message.topic, to_send=True)
             if message.headers:
-                await require_features_async(log._session(), [message])
-            topic: AsyncTopic[bytes] = AsyncTopic(message.topic, bytes, log._time_source(), log._session)
+                await require_features_async(client._session(), [message])
+            topic: AsyncTopic[bytes] = AsyncTopic(message.topic, bytes, client._time_source(), client._session)
             receipt = await topic.send(message.value, key=message.key, headers=message.headers)
         return AsyncTaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
 
@@ -206,9 +206,9 @@ class AsyncTask(_TaskOfAnyClient[P, R_co]):
         return AsyncTaskJob(self, id)
 
 
-def job_of_any_task(kind: type[J], log: TaskClient, uuid: str | UUID) -> J:
+def job_of_any_task(kind: type[J], client: TaskClient, uuid: str | UUID) -> J:
     """See `Log.job`."""
     text = str(uuid) if isinstance(uuid, UUID) else checked(uuid, str, "uuid")
     if as_uuid(text) is None:
         raise ServerError("UNKNOWN_JOB", f"there is no job {text[:100]!r}, since that is not a uuid")
-    return kind(Task(log, stand_in(ANY_TASK, Any), {"name": ANY_TASK}, is_remote=True), text)
+    return kind(Task(client, stand_in(ANY_TASK, Any), {"name": ANY_TASK}, is_remote=True), text)

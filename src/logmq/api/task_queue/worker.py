@@ -58,13 +58,13 @@ Handlers = Mapping[Any, Callable[[Any], object]]
 class Application(Protocol):
     """Whoever has defined a worker's tasks: a client with its `Registry`, or a Django project."""
 
-    def prepare(self, log: WorkerClient, topic: str) -> None:
+    def prepare(self, client: WorkerClient, topic: str) -> None:
         """Create a topic and its queue, if they are missing."""
 
-    def declarations(self, log: WorkerClient, topics: Sequence[str]) -> Sequence[declared.Declarations]:
+    def declarations(self, client: WorkerClient, topics: Sequence[str]) -> Sequence[declared.Declarations]:
         """The schedules and limits that a worker on these topics keeps in force."""
 
-    def relays(self, log: WorkerClient) -> Sequence[Relay]:
+    def relays(self, client: WorkerClient) -> Sequence[Relay]:
         """A new relay for each outbox."""
 
 
@@ -211,19 +211,19 @@ class _ClientTasks(NamedTuple):
     drained: dict[str, str]
     """The names of the worker's queues that no task uses, by topic."""
 
-    def prepare(self, log: WorkerClient, topic: str) -> None:
-        if topic in self.drained and topic not in log.topics():
+    def prepare(self, client: WorkerClient, topic: str) -> None:
+        if topic in self.drained and topic not in client.topics():
             problem = f"no task uses the queue {self.drained[topic]!r}, and the broker does not have it"
             raise NoSuchQueue(f"{problem}; if it is for using(queue=...), name it in the other_queues of a task")
         self.registry.served_topics.add(topic)
-        self.registry.prepare(log, topic)
+        self.registry.prepare(client, topic)
 
-    def declarations(self, log: WorkerClient, topics: Sequence[str]) -> Sequence[declared.Declarations]:
-        abandoned = find_abandoned(log, topics, self.registry.tasks())
-        return [*self.registry.declarations(log, topics), *abandoned]
+    def declarations(self, client: WorkerClient, topics: Sequence[str]) -> Sequence[declared.Declarations]:
+        abandoned = find_abandoned(client, topics, self.registry.tasks())
+        return [*self.registry.declarations(client, topics), *abandoned]
 
-    def relays(self, log: WorkerClient) -> Sequence[Relay]:
-        return self.registry.relays(log)
+    def relays(self, client: WorkerClient) -> Sequence[Relay]:
+        return self.registry.relays(client)
 
 
 class _TopicHandlers(NamedTuple):
@@ -276,14 +276,14 @@ def _work(
 # -- running -----------------------------------------------------------------------------------------------------------
 
 
-def run(log: WorkerClient, work: Work) -> bool:
+def run(client: WorkerClient, work: Work) -> bool:
     """Work until there is a reason to stop. Returns whether that was a signal."""
-    declarations = _set_up(log, work)  # first, so that a signal still ends a worker that cannot reach its broker
-    options = _with_upkeep(log, work, lambda: declarations)
+    declarations = _set_up(client, work)  # first, so that a signal still ends a worker that cannot reach its broker
+    options = _with_upkeep(client, work, lambda: declarations)
 
     is_one_at_a_time = options.processes is None and options.concurrency == 1
     with django.lent_by_test(to_jobs=is_one_at_a_time) if test_brokers and work.application else nullcontext():
-        return entry.work(work.handler, options, log._runner, has_coroutines=work.has_coroutines)
+        return entry.work(work.handler, options, client._runner, has_coroutines=work.has_coroutines)
 
 
 async def run_async(twin: WorkerClient, work: Work, check_open: Callable[[], object]) -> bool:
@@ -295,28 +295,28 @@ async def run_async(twin: WorkerClient, work: Work, check_open: Callable[[], obj
     return await entry.work_beside_loop(work.handler, options, twin._runner, check_open)
 
 
-def _set_up(log: WorkerClient, work: Work) -> Sequence[declared.Declarations]:
+def _set_up(client: WorkerClient, work: Work) -> Sequence[declared.Declarations]:
     """Create the queues, and apply what the application declares."""
     if work.application is None:
         return ()
     for handler in work.event_handlers:
-        _prepare_handler(log, handler)
+        _prepare_handler(client, handler)
     for topic in work.task_topics:
-        work.application.prepare(log, topic)
-    declarations = work.application.declarations(log, work.task_topics) if work.task_topics else ()
+        work.application.prepare(client, topic)
+    declarations = work.application.declarations(client, work.task_topics) if work.task_topics else ()
     for one in declarations:
         one.start()
     work.on_ready()
     return declarations
 
 
-def _prepare_handler(log: WorkerClient, handler: EventHandler) -> None:
-    runner = log._runner()
+def _prepare_handler(client: WorkerClient, handler: EventHandler) -> None:
+    runner = client._runner()
     runner.call(handler.prepare(runner.session))
     if handler.never_skips:
         return
 
-    queue = log.queue(handler.group, handler.topic)
+    queue = client.queue(handler.group, handler.topic)
     wanted = handler._options.rules.attempts_max
     declared.allow_attempts(queue, wanted)
     if wanted > DEFAULT_ATTEMPTS and (limit := queue.settings().max_attempts) < wanted:
@@ -325,10 +325,12 @@ def _prepare_handler(log: WorkerClient, handler: EventHandler) -> None:
         _log.warning("%s, after which an event is set aside; to allow more, run: %s", problem, remedy)
 
 
-def _with_upkeep(log: WorkerClient, work: Work, applied: Callable[[], Sequence[declared.Declarations]]) -> WorkOptions:
+def _with_upkeep(
+    client: WorkerClient, work: Work, applied: Callable[[], Sequence[declared.Declarations]]
+) -> WorkOptions:
     """The options of a worker whose threads keep the declarations in force, relay the outboxes and write the log."""
     relays: list[Relay] = []
-    attempt_log = None if work.application is None else AttemptLog(log)
+    attempt_log = None if work.application is None else AttemptLog(client)
     lost = work.lost_attempts
 
     @contextmanager
@@ -340,7 +342,7 @@ def _with_upkeep(log: WorkerClient, work: Work, applied: Callable[[], Sequence[d
                 stack.callback(lost.wait)
             stack.enter_context(declared.watching(applied()))
             if work.application is not None:
-                relays.extend(work.application.relays(log))
+                relays.extend(work.application.relays(client))
             for relay in relays:
                 stack.enter_context(relay.running(is_brief=work.options.idle_s == 0))
             yield
@@ -355,7 +357,7 @@ def _with_upkeep(log: WorkerClient, work: Work, applied: Callable[[], Sequence[d
         if lost is not None:
             lost.on_ended(attempt)
 
-    options = work.options_in(log._runner().session)._replace(companion=upkeep, before_last_take=flush_outboxes)
+    options = work.options_in(client._runner().session)._replace(companion=upkeep, before_last_take=flush_outboxes)
     if attempt_log is not None:
         options = options._replace(on_ended=on_ended)
     if lost is not None:

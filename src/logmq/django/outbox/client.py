@@ -27,7 +27,7 @@ class ClientOutbox:
     """The client's `DefaultOutbox`. Thread-safe."""
 
     def __init__(self, log: Log, database: str) -> None:
-        self._log = log
+        self._client = log
         self._database = database
         log._tasks.outbox = self
         log._tasks.outboxes.append(self._relays)
@@ -36,7 +36,7 @@ class ClientOutbox:
     @cached_property
     def _rows(self) -> OutboxRows:
         try:
-            return OutboxRows(f"@{self._log._tasks.group}", self._database)
+            return OutboxRows(f"@{self._client._tasks.group}", self._database)
         except ValueError as error:
             raise ImproperlyConfigured(f"LOGMQ: {error}") from None
 
@@ -46,7 +46,7 @@ class ClientOutbox:
 
     def add(self, messages: Sequence[TaskMessage]) -> None:
         """Insert jobs, in the current transaction if there is one. This does not contact the broker."""
-        self._insert([job_row(self._log, message) for message in messages])
+        self._insert([job_row(self._client, message) for message in messages])
 
     async def add_async(self, messages: Sequence[TaskMessage]) -> None:
         """The same, on the thread that Django uses for the queries of async code."""
@@ -54,7 +54,7 @@ class ClientOutbox:
 
     def send(self, topic: TopicHandle[Any], value: object, **options: Unpack[SendArguments]) -> None:
         """Insert an event."""
-        self._insert([event_row(self._log, topic, value, **options)])
+        self._insert([event_row(self._client, topic, value, **options)])
 
     def _insert(self, rows: list[NewRow]) -> None:
         self._rows.add([row._replace(uuid=UUID(row.uuid).hex) for row in rows])
@@ -63,4 +63,4 @@ class ClientOutbox:
         return self._rows.find_from_other_thread(UUID(uuid).hex)
 
     def _relays(self, log: WorkerClient) -> list[Relay]:
-        return [ClientRelay(log, self._log._tasks, self._rows.for_relay(outbox_name(self._database)))]
+        return [ClientRelay(log, self._client._tasks, self._rows.for_relay(outbox_name(self._database)))]

@@ -338,6 +338,12 @@ def test_jobs_are_listed_with_the_names_of_their_tasks(log: Broker, name: str, c
     assert [line.split()[4] for line in lines] == ["TASK", "shop.bill", "shop.mail", "-", "-", "-", "-"]
 
 
+def test_jobs_are_listed_without_the_marks_of_unset_fields(log: Broker, name: str, capsys: Any) -> None:
+    log.topic(name).send(b'{"floor"\t:null,"token"\t: 7}')
+    log.queue(name, name).create()
+    assert printed(capsys, "group", "jobs", name, name).endswith(' {"floor":null,"token":7}\n')
+
+
 def test_dump_shows_the_changes_to_queues(tmp_path: Path, name: str, capsys: Any) -> None:
     with Broker(tmp_path / "new") as log:  # an older broker may have cut the table into several segments
         log.topic(name).send(b"a", dedup_id=b"\xff")

@@ -58,6 +58,7 @@ from logmq.wire.http.tasks import short_name_warning
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import JobState, StalledTask, as_queue_word, as_task_word, run_count
+from logmq.wire.unset_marks import hide_marks
 
 _PREVIEW_SIZE = 40
 _TASK_SIZE = 80
@@ -447,10 +448,11 @@ def _arguments_or_value_of(record: RecordAnswer | None) -> str:
 
 
 def _value_of(record: RecordAnswer | None) -> str:
+    """Return the value of a job's message as text for a table."""
     if record is None:
         return "(deleted)"
     value = bytes_of(record.value)
-    return "(null)" if value is None else text_of(value)
+    return "(null)" if value is None else hide_marks(text_of(value))
 
 
 def one_line(text: str, size_max: int) -> str:

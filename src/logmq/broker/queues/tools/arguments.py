@@ -17,6 +17,7 @@ from logmq.limits import JOB_ARGUMENT_SEARCHED_SIZE, JOB_ARGUMENTS_SEARCHED_MAX
 from logmq.records.records import BatchRecord
 from logmq.wire.celery_messages import arguments_in, whole_arguments_in, with_plain_uuids
 from logmq.wire.masking import masked
+from logmq.wire.unset_marks import hide_marks
 
 _ARGUMENT_SHOWN_LENGTH = 200
 _SHOWN_LENGTH = 1_000
@@ -72,8 +73,8 @@ def _shortened(text: str, length_max: int) -> str:
 
 
 def _readable(data: bytes | Raw) -> str:
-    """JSON with the letters spelled out that a program has escaped."""
-    text = str(memoryview(data)[:JOB_ARGUMENT_SEARCHED_SIZE], errors="replace")
+    """JSON with the letters spelled out that a program has escaped, and without the marks of unset fields."""
+    text = hide_marks(str(memoryview(data)[:JOB_ARGUMENT_SEARCHED_SIZE], errors="replace"))
     return _ESCAPES.sub(_spelled_out, text) if "\\" in text else text
 
 

@@ -12,6 +12,7 @@ from logmq.wire.http.call import Call, Query
 
 OffsetUnit = Literal["bytes", "records"]
 Position = Annotated[int, Meta(ge=0, le=2**63 - 1)] | str
+TopicRole = Literal["jobs", "failed_jobs", "results", "bookkeeping"]
 
 
 class TopicsQuery(Query, frozen=True):
@@ -21,6 +22,7 @@ class TopicsQuery(Query, frozen=True):
     internal: Annotated[bool, Meta(description="whether to list the broker's own topics too")] = False
     after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
     limit: Annotated[int, Meta(ge=1, le=HTTP_PAGE_TOPICS_MAX, description="topics in one page")] = 1000
+    roles: Annotated[bool, Meta(description="whether to give the `role` of the job queue's own topics")] = False
 
 
 class TopicLine(Struct, frozen=True):
@@ -29,6 +31,10 @@ class TopicLine(Struct, frozen=True):
     Unless `record_count_exact`, it is an upper bound. `compacted` is null if the client may not see the settings.
     `appended_records` (which includes transaction markers and aborted records) and `appended_bytes` grow with each
     append, so two responses give the rates between them. They may be reset.
+
+    With `roles=true`, `role` says what a topic holds if it exists only for jobs: the `jobs` of tasks, the `failed_jobs`
+    or the `results` of a queue, or the `bookkeeping` of workers. It is null for any other topic, and if the client may
+    not see the queue's group.
     """
 
     name: str
@@ -42,6 +48,7 @@ class TopicLine(Struct, frozen=True):
     record_count_exact: bool
     appended_records: int | None
     appended_bytes: int
+    role: TopicRole | None = None
 
 
 class TopicPage(Struct, frozen=True):

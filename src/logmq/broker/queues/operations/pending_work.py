@@ -20,8 +20,11 @@ _BACKEND_RESULT_SIZE = 512
 """Celery and Django also store a result themselves."""
 
 
-class _OutcomeTopics:
-    """It looks at a topic only when it is asked, since a worker may create one and write to it at once."""
+class OutcomeTopics:
+    """The topics in which the workers of some namespaces keep their results and bookkeeping.
+
+    A topic is examined only when it is asked for, since a worker may create a topic and write to it at once.
+    """
 
     def __init__(self, topics: Topics) -> None:
         self._topics = topics
@@ -29,6 +32,7 @@ class _OutcomeTopics:
         """The namespace and the kind of each topic that may be one."""
 
     def add_namespace(self, namespace: str) -> None:
+        """Consider the topics of a group that has a queue of tasks."""
         self._names |= {f"{namespace}.{kind}": (namespace, kind) for kind in OUTCOME_KINDS}
 
     def has_backend(self, namespace: str) -> bool:
@@ -56,7 +60,7 @@ def pending_work(queues: Iterable[ServedQueue], topics: Topics) -> PendingWork:
     """Estimate it. Jobs without records need nothing, as snapshots replace their rows in the state log."""
     size = 0
     job_sizes = Counter[str]()
-    outcome_topics = _OutcomeTopics(topics)
+    outcome_topics = OutcomeTopics(topics)
     for served in queues:
         queue = served.queue
         group = queue.state.group

@@ -76,6 +76,7 @@ _TOPIC = {
 _TOPIC_LINE = {
     "name": "orders", "format": "batch", "internal": False, "partition_count": 1, "size_bytes": 180,
     "offset_unit": "records", "compacted": False, **_COUNT, "appended_records": 2, "appended_bytes": 180,
+    "role": None,
 }  # fmt: skip
 _GROUP_LINE = {
     "group": "billing", "type": "classic", "state": "Empty", "member_count": 0, "topic_count": 1, "lag": 1, **_LAG,

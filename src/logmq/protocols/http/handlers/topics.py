@@ -32,6 +32,7 @@ from logmq.wire.http.topics import (
     TopicChange,
     TopicLine,
     TopicPage,
+    TopicRole,
     TopicsQuery,
 )
 
@@ -50,12 +51,26 @@ async def list_topics(request: Request) -> Response:
     page = rest[: query.limit]
     following = page[-1].name if len(page) < len(rest) else None
     snapshots = await take_snapshots(context.broker, [partition for topic in page for partition in topic.partitions()])
+    roles = await _roles(request) if query.roles else {}
     turns, counter, lines = Turns(TURN_PARTITION_COUNT), context.record_counter(), []
     for topic in page:
         of_topic = [snapshots[partition] for partition in topic.partitions() if partition in snapshots]
         if of_topic:  # else it was just dropped
-            lines.append(_line(request, topic, of_topic, await _counts(of_topic, counter, turns)))
+            line = _line(request, topic, of_topic, await _counts(of_topic, counter, turns))
+            lines.append(msgspec.structs.replace(line, role=roles.get(topic.name)))
     return answer_json(TopicPage(lines, len(found), following))
+
+
+async def _roles(request: Request) -> dict[str, TopicRole]:
+    """Return the roles of the job queue's own topics, for the groups that the client may see."""
+    broker = context_of(request).broker
+    groups = access_of(request).visible_groups(broker.queue_registry, lambda group: group)
+    if not groups:
+        return {}
+
+    from logmq.protocols.http.handlers.topic_roles import topic_roles  # noqa: PLC0415 - it loads the code of queues
+
+    return await topic_roles(broker, groups)
 
 
 async def create_topic(request: Request) -> Response:

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
 
 import msgspec
-from msgspec import Struct
+from msgspec import UNSET, Struct
 
 from logmq.runtime.sources import random_bytes
 from logmq.wire.celery_messages import call_in
@@ -89,7 +89,14 @@ class _Call(Struct, gc=False):
     id: Any = None
 
 
+class _Sender(Struct, gc=False):
+    task: str
+    queue_name: Any = UNSET
+    """Django's backend writes this field into every job, and `@mq.task` into none."""
+
+
 _decode_call = msgspec.json.Decoder(_Call).decode
+_decode_sender = msgspec.json.Decoder(_Sender).decode
 _NO_IDENTITY = JobIdentity()
 
 
@@ -110,6 +117,16 @@ def task_in(value: bytes | None) -> str | None:
     """Only the task, from the value of a message."""
     call = _json_call(value)
     return None if call is None else call[0][:TASK_NAME_LENGTH_MAX]
+
+
+def is_own_call(message: BatchRecord) -> bool:
+    """Whether a message calls a task of `@mq.task`, rather than one of Django or Celery."""
+    if call_in(message.headers) is not None:
+        return False
+    try:
+        return _decode_sender(message.value or b"").queue_name is UNSET
+    except (msgspec.DecodeError, RecursionError):
+        return False
 
 
 def _json_call(value: bytes | None) -> tuple[str, object] | None:

@@ -173,7 +173,7 @@ async def test_a_task_is_named_if_its_jobs_return_without_progress(simulation: S
     job = await read.enqueue()
     await deploy(simulation, mq, 7.7)
     assert await stalled() == ([] if step else [{"task": "read", "jobs": 1, "example": "0-0", "returns": 7}])
-    assert [task.name for task in await mq.list_tasks()] == ([] if step else ["read"])
+    assert [task.name for task in await mq.list_tasks()] == ["read"]
     await job.cancel()
     assert await stalled() == []
 

@@ -26,7 +26,8 @@ from logmq.records.records import BatchRecord
 from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore
 from logmq.wire.http.records import HeaderAnswer, field_of
-from logmq.wire.http.schedules import ScheduleAnswer, ScheduleMessage
+from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX, ScheduleAnswer, ScheduleMessage
+from logmq.wire.job_records import task_in
 from logmq.wire.masking import masked
 
 _log = logger(__name__)
@@ -45,6 +46,14 @@ class TopicCounts(NamedTuple):
     schedules: int
     problems: int
     ticks: int
+
+
+class ScheduledTask(NamedTuple):
+    """A task that a schedule of `topic` calls. With `is_declared`, that is the schedule in the task's decorator."""
+
+    topic: str
+    task: str
+    is_declared: bool
 
 
 def _only_partition(_: object) -> int:
@@ -281,6 +290,23 @@ class Schedules:
             if len(found) == limit:
                 break
         return found
+
+    async def tasks_in(self, topics: list[str]) -> list[ScheduledTask]:
+        """The tasks that the schedules of these topics call.
+
+        Raises: RetriableError, Unavailable; RequestError from an older broker.
+        """
+        return await self._tasks_in(topics) if await self._exists() else []
+
+    @routed("schedules.tasks", key=_only_partition)
+    async def _tasks_in(self, topics: list[str]) -> list[ScheduledTask]:
+        table = (await self.coordinators.wait_for(0)).table
+        found: dict[ScheduledTask, None] = {}
+        for topic in topics:
+            async for name, entry in in_turns(list(table.topics.get(topic, {}).items()), _TURN_COUNT):
+                if (task := task_in(entry.definition.value)) is not None:
+                    found[ScheduledTask(topic, task, is_declared=name == TASK_SCHEDULE_PREFIX + task)] = None
+        return list(found)
 
     async def counts_here(self) -> list[TopicCounts]:
         """The counts of each topic with schedules, if this broker leads the table."""

@@ -254,6 +254,14 @@ class JobCount(Struct, frozen=True):
     count: int
 
 
+class NewJob(Struct, frozen=True):
+    """The job that was enqueued as the copy of another, in the same queue."""
+
+    id: str
+    uuid: str
+    task: str
+
+
 QUEUE_PATH = "/groups/{group}/queues/{topic}"
 
 LIST_QUEUES = Call("GET", "/queues", query=QueuesQuery, answer=QueuePage)
@@ -270,3 +278,4 @@ FIND_JOB = Call("GET", "/groups/{group}/jobs/{job}", query=FindJobQuery, answer=
 LIST_PARENTS = Call("GET", f"{QUEUE_PATH}/jobs/{{job}}/parents", query=ParentsQuery, answer=ParentPage)
 RETRY_JOBS = Call("POST", f"{QUEUE_PATH}/jobs/retry", body=JobsToRetry, answer=JobCount)
 CANCEL_JOBS = Call("POST", f"{QUEUE_PATH}/jobs/cancel", body=JobsToCancel, answer=JobCount)
+RERUN_JOB = Call("POST", f"{QUEUE_PATH}/jobs/{{job}}/rerun", answer=NewJob)

@@ -77,6 +77,13 @@ class TaskTimes(Struct, frozen=True):
     p95_ms: float
 
 
+class TaskSchedule(Struct, frozen=True):
+    """The schedule that a task declares, as the calls for schedules name it."""
+
+    topic: str
+    name: str
+
+
 class TaskLine(Struct, frozen=True):
     """What has happened to the jobs of a task since its queues were loaded, and in the day before.
 
@@ -84,6 +91,7 @@ class TaskLine(Struct, frozen=True):
     `per_minute` is the rate of attempts in the last five minutes, and `failures_per_minute` that of the failed ones.
     `running` is the duration of attempts, and `waiting` the time from when a job was due until it first started.
     `acknowledged` counts the jobs of Celery whose workers have not reported an outcome, such as those that still run.
+    `schedule` is given for a task with `cron` or `every`. Running that schedule runs the task now.
     """
 
     task: str
@@ -99,12 +107,14 @@ class TaskLine(Struct, frozen=True):
     failures_per_minute: float
     running: TaskTimes | None
     waiting: TaskTimes | None
+    schedule: TaskSchedule | None = None
 
 
 class TaskList(Struct, frozen=True, omit_defaults=True):
-    """Tasks by name. A task is listed once one of its attempts or jobs has ended.
+    """Tasks by name: those that a running worker has announced, and those that have jobs or a schedule.
 
-    With `is_counting`, the broker is still counting the records of an earlier release. Ask again, and it goes on.
+    With `is_counting`, the broker is still reading a long backlog, or counting the records of an earlier release. Ask
+    again, and it goes on.
     """
 
     tasks: list[TaskLine]

@@ -132,6 +132,11 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
         {},
         ["describe group:mailers", "read topic:orders"],
     ),
+    f"POST {QUEUE}/jobs/{{job}}/rerun": (
+        f"{MAILERS}/jobs/0-0/rerun",
+        {},
+        ["describe group:mailers", "read topic:orders", "write topic:orders"],
+    ),
     "POST /topics/{topic}/webhook": ("/topics/orders/webhook", {"content": b"x"}, ["write topic:orders"]),
     f"GET {QUEUE}/history": (f"{MAILERS}/history", {}, ["describe group:mailers", "describe topic:orders"]),
     **{

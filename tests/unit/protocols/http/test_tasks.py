@@ -14,6 +14,8 @@ from tests.unit.protocols.http.http_session import HttpStage
 from tests.unit.protocols.http.queue_calls import move
 from tests.unit.protocols.http.secured_site import opened
 
+from logmq.wire.job_records import new_uuid
+
 
 def path_of(queue: str) -> str:
     return f"/groups/tasks/queues/tasks.queue.{queue}"
@@ -67,7 +69,8 @@ async def test_tasks_workers_and_jobs_span_the_queues(http: HttpStage) -> None:
     assert await search(client, search="7 ANN") == await search(client, task="mail", until_ms=2**50) == [dead, done]
     assert await search(client, queue="slow", state="failed") == await search(client, state="dead") == [dead]
     assert await search(client, queue="tasks.queue.default", state="finished") == [done]
-    (task,) = (await client.get("/tasks")).json()["tasks"]
+    running, task = (await client.get("/tasks")).json()["tasks"]
+    assert (running["task"], running["queues"], running["done"]) == ("bill", ["default", "slow"], 0)
     assert (task["task"], task["queues"], task["done"], task["failed"]) == ("mail", ["default", "slow"], 1, 1)
     assert (task["running"], task["waiting"]["mean_ms"]) == ({"mean_ms": 2000, "p95_ms": 2000}, 200)
     assert task["per_minute"] == 2 * task["failures_per_minute"] > 0
@@ -168,3 +171,43 @@ async def test_a_schedule_runs_now_and_keeps_its_next_tick(tmp_path: Path) -> No
         (record,) = (await root.get("/topics/reports/records")).json()["records"]
         assert (record["value"], record["headers"][0]) == ("sales", {"name": "logmq-schedule", "value": "nightly"})
         assert (await root.get("/schedules")).json()["schedules"] == [schedule]
+
+
+async def listed(client: httpx.AsyncClient) -> dict[str, tuple[list[str], Any]]:
+    """The queues and the schedule of each task."""
+    return {one["task"]: (one["queues"], one["schedule"]) for one in (await client.get("/tasks")).json()["tasks"]}
+
+
+async def test_a_task_is_listed_once_it_has_jobs_or_a_schedule(tmp_path: Path) -> None:
+    async with opened(tmp_path) as site, site.client("root") as root, site.client("alice") as alice:
+        await enqueue(root, "default", "delayed", delay_ms=60_000)
+        assert await listed(root) == {"delayed": (["default"], None)}
+
+        await enqueue(root, "default", "waiting", headers={"logmq-job-after": new_uuid(1)})
+        await enqueue(root, "secret", "ready")
+        for name, task in ("task:nightly", "nightly"), ("report-7", "report"):
+            schedule = {"cron": "0 3 * * *", "value": {"task": task}, "is_task": True}
+            assert (await root.put(f"/topics/tasks.queue.secret/schedules/{name}", json=schedule)).is_success
+        assert await listed(root) == {
+            "delayed": (["default"], None),
+            "waiting": (["default"], None),
+            "ready": (["secret"], None),
+            "nightly": (["secret"], {"topic": "tasks.queue.secret", "name": "task:nightly"}),
+            "report": (["secret"], None),
+        }
+
+        await site.allow("allow alice describe group:tasks", "allow alice describe topic:tasks.queue.default")
+        assert list(await listed(alice)) == ["delayed", "waiting"]
+
+
+async def test_a_long_backlog_is_read_in_several_requests_and_only_once(
+    http: HttpStage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("logmq.broker.queues.operations.failures.JOB_SEARCH_TIME_S", 0)
+    records = [{"value": {"task": task}} for task in ["common"] * 600 + ["rare"]]
+    await enqueue(http.client, "default", "common")
+    assert (await http.client.post("/topics/tasks.queue.default/records", json={"records": records})).is_success
+
+    answers = [(await http.client.get("/tasks")).json() for _ in range(4)]
+    assert [one.get("is_counting", False) for one in answers] == [True, True, False, False]
+    assert [len(one["tasks"]) for one in answers] == [1, 1, 2, 2]

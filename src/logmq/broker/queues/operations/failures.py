@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from typing import NamedTuple
+
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.operations.search import existing_queues
@@ -9,7 +12,17 @@ from logmq.broker.queues.tools.admin import bring_up_to_date, count_latest
 from logmq.broker.queues.tools.failures import list_failures, task_history
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
+from logmq.config.groups import is_task_queue
+from logmq.errors import UnknownTopic
+from logmq.limits import JOB_SEARCH_TIME_S
 from logmq.wire.http.tasks import FailureList, FailuresQuery, TaskHistory
+
+
+class TasksWithJobs(NamedTuple):
+    """The names of tasks, by the topic of their queue. Unless `is_complete`, another call reads further."""
+
+    by_topic: dict[str, list[str]]
+    is_complete: bool
 
 
 class FailureReports:
@@ -53,6 +66,20 @@ class FailureReports:
         queues = existing_queues(self.coordinators.of(group), group, topics)
         await count_latest(queues)
         return not any(served.results.summaries.is_counting for served in queues)
+
+    @routed("queues.task_names")
+    async def task_names(self, group: str, topics: list[str]) -> TasksWithJobs:
+        """The tasks that have unfinished or failed jobs in a group's task queues, as far as a moment allows to read."""
+        of_tasks = [topic for topic in topics if is_task_queue(group, topic)]
+        queues = existing_queues(self.coordinators.of(group), group, of_tasks)
+        deadline_s = self._clock.monotonic() + JOB_SEARCH_TIME_S
+        by_topic = {}
+        is_complete = True
+        for served in queues:
+            with suppress(UnknownTopic):  # the topic has no message yet, or was deleted a moment ago
+                is_complete &= await served.task_names.read_until(deadline_s)
+                by_topic[served.queue.state.topic] = sorted(served.task_names.names)
+        return TasksWithJobs(by_topic, is_complete)
 
     @routed("queues.task_history")
     async def history(self, group: str, topics: list[str], task: str | None) -> TaskHistory:

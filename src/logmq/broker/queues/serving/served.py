@@ -23,6 +23,7 @@ from logmq.broker.queues.letters.dead_letters import DeadLetters
 from logmq.broker.queues.messages.reading import Selection
 from logmq.broker.queues.messages.split import reason_for
 from logmq.broker.queues.records.results import Results
+from logmq.broker.queues.records.task_names import TaskNames
 from logmq.broker.queues.records.uuids import Uuids
 from logmq.broker.queues.serving.attendance import Attendance
 from logmq.broker.queues.serving.history import History
@@ -138,6 +139,7 @@ class ServedQueue:
         self.prefetch_rules = PrefetchRules(queue)
         self.results = Results(queue, self.dead_letters)
         self.uuids = Uuids(queue, self.results, self.dead_letters)
+        self.task_names = TaskNames(queue, self.dead_letters)
         self.attendance = Attendance(queue)
         self.senders = Senders(queue)
         self.unknown_tasks = UnknownTasks(queue)

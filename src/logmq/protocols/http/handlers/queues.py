@@ -211,7 +211,7 @@ def _unescaped(text: str) -> str:
 async def describe_job(request: Request) -> Response:
     """Describe one job by its id, its uuid or a receipt. With a timeout, wait until it is `finished` or `dead`."""
     query = query_of(request, JobQuery)
-    id = await _resolved(request, request.path_params["job"], "job")
+    id = await resolved_id(request, request.path_params["job"], "job")
     return answer_json(await _described(request, query, request.path_params["topic"], id))
 
 
@@ -258,7 +258,7 @@ async def _charge_results(request: Request, jobs: Sequence[JobReport]) -> None:
 async def list_parents(request: Request) -> Response:
     """List one page of the jobs that a job runs after. Their results do not expire while the job needs them."""
     query, queues, access = query_of(request, ParentsQuery), context_of(request).broker.queues, access_of(request)
-    id = await _resolved(request, request.path_params["job"], "job")
+    id = await resolved_id(request, request.path_params["job"], "job")
     page = await queues.parents(*queue_of(request), id, query.after, with_results=query.results)
 
     readable = {
@@ -360,7 +360,7 @@ async def _chosen(request: Request, body: JobsToRetry | JobsToCancel) -> tuple[l
     """The ids or the states that the body names, which also go into the audit log. Raises: InvalidInput, Fault."""
     if (body.ids is None) == (body.states is None):
         raise InvalidInput('name either some jobs, as in {"ids": ["0-17"]}, or all, as in {"states": ["dead"]}')
-    ids = [await _resolved(request, text, f"ids[{index}]") for index, text in enumerate(body.ids or ())]
+    ids = [await resolved_id(request, text, f"ids[{index}]") for index, text in enumerate(body.ids or ())]
     states = sorted({JobState(name) for name in body.states or ()})
     about(request, f"{'/'.join(queue_of(request))} {_shown(ids) if ids else 'all ' + ','.join(states)}")
     return ids, states
@@ -371,7 +371,7 @@ def _shown(ids: Sequence[JobId]) -> str:
     return ",".join(map(str, ids[:_AUDITED_IDS_MAX])) + rest
 
 
-async def _resolved(request: Request, text: str, field: str) -> JobId:
+async def resolved_id(request: Request, text: str, field: str) -> JobId:
     """The id of a job in the request's queue, given its id, a receipt or its uuid. Raises: Fault, UnknownJob."""
     if (uuid := as_uuid(text)) is None:
         return _job_id(text, field)

@@ -12,8 +12,11 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.groups.offsets import check_group_name
+from logmq.broker.queues.operations.failures import TasksWithJobs
 from logmq.broker.queues.tools.failures import task_history
 from logmq.broker.queues.tools.selection import JobSelection
+from logmq.broker.schedules.schedules import ScheduledTask
+from logmq.config.groups import is_task_queue
 from logmq.errors import InvalidJobRequest, RequestError, UnknownGroup, UnknownQueue
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.calls.auditing import about
@@ -21,6 +24,7 @@ from logmq.protocols.http.context import context_of
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
+from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX
 from logmq.wire.http.tasks import (
     ApplicationQuery,
     ChangedJobs,
@@ -31,6 +35,7 @@ from logmq.wire.http.tasks import (
     TaskLine,
     TaskList,
     TaskQuery,
+    TaskSchedule,
     TaskTimes,
     TaskToCancel,
     TaskToRetry,
@@ -51,23 +56,44 @@ _UNENDED_STATES = {"ready", "delayed", "waiting", "running"}
 
 async def list_tasks(request: Request) -> Response:
     """List the tasks of an application with their outcomes, recent rates, durations and waiting times."""
-    query = query_of(request, ApplicationQuery)
-    is_counting = False
-    if topics := await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.DESCRIBE):
-        with suppress(RequestError):  # a coordinator of an earlier release counts only since its start
-            is_counting = not await context_of(request).broker.queues.failures.count_stored(query.group, topics)
+    query, broker = query_of(request, ApplicationQuery), context_of(request).broker
+    topics = await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.DESCRIBE)
+    if not topics:
+        return answer_json(TaskList([]))
+
+    is_counted = True
+    with_jobs = TasksWithJobs({}, is_complete=True)
+    with suppress(RequestError):  # a coordinator of an earlier release knows one of these calls, or neither
+        is_counted = await broker.queues.failures.count_stored(query.group, topics)
+        with_jobs = await broker.queues.failures.task_names(query.group, topics)
+    scheduled = await _scheduled_tasks(request, [one for one in topics if is_task_queue(query.group, one)])
 
     by_task: defaultdict[str, dict[str, TaskCounters]] = defaultdict(dict)
     for report in await _reports(request, counts_latest=True, lists_tasks=True):
-        announced = {task: _NO_ATTEMPTS for worker in report.workers for task in worker.profile.tasks or ()}
-        stalled = {one.task: _NO_ATTEMPTS for one in report.stalled_tasks if one.task != report.topic}
-        for task, counters in (announced | stalled | report.tasks).items():
+        names = [task for worker in report.workers for task in worker.profile.tasks or ()]
+        names += [one.task for one in report.stalled_tasks if one.task != report.topic]
+        names += [one.task for one in scheduled if one.topic == report.topic]
+        names += with_jobs.by_topic.get(report.topic, [])
+        for task, counters in (dict.fromkeys(names, _NO_ATTEMPTS) | report.tasks).items():
             by_task[task][queue_name(report.group, report.topic)] = counters
-    lines = [_task_line(task, by_task[task]) async for task in in_turns(sorted(by_task))]
-    return answer_json(TaskList(lines, is_counting))
+
+    declared = {
+        task: TaskSchedule(topic, TASK_SCHEDULE_PREFIX + task) for topic, task, is_declared in scheduled if is_declared
+    }
+    lines = [_task_line(task, by_task[task], declared.get(task)) async for task in in_turns(sorted(by_task))]
+    return answer_json(TaskList(lines, is_counting=not (is_counted and with_jobs.is_complete)))
 
 
-def _task_line(task: str, by_queue: dict[str, TaskCounters]) -> TaskLine:
+async def _scheduled_tasks(request: Request, topics: list[str]) -> list[ScheduledTask]:
+    """The tasks that the schedules of these topics call; none if the schedules are led by an earlier release."""
+    try:
+        return await context_of(request).broker.schedules.tasks_in(topics) if topics else []
+    except RequestError:
+        return []
+
+
+def _task_line(task: str, by_queue: dict[str, TaskCounters], schedule: TaskSchedule | None) -> TaskLine:
+    """Sum up what the queues of a task have counted."""
     counters = list(by_queue.values())
     outcomes = Counter[str]()
     for one in counters:
@@ -86,6 +112,7 @@ def _task_line(task: str, by_queue: dict[str, TaskCounters]) -> TaskLine:
         failures_per_minute=round(sum([one.failures_per_minute for one in counters]), 2),
         running=_times([(one.running_counts, one.running_s, one.running_max_s) for one in counters]),
         waiting=_times([(one.waiting_counts, one.waiting_s, one.waiting_max_s) for one in counters]),
+        schedule=schedule,
     )
 
 

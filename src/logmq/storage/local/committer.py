@@ -5,6 +5,9 @@ on the loop if the thread is idle, the commit is small, and recent commits were 
 every client. While the thread is busy everything goes to it, which keeps the order; and while it waits for the disk,
 the loop receives what will be the next commit.
 
+On a busy machine, a commit also waits for a processor. That time does not count against the disk: the thread would wait
+just as long, and its two switches would add to the load.
+
 A large commit is synced by a work thread while the commit thread writes the next one to the logs: both take about as
 long, and would otherwise wait for each other.
 
@@ -28,13 +31,16 @@ from logmq.runtime.clock import monotonic
 from logmq.storage.calls import PendingCall
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.files import SyncFailed
+from logmq.storage.local.run_queue import RunQueueDelay
 from logmq.storage.waiters import set_outcome
 
 T = TypeVar("T")
 
 
 QUICK_COMMIT_S = 0.001
-"""If commits take longer than this on average, they go to the thread."""
+"""If commits take longer than this on average, without their waits for a processor, they go to the thread."""
+WATCHED_COMMIT_COUNT = 200
+"""After a slow commit, the waits for a processor are measured for so many. A quiet machine saves that system call."""
 OVERLAPPING_SIZE_MIN = 512 * KIB
 """From this size on, a commit's sync takes long enough to be worth another thread."""
 _WEIGHT = 0.1
@@ -83,7 +89,11 @@ class Committer:
         self._syncing: list[PendingCall] = []
         """The calls that a work thread is syncing."""
         self._average_s = 0.0
-        """How long commits take, on the loop or the thread."""
+        """How long commits take, on the loop or the thread, without their known waits for a processor."""
+        self._watched_count = 0
+        """For how many more commits those waits are measured."""
+        self._loop_delay = RunQueueDelay()
+        self._thread_delay = RunQueueDelay()
         self._ended = False
         self._queue: queue.SimpleQueue[list[Item] | None] = queue.SimpleQueue()  # gevent may replace it after import
         self._thread = threading.Thread(target=self._run, name="logmq-commit", daemon=True)
@@ -112,6 +122,8 @@ class Committer:
         self._hand_over()
         self._queue.put(None)
         await self._loop.run_in_executor(None, self._thread.join)
+        self._loop_delay.close()
+        self._thread_delay.close()
 
     # -- on the loop -------------------------------------------------------------------------------------------------
 
@@ -144,13 +156,13 @@ class Committer:
         return quick and size <= LOOP_COMMIT_SIZE_MAX
 
     def _commit_here(self, calls: list[PendingCall]) -> None:
+        """Carry out a commit on the loop, and answer its callers."""
         try:
-            took_s = self._commit(calls)
+            self._commit(calls, self._loop_delay)
         except BaseException as error:
             self._end(error, list(calls))
         else:
-            self._owner.committed(calls)  # first, as it answers the clients
-            self._observe(took_s)
+            self._owner.committed(calls)
 
     def _calls_done(self, calls: list[PendingCall]) -> None:
         self._given_count -= len(calls)
@@ -224,10 +236,11 @@ class Committer:
             self._commit_and_notify(calls, size)
 
     def _commit_and_notify(self, calls: list[PendingCall], size: int) -> None:
+        """Carry out a commit of `size` bytes on the thread, and let the loop answer its callers."""
         if size >= OVERLAPPING_SIZE_MIN and self._sync.name == "always":
             self._commit_overlapping(calls)
         else:
-            self._observe(self._commit(calls))
+            self._commit(calls, self._thread_delay)
             self._loop.call_soon_threadsafe(self._calls_done, calls)
 
     def _commit_overlapping(self, calls: list[PendingCall]) -> None:
@@ -236,7 +249,7 @@ class Committer:
 
         def synced(error: BaseException | None) -> None:
             if error is None:
-                self._observe(monotonic() - began)
+                self._observe(monotonic() - began, delay_s=0.0)
                 self._loop.call_soon_threadsafe(self._calls_done, calls)
                 self._syncing = []  # only now: at every moment these calls are either here or answered
             else:
@@ -246,18 +259,30 @@ class Committer:
         self._syncing = calls
         self._commits.begin_sync(synced)
 
-    def _commit(self, calls: list[PendingCall]) -> float:
-        """Carry out a commit, and return the seconds that it took."""
+    def _commit(self, calls: list[PendingCall], delay: RunQueueDelay) -> None:
+        """Carry out a commit, and note how long it took. `delay` belongs to the calling thread."""
         began = monotonic()
+        delay_before_s = delay.total_s() if self._watched_count else None
+
         self._commits.write(calls)
         if self._sync.name == "always":
             self._commits.sync()
         elif self._sync.name == "never":
             self._commits.publish()
-        return monotonic() - began
+        took_s = monotonic() - began
 
-    def _observe(self, took_s: float) -> None:
-        self._average_s += _WEIGHT * (took_s - self._average_s)
+        delay_s = 0.0
+        if took_s >= QUICK_COMMIT_S:
+            self._watched_count = WATCHED_COMMIT_COUNT
+            if delay_before_s is not None and (delay_after_s := delay.total_s()) is not None:
+                delay_s = min(delay_after_s - delay_before_s, took_s)
+        elif self._watched_count:
+            self._watched_count -= 1
+        self._observe(took_s, delay_s)
+
+    def _observe(self, took_s: float, delay_s: float) -> None:
+        """Count a commit that took `took_s`, of which it waited `delay_s` for a processor."""
+        self._average_s += _WEIGHT * (took_s - delay_s - self._average_s)
         self._commits.metrics.commit_seconds.observe(took_s)
 
     def _sync_in_time(self, interval_s: float, due: float | None) -> float | None:

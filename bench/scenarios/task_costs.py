@@ -64,7 +64,7 @@ def _conversion_costs(kind: Any, value: Any, call_count: int, run: Run) -> dict[
         calls = {
             "encode": partial(task.bind, value),
             "Celery's serializer": lambda: kombu_json.dumps(plain()),
-            "decode": partial(task._signature.arguments_of, task.bind(value)._call),
+            "decode": partial(task._definition.signature.arguments_of, task.bind(value)._call),
         }
         costs_us = _costs_us(calls, call_count, run.count(15))
     return {**costs_us, "ratio": costs_us["encode"] / costs_us["Celery's serializer"]}

@@ -25,13 +25,14 @@ if TYPE_CHECKING:
     from logmq.api.record import GroupInfo, TopicInfo
     from logmq.api.session.runner import SessionThread
     from logmq.api.session.session import ClientSession
-    from logmq.api.task_queue.definition import TaskClient, TaskRegistry
+    from logmq.api.task_queue.definition import TaskRegistry
     from logmq.api.task_queue.enqueueing import BoundTask
     from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
     from logmq.api.task_queue.middleware import Middleware
     from logmq.api.task_queue.options import TaskArguments
     from logmq.api.task_queue.scheduled_calls import ScheduledCalls
     from logmq.api.task_queue.task import Task
+    from logmq.api.task_queue.task_client import PublicClient
     from logmq.api.topic import Topic, Transaction
     from logmq.api.worker.options import WorkArguments
     from logmq.wire.http.tasks import CancelledState, RetriedState
@@ -492,35 +493,37 @@ def new_registry(application: str | None = None, task_defaults: TaskArguments | 
 
 
 def add_handler(
-    log: TaskClient,
+    client: PublicClient,
     codec: ValueCodec,
     group: str,
     function: Callable[..., object],
     options: TaskArguments,
     **choices: Any,
 ) -> None:
-    """See `TopicHandle.handler`."""
+    """Register a function as the handler of a group for a topic. Raises: TypeError, ValueError."""
     from logmq.api.task_queue.handlers import EventHandler  # noqa: PLC0415 - most programs only send and read
+    from logmq.api.task_queue.task_client import TaskClient  # noqa: PLC0415
 
-    EventHandler(log, codec, group, function, options, **choices).register()
+    EventHandler(TaskClient(client), codec, group, function, options, **choices).register()
 
 
-def scheduled_calls(log: TaskClient, session: ClientSession) -> ScheduledCalls:
-    """See `Log.schedule`."""
+def scheduled_calls(client: PublicClient, session: ClientSession) -> ScheduledCalls:
+    """The schedules that the client's application makes at run time."""
     from logmq.api.task_queue.scheduled_calls import ScheduledCalls  # noqa: PLC0415 - most programs only send and read
+    from logmq.api.task_queue.task_client import TaskClient  # noqa: PLC0415
 
-    return ScheduledCalls(log, session)
+    return ScheduledCalls(TaskClient(client), session)
 
 
-def outbox_admin(log: TaskClient, admin: Admin, group: str | None) -> OutboxAdmin:
+def outbox_admin(client: PublicClient, admin: Admin, group: str | None) -> OutboxAdmin:
     """The calls about the outboxes of a group, which by default is the client's application."""
     from logmq.api.admin.outboxes import OutboxAdmin  # noqa: PLC0415 - few programs need it
 
-    return OutboxAdmin(admin, log._tasks.group if group is None else group)
+    return OutboxAdmin(admin, client._tasks.group if group is None else group)
 
 
-def task_admin(log: TaskClient, admin: Admin, group: str | None, queue: str | None) -> TaskAdmin:
+def task_admin(client: PublicClient, admin: Admin, group: str | None, queue: str | None) -> TaskAdmin:
     """The calls about the tasks of a group, by default that of the client's application."""
     from logmq.api.admin.tasks import TaskAdmin  # noqa: PLC0415 - most programs only send and read
 
-    return TaskAdmin(admin, log._tasks.group if group is None else group, queue)
+    return TaskAdmin(admin, client._tasks.group if group is None else group, queue)

@@ -120,7 +120,7 @@ def check_project() -> None:
     _check_name_is_free(mq._tasks.group)
     for task in mq._tasks.tasks():
         try:
-            task._signature  # noqa: B018 - this checks its annotations
+            task.signature  # noqa: B018 - this checks its annotations
         except TypeError as error:
             raise ImproperlyConfigured(str(error)) from None
 

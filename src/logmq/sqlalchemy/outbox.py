@@ -16,11 +16,12 @@ from logmq.api.outbox.relay import Relay, send_all
 from logmq.api.outbox.table import outbox_name
 from logmq.api.outbox.testing import HiddenJob, test_brokers
 from logmq.api.session.handles import TopicHandle
-from logmq.api.task_queue.definition import TaskDefinition
-from logmq.api.task_queue.enqueueing import BoundTask, checked_calls, enqueueing
+from logmq.api.task_queue.defined_task import DefinedTask, definition_of
+from logmq.api.task_queue.enqueueing import BoundTask, PendingCall, checked_calls, enqueueing, pending_call
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
 from logmq.api.task_queue.outboxes import ClientRelay, NewRow, SendArguments, event_row, job_row
 from logmq.api.task_queue.task import AsyncTask, Task
+from logmq.api.task_queue.task_client import TaskClient
 from logmq.api.worker.databases.engines import replace_pool_after_fork
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import RequestError
@@ -91,7 +92,7 @@ class Outbox:
         if self._poll_interval_s == 0:
             raise ValueError("poll_interval must be more than 0 seconds")
 
-        self._client = log
+        self._client = TaskClient(log)
         self._engine = sync_engine
         self._table = define_table(checked(table_name, str, "table_name"), checked(metadata, sa.MetaData, "metadata"))
         self._name = None if name is None else outbox_name(checked(name, str, "name"))
@@ -128,10 +129,10 @@ class Outbox:
     ) -> AsyncTaskJob[R]: ...
     @overload
     def enqueue(
-        self, session: _Target, task: TaskDefinition[P, Any], /, *args: P.args, **kwargs: P.kwargs
+        self, session: _Target, task: DefinedTask[P, Any], /, *args: P.args, **kwargs: P.kwargs
     ) -> TaskJob[Any] | AsyncTaskJob[Any]: ...
     def enqueue(
-        self, session: _Target, task: TaskDefinition[..., Any], /, *args: Any, **kwargs: Any
+        self, session: _Target, task: DefinedTask[..., Any], /, *args: Any, **kwargs: Any
     ) -> TaskJob[Any] | AsyncTaskJob[Any]:
         """Add a call of `task` to the session's transaction. A rollback, also to a savepoint, removes it.
 
@@ -146,12 +147,11 @@ class Outbox:
         `AsyncConnection` in autocommit mode.
         """
         _check_target(session)
-        if not isinstance(task, TaskDefinition):
-            raise TypeError(f"task must be a function with the decorator mq.task, not {type(task).__name__}")
-        known = self._client._tasks.by_name.get(task.name)
-        if task._client is not self._client or not (task._options.is_remote or known is task._original):
+        definition = definition_of(task)
+        is_known = definition.options.is_remote or self._client.registry.by_name.get(task.name) is definition.original
+        if definition.client.public is not self._client.public or not is_known:
             raise ValueError(f"task {task.name!r} belongs to another client than this outbox")
-        return self._add(session, [BoundTask(task, args, kwargs)])[0]
+        return self._add(session, [pending_call(definition, args, kwargs)])[0]
 
     def enqueue_many(self, session: _Target, calls: Iterable[BoundTask[J]]) -> list[J]:
         """Add many calls to the session's transaction, and return their jobs in the same order.
@@ -176,13 +176,13 @@ class Outbox:
         _check_target(session)
         self._insert(session, [event_row(self._client, topic, value, self._owner(), **options)])
 
-    def _add(self, session: _Target, calls: list[BoundTask[Any]]) -> list[TaskJob[Any] | AsyncTaskJob[Any]]:
+    def _add(self, session: _Target, calls: list[PendingCall]) -> list[TaskJob[Any] | AsyncTaskJob[Any]]:
         with enqueueing(self._client, calls) as messages:
             if messages:
                 self._insert(session, [job_row(self._client, message, self._owner()) for message in messages])
 
         return [
-            (AsyncTaskJob if isinstance(call._task, AsyncTask) else TaskJob)(call._task, message.uuid)
+            (AsyncTaskJob if isinstance(call.task.task, AsyncTask) else TaskJob)(call.task.task, message.uuid)
             for call, message in zip(calls, messages, strict=True)
         ]
 
@@ -202,7 +202,7 @@ class Outbox:
             insert_before_commit(session, self._table.insert(), rows)
 
     def _owner(self) -> bytes:
-        return encode_owner(self._client._tasks.group)
+        return encode_owner(self._client.registry.group)
 
     def _default_name(self) -> str:
         """It has neither the host nor the directory, which often change from one deployment to the next."""
@@ -214,8 +214,8 @@ class Outbox:
         return self._hidden.find(uuid) or find_message(self._table, self._engine, uuid)
 
     def _relay(self, log: WorkerClient) -> Relay:
-        table = OutboxTable(self._table, self._engine, self._client._tasks.group, self._name or self._default_name())
-        return _TaskRelay(log, self._client._tasks, table, self._poll_interval_s, self._hidden)
+        table = OutboxTable(self._table, self._engine, self._client.registry.group, self._name or self._default_name())
+        return _TaskRelay(log, self._client.registry, table, self._poll_interval_s, self._hidden)
 
 
 class _Siblings:
@@ -250,9 +250,9 @@ class _Siblings:
         return [self._latest] if test_brokers else list(self._outboxes)
 
 
-def _broker_of(log: Log | AsyncLog) -> object:
-    connector = getattr(log, "_connector", None)
-    return log if connector is None else str(connector)
+def _broker_of(client: TaskClient) -> object:
+    connector = getattr(client.public, "_connector", None)
+    return client.public if connector is None else str(connector)
 
 
 def _check_target(session: _Target) -> None:

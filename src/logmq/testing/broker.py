@@ -22,7 +22,7 @@ from logmq.values.arguments import Duration, check_seconds
 if TYPE_CHECKING:
     from logmq.api.async_client import AsyncClient
     from logmq.api.client import Client
-    from logmq.api.task_queue.definition import TaskDefinition
+    from logmq.api.task_queue.defined_task import DefinedTask
 
 
 class Broker(embedded.Broker):
@@ -88,7 +88,7 @@ class Broker(embedded.Broker):
             hidden_jobs.clear()
             client._reconnect(original)
 
-    def enqueued(self, task: TaskDefinition[..., Any]) -> list[dict[str, Any]]:
+    def enqueued(self, task: DefinedTask[..., Any]) -> list[dict[str, Any]]:
         """Return the calls of a task that are waiting to run, the oldest first, without running them.
 
             assert logmq_own_broker.enqueued(send_welcome) == [{"email": "ada@example.com"}]

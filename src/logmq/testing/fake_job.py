@@ -20,7 +20,7 @@ from logmq.api.record import Record
 from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.current import TaskContext, task_context
 from logmq.api.task_queue.current_job import CurrentJob
-from logmq.api.task_queue.definition import TaskDefinition
+from logmq.api.task_queue.defined_task import DefinedTask
 from logmq.api.task_queue.messages import checked_headers
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
 from logmq.limits import JOB_LOCK_MAX_MS, JOB_RESULT_SIZE_MAX
@@ -107,13 +107,13 @@ class FakeJob:
 
 
 def _parent(task: object, result: object) -> FoundParent:
-    if not isinstance(task, TaskDefinition):
+    if not isinstance(task, DefinedTask):
         raise TypeError(f"the keys of parents must be tasks, not {type(task).__name__}")
     uuid = new_uuid(SYSTEM_CLOCK.now_ms())
     job: JobInfo[bytes] = JobInfo(uuid, "finished", 0, None, None, None, None, uuid=uuid, task=task.name)
     if isinstance(result, BaseException):
         return FoundParent(uuid, replace(job, state="dead", attempts=1, error=reason_text(result)))
-    return FoundParent(uuid, replace(job, outcome="done", result=task._signature.encode_result(result)))
+    return FoundParent(uuid, replace(job, outcome="done", result=task._definition.signature.encode_result(result)))
 
 
 class _Job(AsyncJob[bytes], eq=False):

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from logmq.api.task_queue.applications import group_of, queue_prefix
 from logmq.api.task_queue.conversion.annotations import signature_of
-from logmq.api.task_queue.definition import TaskClient, TaskDefinition
+from logmq.api.task_queue.defined_task import definition_of
+from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.messages import decode, task_name_in
-from logmq.api.task_queue.task import AsyncTask, Task
+from logmq.api.task_queue.task_client import PublicClient
 from logmq.errors import UnknownQueue, UnknownTopic
 
 if TYPE_CHECKING:
@@ -17,32 +18,31 @@ if TYPE_CHECKING:
     from logmq.api.record import Record
 
 
-def waiting_calls(broker: Log, task: TaskDefinition[..., Any]) -> list[dict[str, Any]]:
-    """See `Broker.enqueued`."""
-    if not isinstance(task, Task | AsyncTask):
-        raise TypeError(f"task must be a function with the decorator mq.task, not {type(task).__name__}")
-    relay_outboxes(broker, task._client)
+def waiting_calls(broker: Log, public_task: object) -> list[dict[str, Any]]:
+    """The arguments of each ready or delayed job of a task, by parameter, the oldest first. Raises: TypeError."""
+    task = definition_of(public_task)
+    relay_outboxes(broker, task.client.public)
     messages = _waiting_messages(broker, task)
 
     calls = []
     for message in messages:
         if task_name_in(message.value) == task.name:
-            args, kwargs = task._signature.arguments_of(decode(message.value))
-            calls.append(dict(signature_of(task._function).bind(*args, **kwargs).arguments))
+            args, kwargs = task.signature.arguments_of(decode(message.value))
+            calls.append(dict(signature_of(task.function).bind(*args, **kwargs).arguments))
     return calls
 
 
-def relay_outboxes(broker: Log, client: TaskClient) -> None:
+def relay_outboxes(broker: Log, client: PublicClient) -> None:
     """Move what has been committed to the outboxes of a client to the broker."""
     with ThreadPoolExecutor(1) as thread:  # an async test has an event loop on this one
         thread.submit(client._tasks.relay_for_test, broker).result()
 
 
-def _waiting_messages(broker: Log, task: Task[..., Any] | AsyncTask[..., Any]) -> list[Record[bytes]]:
-    if (chosen := task._sending.topic) is not None:
+def _waiting_messages(broker: Log, task: TaskDefinition) -> list[Record[bytes]]:
+    if (chosen := task.sending.topic) is not None:
         topics = [chosen]
     else:
-        topics = [topic for topic in broker.topics() if topic.startswith(queue_prefix(task._client._tasks.group))]
+        topics = [topic for topic in broker.topics() if topic.startswith(queue_prefix(task.client.registry.group))]
     messages = [message for topic in topics for message in _waiting_in(broker, topic)]
     return sorted(messages, key=lambda message: (message.timestamp, message.partition, message.offset))
 

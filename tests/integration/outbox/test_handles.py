@@ -54,7 +54,7 @@ def test_a_job_that_was_rolled_back_or_is_of_another_task_is_unknown(shop):
     with Session(shop.engine) as session:
         rolled_back = shop.outbox.enqueue(session, shop.ship, 8)
         session.flush()
-    other_task = shop.log._tasks.by_name["idle"]
+    other_task = shop.log._tasks.by_name["idle"].task
 
     for job in (rolled_back, shop.ship.job(uuid4()), other_task.job(committed.uuid)):
         for call in (job.status, job.result, job.cancel):

@@ -138,7 +138,7 @@ async def test_the_output_of_another_task_is_not_revealed(simulation: Simulation
     with pytest.raises(logmq.UnknownJob):
         await shop.follow(shop.read.job(other.uuid))
 
-    await shop.mq.delete_topic(other._task._topic)
+    await shop.mq.delete_topic(other._definition.topic)
     with pytest.raises(logmq.UnknownJob):
         await shop.follow(shop.read.job(other.uuid))
     assert await shop.follow(other) == ([7], "finished")

@@ -36,12 +36,14 @@ current.py         the running task; current_job.py has `current_job`
 Defining them:
 
 handlers.py        `@topic.handler`: a function that runs like a task, for each message of a topic
-definition.py      a function with its options and its client
+defined_task.py    what every task has before it is enqueued: its name, a direct call, and `using`
+definition.py      the internal object behind a task or a handler: its function, its options and its client
+task_client.py     all that tasks need of their client
 registry.py        the tasks and handlers of one client, and the topics of its tasks
 identity.py        tells a function that is defined again from another of the same name
 schedules.py     * the schedules that call tasks
 declared.py      * keeps what the code declares in force, while old and new workers come and go
-clients.py         what tasks need of a client
+clients.py         what workers need of a client
 options.py         the arguments of the decorator
 
 One call:

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -115,10 +115,10 @@ class AbandonedSchedules(QueueDeclarations):
 
 
 def find_abandoned(
-    client: WorkerClient, topics: Sequence[str], tasks: Collection[TaskDefinition[..., Any]]
+    client: WorkerClient, topics: Sequence[str], tasks: Collection[TaskDefinition]
 ) -> list[AbandonedSchedules]:
     """Call this before the schedules of `topics` are set. It stores what later versions need. Raises: LogMQError."""
-    options = [task._options for task in tasks]
+    options = [task.options for task in tasks]
     used_topics = {one.topic for one in options}
 
     abandoned = set[Place]()

@@ -1,4 +1,4 @@
-"""What tasks need of a client. `Log` and `AsyncLog` fit these protocols, so this package need not import them."""
+"""What workers need of a client. `Log` and `AsyncLog` fit these protocols, so this package need not import them."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ class WorkerClient(SessionClient, Protocol):
     """A blocking client, with which a worker sets up its queues and schedules, and relays its outboxes."""
 
     def topic(self, name: str) -> Topic[bytes]:
-        """See `Log.topic`."""
+        """A handle for a topic of bytes. This makes no request."""
 
     def topics(self) -> list[str]:
-        """See `Log.topics`."""
+        """The names of the topics that the user may see."""
 
     def create_topic(self, name: str, partitions: int, settings: Mapping[str, str], *, exist_ok: bool) -> None:
-        """See `Log.create_topic`."""
+        """Create a topic. Raises: TopicExists, unless `exist_ok`."""
 
     def queue(self, group: str, topic: str) -> Queue[bytes]:
-        """See `Log.queue`."""
+        """A handle for the queue of a group on a topic. This makes no request."""

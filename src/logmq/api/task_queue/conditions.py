@@ -154,7 +154,7 @@ def _checked_rule(rule: KeyRule, name: str) -> KeyRule:
 def _key_of(rule: KeyRule | None, call: TaskCall, stored: Call | None) -> Key | None:
     if rule is None or rule is False:
         return None
-    signature = cast(TaskSignature, call._task._signature)  # only tasks have conditions
+    signature = cast(TaskSignature, call._task.signature)  # only tasks have conditions
     if rule is not True:
         key = rule if isinstance(rule, str) else rule(call)
     elif stored is None or signature.is_remote:  # only its worker knows the types of a remote task

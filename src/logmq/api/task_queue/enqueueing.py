@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from copy import deepcopy
 from operator import call as call_now
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from logmq.api import hooks
 from logmq.api.arguments.values import Outgoing, header_bytes
@@ -19,14 +19,30 @@ from logmq.api.task_queue.current import must_be_awaited
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
 from logmq.api.task_queue.messages import Call, TaskMessage, checked_headers
 from logmq.api.task_queue.middleware import TaskCall, warn_of_ignored_change
+from logmq.api.task_queue.task_client import PublicClient, TaskClient
 from logmq.client.errors import SendError
 
 if TYPE_CHECKING:
     from logmq.api.session.session import ClientSession
-    from logmq.api.task_queue.definition import TaskClient, TaskDefinition
+    from logmq.api.task_queue.defined_task import DefinedTask
+    from logmq.api.task_queue.definition import TaskDefinition
 
 J_co = TypeVar("J_co", covariant=True)
 J = TypeVar("J", TaskJob[Any], AsyncTaskJob[Any])
+
+
+class PendingCall(NamedTuple):
+    """A call of a task whose arguments have been checked and encoded."""
+
+    task: TaskDefinition
+    args: Sequence[object]
+    kwargs: Mapping[str, object]
+    encoded: Call
+
+
+def pending_call(task: TaskDefinition, args: Sequence[object], kwargs: Mapping[str, object]) -> PendingCall:
+    """Check and encode the arguments for a task. Raises: TypeError."""
+    return PendingCall(task, args, kwargs, task.encode(args, kwargs))
 
 
 class BoundTask(Generic[J_co]):
@@ -35,75 +51,73 @@ class BoundTask(Generic[J_co]):
     Each time that it is enqueued makes a new job. Its type parameter is the type of that job.
     """
 
-    __slots__ = ("_args", "_call", "_kwargs", "_task")
+    __slots__ = ("_args", "_call", "_kwargs", "_task")  # pickles have these names
 
-    def __init__(self, task: TaskDefinition[..., Any], args: Sequence[object], kwargs: Mapping[str, object]) -> None:
-        self._task = task
+    def __init__(self, task: TaskDefinition, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+        self._task: DefinedTask[..., Any] = task.task
+        self._call: Call = task.encode(args, kwargs)
+        if task.conditions.has_keys or task.client.registry.middleware:
+            # These look at the arguments later, when the caller may have changed them.
+            args, kwargs = deepcopy((args, kwargs))
         self._args = args
         self._kwargs = kwargs
-        self._call: Call = task._encode(args, kwargs)
 
     def __repr__(self) -> str:
         return f"BoundTask({self._task.name!r})"
 
-
-def bound_for_later(
-    task: TaskDefinition[..., Any], args: Sequence[object], kwargs: Mapping[str, object]
-) -> BoundTask[Any]:
-    """See `Task.bind`. Keys and middleware look at the arguments later, when the caller may have changed them."""
-    bound: BoundTask[Any] = BoundTask(task, args, kwargs)
-    if task._conditions.has_keys or task._client._tasks.middleware:
-        bound._args, bound._kwargs = deepcopy((args, kwargs))
-    return bound
+    def _pending(self) -> PendingCall:
+        return PendingCall(self._task._definition, self._args, self._kwargs, self._call)
 
 
 def checked_calls(
-    client: TaskClient, calls: Iterable[BoundTask[Any]], method: str = "enqueue_many"
-) -> list[BoundTask[Any]]:
-    """The argument of a method. Raises: TypeError, ValueError."""
-    listed = list(calls)
-    for one in listed:
-        if not isinstance(one, BoundTask):
-            raise TypeError(f"{method} takes what task.bind(...) returns, not {type(one).__name__}")
-        if one._task._client is not client:
-            raise ValueError(f"task {one._task.name!r} belongs to another client")
-    return listed
+    client: TaskClient, given: Iterable[BoundTask[Any]], method: str = "enqueue_many"
+) -> list[PendingCall]:
+    """The calls that a user has passed to `method`, which must be of this client. Raises: TypeError, ValueError."""
+    calls = []
+    for bound in given:
+        if not isinstance(bound, BoundTask):
+            raise TypeError(f"{method} takes what task.bind(...) returns, not {type(bound).__name__}")
+        call = bound._pending()
+        if call.task.client.public is not client.public:
+            raise ValueError(f"task {call.task.name!r} belongs to another client")
+        calls.append(call)
+    return calls
 
 
 # -- middleware --------------------------------------------------------------------------------------------------------
 
 
 def enqueueing(
-    client: TaskClient, calls: Sequence[BoundTask[Any]], *, for_schedule: bool = False
+    client: TaskClient, calls: Sequence[PendingCall], *, for_schedule: bool = False
 ) -> AbstractContextManager[list[TaskMessage]]:
     """The block in which the messages of these calls are sent, added to an outbox, or given to a schedule."""
-    messages = [one._task._message(one._call, for_schedule=for_schedule) for one in calls]
-    if calls and client._tasks.middleware:
+    messages = [one.task.message(one.encoded, for_schedule=for_schedule) for one in calls]
+    if calls and client.registry.middleware:
         return _within_middleware(client, calls, messages)
 
     for one, message in zip(calls, messages, strict=True):
-        if own_headers := one._task._sending.own_headers:
+        if own_headers := one.task.sending.own_headers:
             message.headers.extend(header_bytes(own_headers))
-        if (conditions := one._task._conditions) != NO_CONDITIONS:
-            message.headers.extend(conditions.headers(_visible_call(one, message), one._call))
+        if (conditions := one.task.conditions) != NO_CONDITIONS:
+            message.headers.extend(conditions.headers(_visible_call(one, message), one.encoded))
     return nullcontext(messages)
 
 
 @contextmanager
 def _within_middleware(
-    client: TaskClient, calls: Sequence[BoundTask[Any]], messages: list[TaskMessage]
+    client: TaskClient, calls: Sequence[PendingCall], messages: list[TaskMessage]
 ) -> Iterator[list[TaskMessage]]:
     visible_calls = tuple(map(_visible_call, calls, messages))
     failure = None
     with ExitStack() as stack:
         try:
-            for middleware in client._tasks.middleware:
+            for middleware in client.registry.middleware:
                 if (block := middleware.enqueueing(visible_calls)) is not None:
                     stack.enter_context(block)
             for one, call, message in zip(calls, visible_calls, messages, strict=True):
                 _warn_of_changes(one, call)
                 message.headers.extend(header_bytes(checked_headers(call.headers)))
-                message.headers.extend(one._task._conditions.headers(call, one._call))
+                message.headers.extend(one.task.conditions.headers(call, one.encoded))
             yield messages
         except BaseException as error:
             failure = error
@@ -112,41 +126,40 @@ def _within_middleware(
         raise failure
 
 
-def _visible_call(call: BoundTask[Any], message: TaskMessage) -> TaskCall:
-    headers = dict(call._task._sending.own_headers or {})
-    return TaskCall(
-        call._task, call._args, call._kwargs, topic=message.topic, uuid=message.uuid or None, headers=headers
-    )
+def _visible_call(call: PendingCall, message: TaskMessage) -> TaskCall:
+    headers = dict(call.task.sending.own_headers or {})
+    return TaskCall(call.task, call.args, call.kwargs, topic=message.topic, uuid=message.uuid or None, headers=headers)
 
 
-def _warn_of_changes(one: BoundTask[Any], call: TaskCall) -> None:
+def _warn_of_changes(one: PendingCall, call: TaskCall) -> None:
     """The arguments were encoded before the middleware, so even a change within one of them is lost.
 
     It takes a second encoding to notice that, so only one call of each task is checked.
     """
     call._warn_of_changes()
-    task = one._task._original
-    if call._shown and not task._has_compared_arguments:
-        task._has_compared_arguments = True
+    task = one.task.original
+    if call._shown and not task.has_compared_arguments:
+        task.has_compared_arguments = True
         with suppress(TypeError):
-            if one._task._signature.call_of(one._args, one._kwargs) == one._call:
+            if one.task.signature.call_of(one.args, one.kwargs) == one.encoded:
                 return
-        if not any(isinstance(value, Iterator) for value in (*one._args, *one._kwargs.values())):  # which is used up
-            warn_of_ignored_change(one._task.name, "arguments")
+        if not any(isinstance(value, Iterator) for value in (*one.args, *one.kwargs.values())):  # which is used up
+            warn_of_ignored_change(one.task.name, "arguments")
 
 
 # -- many at once ------------------------------------------------------------------------------------------------------
 
 
-def enqueue_many(client: TaskClient, given: Iterable[BoundTask[Any]]) -> list[TaskJob[Any]]:
-    """See `Log.enqueue_many`."""
+def enqueue_many(public: PublicClient, given: Iterable[BoundTask[Any]]) -> list[TaskJob[Any]]:
+    """Store a job for each call, in the outbox or with one send for each queue, and return the jobs in order."""
+    client = TaskClient(public)
     calls = checked_calls(client, given)
     with enqueueing(client, calls) as messages:
-        if client._tasks.outbox is not None:
-            client._tasks.outbox.add(messages)
+        if client.registry.outbox is not None:
+            client.registry.outbox.add(messages)
             return _unrelayed(TaskJob, calls, messages)
         bulk = _Bulk(client, messages)
-        runner = client._runner()
+        runner = client.runner()
         runner.call(bulk.prepare(runner.session))
         for topic in bulk.topics:
             with hooks.sending(hooks.SendCall(topic, None)) as send:
@@ -155,15 +168,16 @@ def enqueue_many(client: TaskClient, given: Iterable[BoundTask[Any]]) -> list[Ta
 
 
 @must_be_awaited(lambda _: "no jobs were enqueued, since the call that enqueues many was never awaited")
-async def enqueue_many_async(client: TaskClient, given: Iterable[BoundTask[Any]]) -> list[AsyncTaskJob[Any]]:
-    """See `AsyncLog.enqueue_many`."""
+async def enqueue_many_async(public: PublicClient, given: Iterable[BoundTask[Any]]) -> list[AsyncTaskJob[Any]]:
+    """Store a job for each call without blocking the event loop, and return the jobs in order."""
+    client = TaskClient(public)
     calls = checked_calls(client, given)
     with enqueueing(client, calls) as messages:
-        if client._tasks.outbox is not None:
-            await client._tasks.outbox.add_async(messages)
+        if client.registry.outbox is not None:
+            await client.registry.outbox.add_async(messages)
             return _unrelayed(AsyncTaskJob, calls, messages)
         bulk = _Bulk(client, messages)
-        session = client._session()
+        session = client.session()
         await bulk.prepare(session)
         for topic in bulk.topics:
             with hooks.sending(hooks.SendCall(topic, None)) as send:
@@ -171,20 +185,20 @@ async def enqueue_many_async(client: TaskClient, given: Iterable[BoundTask[Any]]
     return bulk.jobs(AsyncTaskJob, calls)
 
 
-def _unrelayed(kind: type[J], calls: list[BoundTask[Any]], messages: list[TaskMessage]) -> list[J]:
-    return [kind(call._task, message.uuid) for call, message in zip(calls, messages, strict=True)]
+def _unrelayed(kind: type[J], calls: list[PendingCall], messages: list[TaskMessage]) -> list[J]:
+    return [kind(call.task.task, message.uuid) for call, message in zip(calls, messages, strict=True)]
 
 
 class _Bulk:
     """The messages of one `enqueue_many`. They are sent one topic after the other, until one of them fails."""
 
     def __init__(self, client: TaskClient, messages: list[TaskMessage]) -> None:
-        self._registry = client._tasks
+        self._registry = client.registry
         self._messages = messages
         self._indexes_by_topic = defaultdict[str, list[int]](list)
         for index, message in enumerate(messages):
             self._indexes_by_topic[message.topic].append(index)
-        self.topics = [TopicHandle[bytes](name, bytes, client._time_source()) for name in self._indexes_by_topic]
+        self.topics = [TopicHandle[bytes](name, bytes, client.now_ms) for name in self._indexes_by_topic]
         self._ids: dict[int, str | None] = {}
         """The job ids of the stored messages, by index. None if the broker has not told the offset."""
 
@@ -214,10 +228,10 @@ class _Bulk:
             raise SendError(first, cause, frozenset(self._ids), unknown) from cause
         return len(indexes)
 
-    def jobs(self, kind: type[J], calls: list[BoundTask[Any]]) -> list[J]:
+    def jobs(self, kind: type[J], calls: list[PendingCall]) -> list[J]:
         """The jobs in the order of their calls, once all are stored."""
         return [
-            kind(call._task, self._ids[index] or message.uuid, message.uuid)
+            kind(call.task.task, self._ids[index] or message.uuid, message.uuid)
             for index, (call, message) in enumerate(zip(calls, self._messages, strict=True))
         ]
 

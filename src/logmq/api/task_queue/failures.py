@@ -91,16 +91,16 @@ def _rejection(job: HeldJob[Any]) -> TaskFailed:
 # -- telling the middleware --------------------------------------------------------------------------------------------
 
 
-def report(task: Definition[..., Any], call: TaskCall, error: BaseException) -> None:
+def report(task: Definition, call: TaskCall, error: BaseException) -> None:
     """Call `failed` of each middleware, the innermost first."""
-    for middleware in reversed(task._client._tasks.middleware):
+    for middleware in reversed(task.client.registry.middleware):
         with _logging_errors(middleware, call):
             middleware.failed(call, error)
 
 
-async def report_async(task: Definition[..., Any], call: TaskCall, error: BaseException) -> None:
+async def report_async(task: Definition, call: TaskCall, error: BaseException) -> None:
     """The same for an async task."""
-    for middleware in reversed(task._client._tasks.middleware):
+    for middleware in reversed(task.client.registry.middleware):
         with _logging_errors(middleware, call):
             await middleware.afailed(call, error)
 
@@ -117,9 +117,7 @@ def _logging_errors(middleware: Middleware, call: TaskCall) -> Iterator[None]:
 class LostAttempts:
     """Reports the final failures of attempts that cannot do so themselves. It stays in the worker's main process."""
 
-    def __init__(
-        self, call_of: Callable[[Attempt], tuple[Definition[..., Any], TaskCall] | None], awaited: set[Attempt]
-    ) -> None:
+    def __init__(self, call_of: Callable[[Attempt], tuple[Definition, TaskCall] | None], awaited: set[Attempt]) -> None:
         """`awaited` has the running async jobs. At their time limit they are cancelled, and report that themselves."""
         self._call_of = call_of
         self._awaited = awaited
@@ -154,7 +152,7 @@ class LostAttempts:
             return
         task, call = found
         with observing.job_scope(attempt):
-            if task._options.rules.is_async:
+            if task.options.rules.is_async:
                 asyncio.run(report_async(task, call, error))
             else:
                 report(task, call, error)

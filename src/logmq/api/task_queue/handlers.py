@@ -21,8 +21,9 @@ from logmq.api.arguments.values import Duration, ValueCodec, duration_ms, group_
 from logmq.api.record import Record
 from logmq.api.task_queue.applications import queue_prefix
 from logmq.api.task_queue.conversion.annotations import resolved, signature_of
-from logmq.api.task_queue.definition import Definition, TaskClient
+from logmq.api.task_queue.definition import Definition
 from logmq.api.task_queue.options import TaskArguments, task_options
+from logmq.api.task_queue.task_client import TaskClient
 from logmq.api.worker.options import checked_batching
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import NotAuthorized
@@ -46,7 +47,7 @@ _DEFINED: WeakValueDictionary[tuple[Callable[..., Any], str, str], EventHandler]
 """The handlers of this process, by function, group and topic."""
 
 
-class EventHandler(Definition[..., Any]):
+class EventHandler(Definition):
     """A function with its topic, its group and its options."""
 
     def __init__(
@@ -64,9 +65,9 @@ class EventHandler(Definition[..., Any]):
     ) -> None:
         """Raises: TypeError, ValueError, RequestError."""
         _check_function(function)
-        if group_name(group) in {DEFAULT_GROUP, client._tasks.group}:
+        if group_name(group) in {DEFAULT_GROUP, client.registry.group}:
             raise ValueError(f"the group {group!r} runs the tasks; give the handler a group of its own")
-        if codec.topic.startswith((TASK_TOPIC_PREFIX, queue_prefix(client._tasks.group))):
+        if codec.topic.startswith((TASK_TOPIC_PREFIX, queue_prefix(client.registry.group))):
             raise ValueError(f"topic {codec.topic} has the jobs of tasks, and cannot have a handler")
         if checked(never_skip, bool, "never_skip"):
             arguments = _without_last_attempt(arguments)
@@ -84,28 +85,29 @@ class EventHandler(Definition[..., Any]):
 
     def register(self) -> None:
         """Add it to its client. A function that is defined again replaces itself. Raises: ValueError."""
-        handlers = self._client._tasks.handlers
+        handlers = self.client.registry.handlers
         earlier = handlers.get((self.group, self.topic))
-        if earlier is not None and self._identity.conflict_with(earlier._identity, has_own_name=False):
+        if earlier is not None and self.identity.conflict_with(earlier.identity, has_own_name=False):
             problem = f"group {self.group!r} already handles topic {self.topic} with {earlier.name}"
             raise ValueError(f"{problem}; to give each event to both functions, use another group for this one")
-        handlers[self.group, self.topic] = _DEFINED[self._function, self.group, self.topic] = self
+        handlers[self.group, self.topic] = _DEFINED[self.function, self.group, self.topic] = self
 
     def __reduce__(self) -> tuple[Any, ...]:
         """A worker process that is not forked imports the function, which defines the handler there."""
-        return _defined, (self._function, self.group, self.topic)
+        return _defined, (self.function, self.group, self.topic)
 
     @cached_property
-    def _signature(self) -> _EventParameters:
+    def signature(self) -> _EventParameters:
+        """The function's parameters, once its annotation is known to fit the topic's type. Raises: TypeError."""
         try:
-            annotation = resolved(self._function, self._parameter)
+            annotation = resolved(self.function, self._parameter)
         except NameError as error:
             raise TypeError(f"the type of the event of handler {self.name} must exist at run time: {error}") from None
         if self.batching is not None:
             annotation = self._item_type(annotation)
         takes_record = Record in (annotation, get_origin(annotation))
         self._check_type(next(iter(get_args(annotation)), Any) if takes_record else annotation)
-        return _EventParameters(self._function, self._options.provided, takes_record=takes_record)
+        return _EventParameters(self.function, self.options.provided, takes_record=takes_record)
 
     def _item_type(self, annotation: Any) -> Any:
         """The type of the events in a batch. Raises: TypeError."""
@@ -145,7 +147,7 @@ class EventHandler(Definition[..., Any]):
         value = event.value
         if self._types is not None and not isinstance(value, self._types):
             return UNWANTED
-        return event if self._signature.takes_record else value
+        return event if self.signature.takes_record else value
 
     async def configure_group(self, session: ClientSession) -> None:
         """Make the group hand out every message, in the order of each key. Raises: LogMQError."""

@@ -41,7 +41,8 @@ if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
     from logmq.api.outbox.messages import Refused, Unrelayed
     from logmq.api.task_queue.clients import WorkerClient
-from logmq.api.task_queue.definition import TaskDefinition
+    from logmq.api.task_queue.defined_task import DefinedTask
+    from logmq.api.task_queue.definition import TaskDefinition
 
 T = TypeVar("T")
 R_co = TypeVar("R_co", covariant=True)
@@ -195,13 +196,13 @@ class TaskFailed(LogMQError):
 
 
 class _JobOfTask(Generic[R_co]):
-    def __init__(self, task: TaskDefinition[..., Any], id: str | UUID, uuid: str | None = None) -> None:
+    def __init__(self, task: DefinedTask[..., Any], id: str | UUID, uuid: str | None = None) -> None:
         """`id` may be the uuid, if the job's place is not known."""
         self._task = task
         self._id: str = str(id) if isinstance(id, UUID) else checked(id, str, "id")
         self._uuid = uuid or as_uuid(self._id)
         is_position = self._uuid is None if uuid is None else uuid != self._id
-        self._place = (task._topic, self._id) if is_position else None
+        self._place = (self._definition.topic, self._id) if is_position else None
         """The topic and the id under which it was last seen. None until it has been seen in a queue."""
         self._ended: JobInfo[bytes] | None = None
         """For the parent of a running job, how it has ended."""
@@ -213,11 +214,11 @@ class _JobOfTask(Generic[R_co]):
 
     def __getstate__(self) -> dict[str, Any]:
         """A task is pickled by its name, which a copy from `using` lacks. A job needs only two of its options."""
-        task = self._task
-        if task is task._original:
+        task = self._definition
+        if task is task.original:
             return vars(self)
-        using = {"queue": queue_of(task._topic), "unique": bool(task._conditions.unique)}
-        return {**vars(self), "_task": task._original, "_using": using}
+        using = {"queue": queue_of(task.topic), "unique": bool(task.conditions.unique)}
+        return {**vars(self), "_task": task.original.task, "_using": using}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         """The pickles of earlier releases have only the task and the id."""
@@ -225,6 +226,10 @@ class _JobOfTask(Generic[R_co]):
         vars(self).update(state)
         if using := vars(self).pop("_using", None):
             self._task = self._task.using(**using)
+
+    @property
+    def _definition(self) -> TaskDefinition:
+        return self._task._definition
 
     @property
     def uuid(self) -> str:
@@ -265,7 +270,7 @@ class _JobOfTask(Generic[R_co]):
                 return Original(queue._topic, await queue.job(reference))
             return Original(*await queue.search(reference))
 
-        is_unique = bool(self._task._conditions.unique) if job.message is None else UNIQUE in job.message.headers
+        is_unique = bool(self._definition.conditions.unique) if job.message is None else UNIQUE in job.message.headers
         return await merged_into(job, self._uuid or job.uuid, find, is_unique=is_unique or also_by_dedup_id)
 
     def _handle_of(self, original: Original[JobInfo[bytes]]) -> _JobOfTask[R_co]:
@@ -278,7 +283,7 @@ class _JobOfTask(Generic[R_co]):
     def _lookup(self) -> JobLookup:
         """The request for the first attempt at `status`. Raises: InvalidJobId."""
         if self._place is None:
-            return JobLookup(group_of(self._task._topic), self._task._topic, self.uuid)
+            return JobLookup(group_of(self._definition.topic), self._definition.topic, self.uuid)
         topic, id = self._place
         return JobLookup(group_of(topic), topic, checked_id(id))
 
@@ -337,7 +342,7 @@ class _JobOfTask(Generic[R_co]):
         return await self._sighting_of(admin, job)
 
     def _queue(self, admin: Admin) -> QueueAdmin:
-        topic = self._task._topic if self._place is None else self._place[0]
+        topic = self._definition.topic if self._place is None else self._place[0]
         return QueueAdmin(admin, group_of(topic), topic, decodes_results=False)
 
     async def _find(self, admin: Admin) -> JobInfo[bytes]:
@@ -354,7 +359,7 @@ class _JobOfTask(Generic[R_co]):
     async def _cause_of_wait(self, admin: Admin, found: Unrelayed) -> str:
         if found.refused is None:
             return "is a worker running?"
-        reason = await OutboxAdmin(admin, self._task._client._tasks.group).reason_of(self.uuid)
+        reason = await OutboxAdmin(admin, self._definition.client.registry.group).reason_of(self.uuid)
         return f"the broker has refused it: {reason or 'the log of the workers says why'}"
 
     async def _locate(self, admin: Admin) -> JobInfo[bytes] | Unrelayed:
@@ -364,7 +369,7 @@ class _JobOfTask(Generic[R_co]):
             self._check(job)
             return job
 
-        lookups = self._task._client._tasks.outbox_lookups
+        lookups = self._definition.client.registry.outbox_lookups
         if lookups:
             with suppress(UnknownJob):  # most jobs have been relayed, and need no query
                 return await self._search(admin)
@@ -384,7 +389,7 @@ class _JobOfTask(Generic[R_co]):
     def _unrelayed(self, found: Unrelayed) -> JobInfo[bytes]:
         """A job that is still in an outbox."""
         message = found.message
-        now_ms = self._task._client._time_source()()
+        now_ms = self._definition.client.now_ms()
         due_ms, _, _ = read_job_headers(message.headers, now_ms)
         is_delayed = due_ms is not None and due_ms > now_ms
         task, uuid = identity_in(message.value)
@@ -476,9 +481,9 @@ class _JobOfTask(Generic[R_co]):
         return await self._queue(admin).history(job.id)
 
     async def _cancel(self, admin: Admin) -> bool:
-        client = self._task._client
-        if client._tasks.outbox is not None and django.is_testing():
-            await asyncio.to_thread(client._tasks.relay_for_test, cast("WorkerClient", client))
+        client = self._definition.client
+        if client.registry.outbox is not None and django.is_testing():
+            await asyncio.to_thread(client.registry.relay_for_test, cast("WorkerClient", client.public))
         job = await self._find_in_queue(admin, _RELAY_WAIT_S, cancels_refused=True)
         if job is None:
             return True
@@ -502,7 +507,7 @@ class _JobOfTask(Generic[R_co]):
         else:  # an earlier release has stored its result, without a record
             return
         if self._task.name == ANY_TASK and task is not None and self._uuid == uuid:
-            self._task = self._task._other_task(task)
+            self._task = self._definition.other_task(task)
         if task != self._task.name[:TASK_NAME_LENGTH_MAX] or self._uuid not in {None, uuid}:
             raise self._unknown()
 
@@ -520,7 +525,7 @@ class _JobOfTask(Generic[R_co]):
         problem = job.snooze_reason
         if state == "done":
             try:
-                result = self._task._signature.decode_result(job.result)
+                result = self._definition.signature.decode_result(job.result)
             except TypeError as misfit:
                 problem = str(misfit)
         status: TaskStatus[R_co] = TaskStatus(
@@ -539,7 +544,7 @@ class _JobOfTask(Generic[R_co]):
 
     def _decoded(self, result: Raw) -> R_co:
         try:
-            return cast(R_co, self._task._signature.decode_result(result))
+            return cast(R_co, self._definition.signature.decode_result(result))
         except TypeError as misfit:
             raise TypeError(f"job {self.id} is done, but {misfit}") from None
 
@@ -585,7 +590,7 @@ class TaskJob(_JobOfTask[R_co]):
         if self._ended is not None:
             return self._status_of(self._ended)
         lookup = self._lookup()
-        report = self._task._client._runner().session.job_lookups.find(lookup)
+        report = self._definition.client.runner().session.job_lookups.find(lookup)
         return self._status_of(self._looked_up(lookup, report) or self._run(self._find_original))
 
     def result(self, timeout: Duration | None = None) -> R_co:
@@ -616,7 +621,8 @@ class TaskJob(_JobOfTask[R_co]):
         if self._place is None or self._uuid is None:
             return None
         topic, id = self._place
-        job = self._task._client._runner().session.direct_watch.wait(group_of(topic), topic, JobId.parse(id), wait_s)
+        session = self._definition.client.runner().session
+        job = session.direct_watch.wait(group_of(topic), topic, JobId.parse(id), wait_s)
         if job is None or job.outcome != "done":
             return None
         is_this_job = job.identity() == (self._task.name[:TASK_NAME_LENGTH_MAX], self._uuid)  # see `_check`
@@ -635,7 +641,7 @@ class TaskJob(_JobOfTask[R_co]):
         return self._run(self._cancel)
 
     def _run(self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
-        runner = self._task._client._runner()
+        runner = self._definition.client.runner()
         return runner.call(call(runner.session.admin))
 
 
@@ -650,7 +656,7 @@ class AsyncTaskJob(_JobOfTask[R_co]):
         if self._ended is not None:
             return self._status_of(self._ended)
         lookup = self._lookup()
-        report = await self._task._client._session().job_lookups.find_async(lookup)
+        report = await self._definition.client.session().job_lookups.find_async(lookup)
         return self._status_of(self._looked_up(lookup, report) or await self._find_original(self._admin()))
 
     async def result(self, timeout: Duration | None = None) -> R_co:  # noqa: ASYNC109 - the broker does the waiting
@@ -676,4 +682,4 @@ class AsyncTaskJob(_JobOfTask[R_co]):
         return await self._cancel(self._admin())
 
     def _admin(self) -> Admin:
-        return self._task._client._session().admin
+        return self._definition.client.session().admin

@@ -47,13 +47,13 @@ class CalledTask(Protocol):
 
     @property
     def name(self) -> str:
-        """See `TaskDefinition.name`."""
+        """The name by which workers find the task."""
 
     @property
-    def _signature(self) -> Parameters:
+    def signature(self) -> Parameters:
         """The parameters of the function that is called."""
 
-    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+    def call(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Any:
         """Call the function here and now."""
 
 
@@ -95,14 +95,14 @@ class TaskCall:
     @property
     def arguments(self) -> Mapping[str, Any]:
         """The arguments by the names of their parameters, including defaults."""
-        arguments = self._task._signature.by_name(self._args, self._kwargs)
+        arguments = self._task.signature.by_name(self._args, self._kwargs)
         self._shown.append((arguments, dict(arguments)))
         return arguments
 
     @property
     def needs(self) -> frozenset[str]:
         """The names of the task's parameters whose default is `logmq.PROVIDED`."""
-        return self._task._signature.provided
+        return self._task.signature.provided
 
     def provide(self, **values: object) -> None:
         """In `Middleware.running`, give the task those of these arguments that it `needs`, and ignore the others."""
@@ -113,7 +113,7 @@ class TaskCall:
 
     def _run(self) -> Any:
         self._warn_of_changes()
-        return self._task(*self._args, **self._kwargs, **self._provided)
+        return self._task.call(self._args, dict(**self._kwargs, **self._provided))
 
     def _warn_of_changes(self) -> None:
         """Call this after the middleware."""

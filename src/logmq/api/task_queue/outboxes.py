@@ -15,8 +15,9 @@ from logmq.wire.job_records import new_uuid
 
 if TYPE_CHECKING:
     from logmq.api.task_queue.clients import WorkerClient
-    from logmq.api.task_queue.definition import TaskClient, TaskRegistry
+    from logmq.api.task_queue.definition import TaskRegistry
     from logmq.api.task_queue.messages import TaskMessage
+    from logmq.api.task_queue.task_client import TaskClient
 
 
 class SendArguments(TypedDict, total=False):
@@ -40,7 +41,7 @@ class NewRow(NamedTuple):
 
 def job_row(client: TaskClient, job: TaskMessage, owner: bytes | None = None) -> NewRow:
     """The row for a job."""
-    topic = TopicHandle[bytes](job.topic, bytes, client._time_source())
+    topic = client.topic(job.topic)
     message = encode_message(job.uuid, topic, job.value, job.key, job.headers, owner=owner)
     return NewRow(job.uuid, job.topic, message)
 
@@ -56,7 +57,7 @@ def event_row(
     """Check and encode the arguments of `send`. Raises: TypeError, ValueError."""
     if not isinstance(topic, TopicHandle):
         raise TypeError(f"topic must be what mq.topic(name, type) returns, not {type(topic).__name__}")
-    if topic._client is not client:
+    if topic._client is not client.public:
         raise ValueError(f"topic {topic.name} belongs to another client than this outbox")
     known = SendArguments.__annotations__
     for option in options.keys() - known:

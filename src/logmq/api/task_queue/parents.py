@@ -19,20 +19,20 @@ if TYPE_CHECKING:
 J = TypeVar("J", TaskJob[Any], AsyncTaskJob[Any])
 
 
-def parents_of(task: TaskDefinition[..., Any]) -> list[TaskJob[Any]]:
-    """See `Task.parents`."""
+def parents_of(task: TaskDefinition) -> list[TaskJob[Any]]:
+    """The parents of the running job that are jobs of `task`. Only the first call makes a request."""
     context = current_context()
     if _needs_request(context):
-        runner = task._client._runner()
+        runner = task.client.runner()
         runner.call(_fetch(context, runner.session.admin))
     return _jobs_of(TaskJob, task, context.parents or [])
 
 
-async def parents_of_async(task: TaskDefinition[..., Any]) -> list[AsyncTaskJob[Any]]:
-    """See `Task.aparents`."""
+async def parents_of_async(task: TaskDefinition) -> list[AsyncTaskJob[Any]]:
+    """The parents of the running job that are jobs of `task`, fetched without blocking the event loop."""
     context = current_context()
     if _needs_request(context):
-        await _fetch(context, task._client._session().admin)
+        await _fetch(context, task.client.session().admin)
     return _jobs_of(AsyncTaskJob, task, context.parents or [])
 
 
@@ -45,7 +45,7 @@ async def _fetch(context: TaskContext, admin: Admin) -> None:
     context.parents = await QueueAdmin(admin, group_of(topic), topic).parents(context.job.id)
 
 
-def _jobs_of(kind: type[J], task: TaskDefinition[..., Any], parents: list[FoundParent]) -> list[J]:
+def _jobs_of(kind: type[J], task: TaskDefinition, parents: list[FoundParent]) -> list[J]:
     """Raises: UnknownJob, rather than leave out a parent that may be of this task."""
     jobs = []
     for uuid, found in parents:
@@ -53,7 +53,7 @@ def _jobs_of(kind: type[J], task: TaskDefinition[..., Any], parents: list[FoundP
             reasons = "it was never enqueued, its record is gone, or this user may not read its queue"
             raise ServerError("UNKNOWN_JOB", f"the parent {uuid} of this job cannot be found: {reasons}")
         if found.task == task.name[:TASK_NAME_LENGTH_MAX]:
-            job = kind(task, uuid)
+            job = kind(task.task, uuid)
             job._note_ended(found)
             jobs.append(job)
     return jobs

@@ -36,9 +36,9 @@ _NAME_REMEDY = "if you need both, give each a name=, or use functools.wraps in t
 class RegisteredTask(DeclaredTask, Protocol):
     """What a registry needs of a task."""
 
-    _function: Callable[..., Any]
-    _identity: Identity
-    _replacement: Callable[..., object] | None
+    function: Callable[..., Any]
+    identity: Identity
+    replacement: Callable[..., object] | None
 
 
 class DefaultOutbox(Protocol):
@@ -84,13 +84,13 @@ class Registry(Generic[T]):
         """Register a task. A function that is defined again, as in a notebook, replaces itself. Raises: ValueError."""
         earlier = self.by_name.get(task.name)
         if earlier is not None:
-            other = task._identity.conflict_with(earlier._identity, has_own_name=task._options.has_own_name)
+            other = task.identity.conflict_with(earlier.identity, has_own_name=task.options.has_own_name)
             if other is not None:
                 raise ValueError(f"the name {task.name!r} already belongs to {other}")
-            if task._identity.wraps_other_functions_than(earlier._identity):
-                remedy = "if you need both, give them different names" if task._options.has_own_name else _NAME_REMEDY
+            if task.identity.wraps_other_functions_than(earlier.identity):
+                remedy = "if you need both, give them different names" if task.options.has_own_name else _NAME_REMEDY
                 _log.warning("task %s replaces one that calls other functions; %s", task.name, remedy)
-            earlier._replacement = task._function
+            earlier.replacement = task.function
         self.by_name[task.name] = task
 
     def check_replaced(self, task: T) -> None:
@@ -104,7 +104,7 @@ class Registry(Generic[T]):
 
     def declared_topics(self) -> set[str]:
         """The topics that the decorators name, which a worker serves by default."""
-        return {topic for task in self.tasks() for topic in task._options.topics}
+        return {topic for task in self.tasks() for topic in task.options.topics}
 
     def declarations(self, client: WorkerClient, topics: Sequence[str]) -> list[QueueSchedules]:
         """What the tasks in these topics declare."""
@@ -153,7 +153,7 @@ class Registry(Generic[T]):
 
 def _are_different(earlier: RegisteredTask, later: RegisteredTask) -> bool:
     """Whether two tasks may have the same name only by accident."""
-    return not later._options.has_own_name and later._identity.wraps_other_functions_than(earlier._identity)
+    return not later.options.has_own_name and later.identity.wraps_other_functions_than(earlier.identity)
 
 
 async def _warn_if_unserved(session: ClientSession, topic: str) -> None:

@@ -34,7 +34,9 @@ from logmq.wire.jobs import Outcome
 if TYPE_CHECKING:
     from logmq.api.jobs.attempt import Attempt
     from logmq.api.record import Record
-    from logmq.api.task_queue.definition import Definition, TaskClient, TaskDefinition
+    from logmq.api.task_queue.defined_task import DefinedTask
+    from logmq.api.task_queue.definition import Definition, TaskDefinition
+    from logmq.api.task_queue.task_client import TaskClient
 
 _log = logger("logmq.jobs")
 
@@ -49,17 +51,20 @@ class TaskRunner:
     _instance = 0
     """That of the worker's profile. Such a parent has none either."""
 
-    def __init__(
-        self, tasks: Mapping[str, TaskDefinition[..., Any]], handlers: Sequence[EventHandler], instance: int
-    ) -> None:
+    def __init__(self, tasks: Mapping[str, TaskDefinition], handlers: Sequence[EventHandler], instance: int) -> None:
         self._instance = instance
-        self._tasks = tasks
+        self._tasks: dict[str, DefinedTask[..., Any]] = {name: one.task for name, one in tasks.items()}
+        """The public objects, since a child process that is not forked imports those by their names."""
         self._handlers = {(handler.group, handler.topic): handler for handler in handlers}
         self._waits = Waits()
-        self._unchecked_set_up = {part for one in (*tasks.values(), *handlers) for part in _set_up_of(one._client)}
+        self._unchecked_set_up = {part for one in (*tasks.values(), *handlers) for part in _set_up_of(one.client)}
         """What the client had when the worker was planned, until this process is known to have it too."""
         self.awaited: set[Attempt] = set()
         """The jobs of async tasks that are running within middleware."""
+
+    def _task_named(self, name: str) -> TaskDefinition | None:
+        task = self._tasks.get(name)
+        return None if task is None else task._definition
 
     def _handler_of(self, attempt: Attempt) -> EventHandler | None:
         return self._handlers.get((attempt.group, attempt.topic))
@@ -67,13 +72,13 @@ class TaskRunner:
     def rules_of(self, attempt: Attempt) -> JobRules:
         """The rules of the task that a job calls, or of its handler."""
         if (handler := self._handler_of(attempt)) is not None:
-            return handler._options.rules
-        task = self._tasks.get(task_name_in(attempt.record.value) or "")
-        return _UNKNOWN_TASK if task is None else task._options.rules
+            return handler.options.rules
+        task = self._task_named(task_name_in(attempt.record.value) or "")
+        return _UNKNOWN_TASK if task is None else task.options.rules
 
-    def call_of(self, attempt: Attempt) -> tuple[Definition[..., Any], TaskCall] | None:
+    def call_of(self, attempt: Attempt) -> tuple[Definition, TaskCall] | None:
         """What a job calls; None if it is nothing that this worker could run."""
-        task: Definition[..., Any]
+        task: Definition
         try:
             if (handler := self._handler_of(attempt)) is not None:
                 task = handler
@@ -82,8 +87,8 @@ class TaskRunner:
                     return None
             else:
                 stored = decode(attempt.record.value)
-                task = known = self._tasks[stored.task]
-                args, kwargs = known._signature.arguments_of(stored)
+                task = known = self._tasks[stored.task]._definition
+                args, kwargs = known.signature.arguments_of(stored)
         except (ValueError, KeyError, TypeError):
             return None
         return task, _task_call(attempt.record, task, args, kwargs)
@@ -98,24 +103,24 @@ class TaskRunner:
             _reject(job, f"it is not a call of a task: {error}")
             return None
 
-        task = self._tasks.get(call.task)
+        task = self._task_named(call.task)
         if task is None:
             self._leave_to_other_workers(job, missing_task(call.task), covers_shape=True)
             return None
         if self._unchecked_set_up:
-            self._check_set_up(task._client)
+            self._check_set_up(task.client)
         try:
-            args, kwargs = task._signature.arguments_of(call)
+            args, kwargs = task.signature.arguments_of(call)
         except TypeError as error:
-            self._leave_to_other_workers(job, str(error), covers_shape=not task._signature.takes_shape_of(call))
-            return _nothing() if task._options.rules.is_async else None
+            self._leave_to_other_workers(job, str(error), covers_shape=not task.signature.takes_shape_of(call))
+            return _nothing() if task.options.rules.is_async else None
         if job.raw_headers and job.raw_headers[-1][0] == WAITED:  # the task may pass its headers on
             job.raw_headers = job.raw_headers[:-1]
         return self._call(job, task, args, kwargs)
 
     def _handle_event(self, job: AnyJob, handler: EventHandler) -> Awaitable[None] | None:
         if self._unchecked_set_up:
-            self._check_set_up(handler._client)
+            self._check_set_up(handler.client)
         try:
             event = handler.argument_for(job._attempt)
         except DecodeError as error:
@@ -124,21 +129,19 @@ class TaskRunner:
             _fail_for_good(job, error)
             event = UNWANTED
         if event is UNWANTED:
-            return _nothing() if handler._options.rules.is_async else None
+            return _nothing() if handler.options.rules.is_async else None
         return self._call(job, handler, [event], {})
 
-    def _call(
-        self, job: AnyJob, task: Definition[..., Any], args: list[Any], kwargs: dict[str, Any]
-    ) -> Awaitable[None] | None:
-        is_async = task._options.rules.is_async
-        if task._client._tasks.middleware or task._options.provided:
+    def _call(self, job: AnyJob, task: Definition, args: list[Any], kwargs: dict[str, Any]) -> Awaitable[None] | None:
+        is_async = task.options.rules.is_async
+        if task.client.registry.middleware or task.options.provided:
             call_in_middleware = self._await_in_middleware if is_async else self._call_in_middleware
             call = _task_call(job, task, args, kwargs)
             return call_in_middleware(job, task, call)
         if is_async:
             return _await_task(job, task, args, kwargs)
         with _in_context(job, task) as context:
-            _finish(context, task, task._function(*args, **kwargs))
+            _finish(context, task, task.function(*args, **kwargs))
         return None
 
     def _check_set_up(self, client: TaskClient) -> None:
@@ -150,11 +153,11 @@ class TaskRunner:
             )
         self._unchecked_set_up = set()
 
-    def _call_in_middleware(self, job: AnyJob, task: Definition[..., Any], call: TaskCall) -> None:
+    def _call_in_middleware(self, job: AnyJob, task: Definition, call: TaskCall) -> None:
         raised = None
         try:
             with _in_context(job, task) as context, ExitStack() as stack:
-                for middleware in task._client._tasks.middleware:
+                for middleware in task.client.registry.middleware:
                     if (block := middleware.running(call)) is not None:
                         stack.enter_context(block)
                 _finish(context, task, call._run())
@@ -166,13 +169,13 @@ class TaskRunner:
             if not is_abandoned and (failure := failures.final_failure(job, raised)) is not None:
                 failures.report(task, call, failure)
 
-    async def _await_in_middleware(self, job: AnyJob, task: Definition[..., Any], call: TaskCall) -> None:
+    async def _await_in_middleware(self, job: AnyJob, task: Definition, call: TaskCall) -> None:
         raised = None
         self.awaited.add(job._attempt)
         try:
             with _in_context(job, task) as context:
                 async with AsyncExitStack() as stack:
-                    for middleware in task._client._tasks.middleware:
+                    for middleware in task.client.registry.middleware:
                         if isinstance(block := middleware.arunning(call), AbstractAsyncContextManager):
                             await stack.enter_async_context(block)
                         elif block is not None:
@@ -198,7 +201,7 @@ class TaskRunner:
             snooze(job, delay_s)
 
 
-def _task_call(job: Record[bytes], task: Definition[..., Any], args: list[Any], kwargs: dict[str, Any]) -> TaskCall:
+def _task_call(job: Record[bytes], task: Definition, args: list[Any], kwargs: dict[str, Any]) -> TaskCall:
     call = call_in(job, task, args, kwargs, is_event=isinstance(task, EventHandler))
     if isinstance(task, EventHandler) and task.batching is not None:
         call.headers = {}  # those of the first event, such as its tenant, would be taken for those of all
@@ -207,15 +210,15 @@ def _task_call(job: Record[bytes], task: Definition[..., Any], args: list[Any], 
 
 def _set_up_of(client: TaskClient) -> set[str]:
     """In words, what a client was given after it had been created."""
-    parts = {f"the middleware {type(one).__qualname__}" for one in client._tasks.middleware}
-    if client._tasks.is_configured:
+    parts = {f"the middleware {type(one).__qualname__}" for one in client.registry.middleware}
+    if client.registry.is_configured:
         parts.add("the call of configure")
     return parts
 
 
-async def _await_task(job: AnyJob, task: Definition[..., Any], args: list[Any], kwargs: dict[str, Any]) -> None:
+async def _await_task(job: AnyJob, task: Definition, args: list[Any], kwargs: dict[str, Any]) -> None:
     with _in_context(job, task) as context:
-        _finish(context, task, await task._function(*args, **kwargs))
+        _finish(context, task, await task.function(*args, **kwargs))
 
 
 async def _nothing() -> None:
@@ -223,7 +226,7 @@ async def _nothing() -> None:
 
 
 @contextmanager
-def _in_context(job: AnyJob, task: Definition[..., Any]) -> Iterator[TaskContext]:
+def _in_context(job: AnyJob, task: Definition) -> Iterator[TaskContext]:
     context = TaskContext(job)
     token = task_context.set(context)
     try:
@@ -231,7 +234,7 @@ def _in_context(job: AnyJob, task: Definition[..., Any]) -> Iterator[TaskContext
     except Exception as error:
         if snooze_if_asked(job, error):
             return
-        if not has_only(error, (Snooze, *task._options.retry_on)) and failures.interruption_of(job) is None:
+        if not has_only(error, (Snooze, *task.options.retry_on)) and failures.interruption_of(job) is None:
             job._attempt.is_hopeless = True
         job._attempt.note_raised(error)
         raise
@@ -239,10 +242,11 @@ def _in_context(job: AnyJob, task: Definition[..., Any]) -> Iterator[TaskContext
         task_context.reset(token)
 
 
-def _finish(context: TaskContext, task: Definition[..., Any], value: object) -> None:
+def _finish(context: TaskContext, task: Definition, value: object) -> None:
     """Deal with a task that has returned. A mistake in it ends the job: another attempt would repeat its effects."""
     job = context.job
-    if (swallowed := job._attempt.stop_at_bookmark) is not None:
+    attempt = job._attempt
+    if (swallowed := attempt.stop_at_bookmark) is not None:
         raise swallowed  # through the middleware, which must not commit
 
     if inspect.iscoroutine(value):
@@ -251,11 +255,11 @@ def _finish(context: TaskContext, task: Definition[..., Any], value: object) -> 
         _fail_for_good(job, TypeError(f"task {task.name} has returned a coroutine; {remedy}"))
     elif (forgotten := context.forgotten_call()) is not None:
         _fail_for_good(job, RuntimeError(forgotten))
-    elif not task._options.keeps_result or job._attempt.ack is not None:
+    elif not task.options.keeps_result or attempt.ack is not None:
         return
-    elif job._attempt.result_size_max:
+    elif attempt.result_size_max:
         try:
-            job.set_result(encode_returned(cast(TaskSignature, task._signature).encode_result, value))
+            job.set_result(encode_returned(cast(TaskSignature, task.signature).encode_result, value))
         except (TypeError, MessageTooLarge) as error:
             _fail_for_good(job, error)
     elif value is not None:

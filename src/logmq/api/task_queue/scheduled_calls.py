@@ -15,7 +15,7 @@ from logmq.api.admin.schedules import ScheduleAdmin
 from logmq.api.arguments.values import ValueCodec
 from logmq.api.job_features import require_features_async
 from logmq.api.task_queue.applications import queue_prefix
-from logmq.api.task_queue.enqueueing import BoundTask, checked_calls, enqueueing
+from logmq.api.task_queue.enqueueing import BoundTask, PendingCall, checked_calls, enqueueing
 from logmq.api.task_queue.options import SCHEDULE_PREFIX, Timing
 from logmq.errors import NotAuthorized, UnknownSchedule, UnknownTopic
 from logmq.values.arguments import checked
@@ -24,8 +24,8 @@ from logmq.wire.http.schedules import check_schedule_name
 if TYPE_CHECKING:
     from logmq.api.job_reports import ScheduleInfo
     from logmq.api.session.session import ClientSession
-    from logmq.api.task_queue.definition import TaskClient
     from logmq.api.task_queue.messages import TaskMessage
+    from logmq.api.task_queue.task_client import TaskClient
 
 
 class ScheduledCalls:
@@ -34,12 +34,12 @@ class ScheduledCalls:
     def __init__(self, client: TaskClient, session: ClientSession) -> None:
         self._client = client
         self._session = session
-        self._topic_prefix = queue_prefix(client._tasks.group)
+        self._topic_prefix = queue_prefix(client.registry.group)
 
     @contextmanager
-    def message_of(self, call: BoundTask[Any]) -> Iterator[TaskMessage]:
+    def message_of(self, bound: BoundTask[Any]) -> Iterator[TaskMessage]:
         """The block in which a schedule is set, within the middleware. Raises: TypeError, ValueError."""
-        checked_calls(self._client, [call], "schedule")
+        (call,) = checked_calls(self._client, [bound], "schedule")
         _check_repeatable(call)
         with enqueueing(self._client, [call], for_schedule=True) as (message,):
             yield message
@@ -48,7 +48,7 @@ class ScheduledCalls:
         """Create or replace a schedule. `timing` has the arguments of `Timing.parse`."""
         _check_name(name)
         parsed = Timing.parse(*timing)
-        await self._client._tasks.prepare_async(self._session, message.topic)
+        await self._client.registry.prepare_async(self._session, message.topic)
         await require_features_async(self._session, [message])
         admin = self._admin(message.topic)
         info = await admin.set(name, message.value, *parsed, message.key, message.headers, is_task=True)
@@ -88,7 +88,7 @@ class ScheduledCalls:
         return [topic for topic in await self._session.admin.topics() if topic.startswith(self._topic_prefix)]
 
     def _admin(self, topic: str) -> ScheduleAdmin:
-        return ScheduleAdmin(self._session.admin, ValueCodec(topic, bytes, self._client._time_source()))
+        return ScheduleAdmin(self._session.admin, ValueCodec(topic, bytes, self._client.now_ms))
 
 
 def _check_name(name: str) -> None:
@@ -96,8 +96,8 @@ def _check_name(name: str) -> None:
         raise ValueError(f"names that begin with {SCHEDULE_PREFIX!r} are for the schedules of @mq.task; use another")
 
 
-def _check_repeatable(call: BoundTask[Any]) -> None:
-    sending, conditions = call._task._sending, call._task._conditions
+def _check_repeatable(call: PendingCall) -> None:
+    sending, conditions = call.task.sending, call.task.conditions
     for_one_job = {
         "due": sending.due,
         "dedup_id": sending.dedup_id,

@@ -27,7 +27,7 @@ _DELETED = b"deleted %s"
 class DeclaredTask(CalledTask, Protocol):
     """What a schedule needs of its task."""
 
-    _options: TaskOptions
+    options: TaskOptions
 
 
 class Schedule(NamedTuple):
@@ -119,10 +119,10 @@ class QueueSchedules(QueueDeclarations):
     """What the tasks of one queue declare. A queue that is only being drained has none, and so loses its schedules."""
 
     def __init__(self, client: WorkerClient, topic: str, tasks: Collection[DeclaredTask]) -> None:
-        own = [task for task in tasks if task._options.topic == topic]
+        own = [task for task in tasks if task.options.topic == topic]
         # With `using(queue=...)`, the jobs of any task can be in this queue.
-        self._attempts_max = max((task._options.rules.attempts_max for task in tasks), default=0)
-        self._schedules = sorted(_schedule_of(task, timing) for task in own if (timing := task._options.timing))
+        self._attempts_max = max((task.options.rules.attempts_max for task in tasks), default=0)
+        self._schedules = sorted(_schedule_of(task, timing) for task in own if (timing := task.options.timing))
         super().__init__(client, topic, f"the schedules of {topic}", self._schedules, has_entries=bool(self._schedules))
         self._has_started = False
 
@@ -143,7 +143,7 @@ class QueueSchedules(QueueDeclarations):
 
 
 def _schedule_of(task: DeclaredTask, timing: Timing) -> Schedule:
-    options = task._options
+    options = task.options
     call = TaskCall(task, (), {}, topic=options.topic, uuid=None, headers={})
     try:
         headers = options.conditions.headers(call)

@@ -6,14 +6,13 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any, ParamSpec, TypeVar, overload
 from uuid import UUID
 
-from logmq.api.async_topic import AsyncTopic
 from logmq.api.job_features import require_features, require_features_async
 from logmq.api.task_queue.current import must_be_awaited
-from logmq.api.task_queue.definition import TaskClient, TaskDefinition
-from logmq.api.task_queue.enqueueing import BoundTask, bound_for_later, enqueueing
+from logmq.api.task_queue.defined_task import DefinedTask
+from logmq.api.task_queue.enqueueing import BoundTask, enqueueing, pending_call
 from logmq.api.task_queue.jobs import ANY_TASK, AsyncTaskJob, TaskJob
 from logmq.api.task_queue.parents import parents_of, parents_of_async
-from logmq.api.topic import Topic
+from logmq.api.task_queue.task_client import PublicClient
 from logmq.client.errors import ServerError
 from logmq.values.arguments import checked
 from logmq.wire.job_records import as_uuid
@@ -35,7 +34,7 @@ def stand_in(name: str, result: object) -> Callable[..., Any]:
     return remote_task
 
 
-class _TaskOfAnyClient(TaskDefinition[P, R_co]):
+class _TaskOfAnyClient(DefinedTask[P, R_co]):
     """The methods that `Task` and `AsyncTask` have in common."""
 
     @overload
@@ -50,39 +49,46 @@ class _TaskOfAnyClient(TaskDefinition[P, R_co]):
         They are fetched together, so their `result` and `status` make no further requests. Raises `RuntimeError`
         outside a task, and `UnknownJob` if any parent cannot be found.
         """
-        return parents_of(self)
+        return parents_of(self._definition)
 
     @overload
     async def aparents(self: _TaskOfAnyClient[P, Coroutine[Any, Any, R]]) -> list[AsyncTaskJob[R]]: ...
     @overload
     async def aparents(self) -> list[AsyncTaskJob[R_co]]: ...
     async def aparents(self) -> list[AsyncTaskJob[Any]]:
-        """As `parents`, in an async task. The methods of the jobs are awaited."""
-        return await parents_of_async(self)
+        """In a running async task, return the jobs of this task that it has run after, in the order given.
+
+        The methods of the jobs are awaited. Raises `RuntimeError` outside a task, and `UnknownJob` if any parent cannot
+        be found.
+        """
+        return await parents_of_async(self._definition)
 
     def _enqueue(self, args: Sequence[object], kwargs: Mapping[str, object]) -> TaskJob[Any]:
-        client = self._client
-        with enqueueing(client, [BoundTask(self, args, kwargs)]) as (message,):
-            if client._tasks.outbox is not None:
-                client._tasks.outbox.add([message])
+        """Store one job in the outbox, if the client has a default outbox, or else send it and wait for its sync."""
+        client = self._definition.client
+        registry = client.registry
+        with enqueueing(client, [pending_call(self._definition, args, kwargs)]) as (message,):
+            if registry.outbox is not None:
+                registry.outbox.add([message])
                 return TaskJob(self, message.uuid)
-            client._tasks.prepare(client, message.topic, to_send=True)
+            registry.prepare(client.public, message.topic, to_send=True)
             if message.headers:
-                require_features(client._runner(), [message])
-            topic: Topic[bytes] = Topic(message.topic, bytes, client._time_source(), client._runner)
-            receipt = topic.send(message.value, key=message.key, headers=message.headers)
+                require_features(client.runner(), [message])
+            receipt = client.topic(message.topic).send(message.value, key=message.key, headers=message.headers)
         return TaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
 
     async def _enqueue_async(self, args: Sequence[object], kwargs: Mapping[str, object]) -> AsyncTaskJob[Any]:
-        client = self._client
-        with enqueueing(client, [BoundTask(self, args, kwargs)]) as (message,):
-            if client._tasks.outbox is not None:
-                await client._tasks.outbox.add_async([message])
+        """Store one job in the default outbox or at the broker, without blocking the event loop."""
+        client = self._definition.client
+        registry = client.registry
+        with enqueueing(client, [pending_call(self._definition, args, kwargs)]) as (message,):
+            if registry.outbox is not None:
+                await registry.outbox.add_async([message])
                 return AsyncTaskJob(self, message.uuid)
-            await client._tasks.prepare_async(client._session(), message.topic, to_send=True)
+            await registry.prepare_async(client.session(), message.topic, to_send=True)
             if message.headers:
-                await require_features_async(client._session(), [message])
-            topic: AsyncTopic[bytes] = AsyncTopic(message.topic, bytes, client._time_source(), client._session)
+                await require_features_async(client.session(), [message])
+            topic = client.async_topic(message.topic)
             receipt = await topic.send(message.value, key=message.key, headers=message.headers)
         return AsyncTaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
 
@@ -91,9 +97,11 @@ class _TaskOfAnyClient(TaskDefinition[P, R_co]):
     @overload
     def ajob(self, id: str | UUID) -> AsyncTaskJob[R_co]: ...
     def ajob(self, id: str | UUID) -> AsyncTaskJob[Any]:
-        """As `job`, for async code with any kind of client: the methods of the job are awaited.
+        """Return the job of this task that has the given `uuid` or `id`, for async code with any kind of client.
 
-        status = await send_welcome.ajob(uuid).status()
+            status = await send_welcome.ajob(uuid).status()
+
+        This makes no request. The methods of the job are awaited.
         """
         return AsyncTaskJob(self, id)
 
@@ -142,7 +150,7 @@ class Task(_TaskOfAnyClient[P, R_co]):
     def bind(self, /, *args: P.args, **kwargs: P.kwargs) -> BoundTask[TaskJob[R_co]]: ...
     def bind(self, /, *args: Any, **kwargs: Any) -> BoundTask[TaskJob[Any]]:
         """Return a call for `enqueue_many` or `schedule`, without a request. Raises `TypeError` as `enqueue` does."""
-        return bound_for_later(self, args, kwargs)
+        return BoundTask(self._definition, args, kwargs)
 
     @overload
     def job(self: Task[P, Coroutine[Any, Any, R]], id: str | UUID) -> TaskJob[R]: ...
@@ -195,7 +203,7 @@ class AsyncTask(_TaskOfAnyClient[P, R_co]):
     def bind(self, /, *args: P.args, **kwargs: P.kwargs) -> BoundTask[AsyncTaskJob[R_co]]: ...
     def bind(self, /, *args: Any, **kwargs: Any) -> BoundTask[AsyncTaskJob[Any]]:
         """Return a call for `enqueue_many` or `schedule`, without a request. Raises `TypeError` as `enqueue` does."""
-        return bound_for_later(self, args, kwargs)
+        return BoundTask(self._definition, args, kwargs)
 
     @overload
     def job(self: AsyncTask[P, Coroutine[Any, Any, R]], id: str | UUID) -> AsyncTaskJob[R]: ...
@@ -206,8 +214,8 @@ class AsyncTask(_TaskOfAnyClient[P, R_co]):
         return AsyncTaskJob(self, id)
 
 
-def job_of_any_task(kind: type[J], client: TaskClient, uuid: str | UUID) -> J:
-    """See `Log.job`."""
+def job_of_any_task(kind: type[J], client: PublicClient, uuid: str | UUID) -> J:
+    """A handle for the job with this uuid, which learns its task when it first finds the job. Raises: UnknownJob."""
     text = str(uuid) if isinstance(uuid, UUID) else checked(uuid, str, "uuid")
     if as_uuid(text) is None:
         raise ServerError("UNKNOWN_JOB", f"there is no job {text[:100]!r}, since that is not a uuid")

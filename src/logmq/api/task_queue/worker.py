@@ -141,7 +141,7 @@ def _work_on_tasks(
         raise ValueError("there are no tasks; define them with @mq.task, and import their modules first")
     functions = [*tasks.values(), *handlers]
     for one in functions:
-        _ = one._signature  # a wrong annotation must not look like a job that waits for newer code
+        _ = one.signature  # a wrong annotation must not look like a job that waits for newer code
 
     used_topics = registry.declared_topics()
     chosen = {} if queues is None else _chosen_queues(queues, registry.group)
@@ -156,7 +156,7 @@ def _work_on_tasks(
     runner = TaskRunner(tasks, handlers, options.plan.profile.instance)
     if tasks and all(handler.group != registry.group for handler in handlers):
         options = _listing_tasks(options, tasks)
-    work = _work(runner.run, options, runner.rules_of, [one._options.rules for one in functions])
+    work = _work(runner.run, options, runner.rules_of, [one.options.rules for one in functions])
     lost_attempts = LostAttempts(runner.call_of, runner.awaited)
     return work._replace(
         application=_ClientTasks(registry, drained), lost_attempts=lost_attempts, event_handlers=handlers
@@ -317,7 +317,7 @@ def _prepare_handler(client: WorkerClient, handler: EventHandler) -> None:
         return
 
     queue = client.queue(handler.group, handler.topic)
-    wanted = handler._options.rules.attempts_max
+    wanted = handler.options.rules.attempts_max
     declared.allow_attempts(queue, wanted)
     if wanted > DEFAULT_ATTEMPTS and (limit := queue.settings().max_attempts) < wanted:
         problem = f"handler {handler.name} asks for {wanted} attempts, but its group allows only {limit}"

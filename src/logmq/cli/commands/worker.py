@@ -107,7 +107,7 @@ def worker(
 
     topics = work.task_topics
     used_topics = log._tasks.declared_topics()
-    names = sorted(task.name for task in log._tasks.tasks() if task._options.topics.intersection(topics))
+    names = sorted(task.name for task in log._tasks.tasks() if task.options.topics.intersection(topics))
     names += [f"the queue {queue}" for queue in queues if queue_topic(queue, log._tasks.group) not in used_topics]
     names += dict.fromkeys(handler.name for handler in work.event_handlers)
     names = names or ["the outbox"]

@@ -14,6 +14,7 @@ from logmq.api.outbox.messages import Unrelayed
 from logmq.api.outbox.relay import Relay
 from logmq.api.outbox.table import outbox_name
 from logmq.api.task_queue.outboxes import ClientRelay, NewRow, SendArguments, event_row, job_row
+from logmq.api.task_queue.task_client import TaskClient
 from logmq.django.outbox.table import OutboxRows
 
 if TYPE_CHECKING:
@@ -27,7 +28,7 @@ class ClientOutbox:
     """The client's `DefaultOutbox`. Thread-safe."""
 
     def __init__(self, log: Log, database: str) -> None:
-        self._client = log
+        self._client = TaskClient(log)
         self._database = database
         log._tasks.outbox = self
         log._tasks.outboxes.append(self._relays)
@@ -36,7 +37,7 @@ class ClientOutbox:
     @cached_property
     def _rows(self) -> OutboxRows:
         try:
-            return OutboxRows(f"@{self._client._tasks.group}", self._database)
+            return OutboxRows(f"@{self._client.registry.group}", self._database)
         except ValueError as error:
             raise ImproperlyConfigured(f"LOGMQ: {error}") from None
 
@@ -63,4 +64,4 @@ class ClientOutbox:
         return self._rows.find_from_other_thread(UUID(uuid).hex)
 
     def _relays(self, log: WorkerClient) -> list[Relay]:
-        return [ClientRelay(log, self._client._tasks, self._rows.for_relay(outbox_name(self._database)))]
+        return [ClientRelay(log, self._client.registry, self._rows.for_relay(outbox_name(self._database)))]

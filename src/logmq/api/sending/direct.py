@@ -17,7 +17,7 @@ from logmq.api.arguments.conditions import receipt_of
 from logmq.api.kafka.batches import compress_batch, encode_batch
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.direct_link import DirectLink, DirectLinks
-from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, PreparedProduce, ProduceResult, produce_results
+from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, ProduceResult, produce_results
 from logmq.api.record import Receipt
 from logmq.api.sending.calls import AwaitedSend, DirectAttempt
 from logmq.api.sending.numbering import Numbering
@@ -45,7 +45,6 @@ class DirectSender(Sender):
         self._held_by = held_by
         self._blocked: dict[PartitionQueue, asyncio.Handle] = {}
         """The busy queues that wait for a direct attempt, each with the timer that ends the wait."""
-        self._prepared: dict[tuple[str, int], PreparedProduce] = {}
         self._current: DirectAttempt | None = None
         """The attempt that is under way here, or on its way to the event loop."""
         self.links = DirectLinks(cluster.watchdog)
@@ -110,8 +109,7 @@ class DirectSender(Sender):
         assert numbering.producer is not None
         message = attempt.message
         key = (attempt.topic, partition)
-        if (prepared := self._prepared.get(key)) is None:
-            prepared = self._prepared[key] = PreparedProduce(attempt.topic, partition, self._attempt_s)
+        prepared = self._queues[key].prepared
         sequence = numbering.sequence
         batch = encode_batch([message.body], [message.timestamp_ms], numbering.producer, sequence, transactional=False)
         original_size = len(batch)

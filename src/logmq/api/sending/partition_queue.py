@@ -10,13 +10,14 @@ from typing import Any, Protocol
 
 from logmq.api.arguments.values import Outgoing
 from logmq.api.kafka.batches import ClientProducer, encode_batch
-from logmq.api.kafka.produce import SENDERS_TIME, ProduceResult
+from logmq.api.kafka.produce import SENDERS_TIME, PreparedProduce, ProduceResult
 from logmq.api.kafka.retry import Retry
 from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.routing import Route
 from logmq.records import frames
 from logmq.records.records import varint_at
 from logmq.runtime.liveness import Wait
+from logmq.runtime.threads import shared_property
 
 _BATCH_COUNT_MAX = 8_000
 REQUEST_OVERHEAD_SIZE = 512
@@ -65,9 +66,10 @@ NOBODY = _Nobody()
 class PartitionQueue:
     """The unsent messages for one partition, and its one batch in flight."""
 
-    def __init__(self, route: Route, partition: int) -> None:
+    def __init__(self, route: Route, partition: int, attempt_s: float) -> None:
         self.route = route
         self.partition = partition
+        self._attempt_s = attempt_s
         self.unsent: list[Outgoing] = []
         self.batch: list[Outgoing] = []
         """The messages in flight, or waiting to be sent again."""
@@ -89,6 +91,11 @@ class PartitionQueue:
 
     def __str__(self) -> str:
         return f"{self.route.topic}/{self.partition}"
+
+    @shared_property
+    def prepared(self) -> PreparedProduce:
+        """Encodes the requests that have a batch for this partition only. For any thread."""
+        return PreparedProduce(self.route.topic, self.partition, self._attempt_s)
 
     @property
     def may_lose_times(self) -> bool:

@@ -12,6 +12,7 @@ or the bytes ahead of it last moved. The messages of an interrupted call are rem
 from __future__ import annotations
 
 import asyncio
+import struct
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
@@ -82,11 +83,20 @@ class _Request:
 
     def set_result(self, response: bytes) -> None:
         try:
-            results = {self.sent[one.topic, one.partition]: one for one in produce_results(response)}
-        except (KeyError, MalformedMessage):
+            results = self._results_in(response)
+        except (KeyError, MalformedMessage, struct.error):
             self.set_exception(self._link.wrong_protocol())
         else:
             self._sender._answered(self.queues, results)
+
+    def _results_in(self, response: bytes) -> dict[PartitionQueue, ProduceResult]:
+        if len(self.sent) == 1:
+            (queue,) = self.sent.values()
+            if (stored := queue.prepared.stored(response)) is not None:
+                offset, time_ms = stored
+                is_plain = time_ms is None
+                return {queue: ProduceResult(queue.route.topic, queue.partition, 0, "", offset, time_ms, is_plain)}
+        return {self.sent[one.topic, one.partition]: one for one in produce_results(response)}
 
     def set_exception(self, error: Exception) -> None:
         for queue in self.sent.values():
@@ -259,7 +269,8 @@ class Sender:
 
     def _enqueue(self, route: Route, partition: int, messages: list[Outgoing]) -> None:
         key = (route.topic, partition)
-        queue = self._queues.get(key) or self._queues.setdefault(key, PartitionQueue(route, partition))
+        if (queue := self._queues.get(key)) is None:
+            queue = self._queues[key] = PartitionQueue(route, partition, self._attempt_s)
         queue.unsent += messages
         queue.layout_version = route.layout_version
         if queue not in self._busy:
@@ -325,33 +336,16 @@ class Sender:
         transactional = bool(self._transactional_id)
         request = _Request(self, link, queues)
         now_s = self._loop.time()
-        batches: dict[str, list[tuple[int, bytes, int]]] = {}
-        with_chosen_times: set[str] = set()
-        versions: dict[tuple[str, int], int] = {}
-        is_follow_up = False
+        batches = {}
         try:
             if self.codec and not self._compress(producer, queues, size_max):
                 return
             for queue in queues:
                 if queue.unsent or queue.batch:
-                    batch = queue.seal(producer, size_max, transactional=transactional)
+                    batches[queue] = queue.seal(producer, size_max, transactional=transactional)
                     queue.sent_s = now_s
-                    batches.setdefault(queue.route.topic, []).append((queue.partition, batch, queue.original_size))
                     request.sent[queue.route.topic, queue.partition] = queue
-                    is_follow_up |= queue.holds_up_job
-                    if queue.layout_version:
-                        versions[queue.route.topic, queue.partition] = queue.layout_version
-                    if queue.may_lose_times:
-                        with_chosen_times.add(queue.route.topic)
-            body = produce_request(
-                batches,
-                self._attempt_s,
-                self._transactional_id,
-                with_chosen_times,
-                self.fencing_tokens,
-                is_follow_up=is_follow_up,
-                layout_versions=versions,
-            )
+            body = self._encode_request(batches)
             partition = next(iter(request.sent), None)
             wait = link.post(PRODUCE_KEY, PRODUCE_VERSION, body, self._attempt_s, partition, request)
         except Exception as error:
@@ -362,6 +356,28 @@ class Sender:
             queue.wait = wait
             if queue.retry is not None and queue.retry.in_doubt:  # a proxy may have been passing the last attempt on
                 wait.timeout_s = self._attempt_s + wait.size // PROXY_BYTES_PER_S
+
+    def _encode_request(self, batches: dict[PartitionQueue, bytes]) -> bytes:
+        """The Produce request for these sealed batches. Most have a single batch, and are prepared in advance."""
+        if len(batches) == 1 and not self._transactional_id and self.fencing_tokens is None:
+            ((queue, batch),) = batches.items()
+            if not queue.may_lose_times:
+                return queue.prepared.request(
+                    batch, queue.original_size, queue.layout_version, is_follow_up=queue.holds_up_job
+                )
+
+        by_topic: dict[str, list[tuple[int, bytes, int]]] = {}
+        for queue, batch in batches.items():
+            by_topic.setdefault(queue.route.topic, []).append((queue.partition, batch, queue.original_size))
+        return produce_request(
+            by_topic,
+            self._attempt_s,
+            self._transactional_id,
+            {queue.route.topic for queue in batches if queue.may_lose_times},
+            self.fencing_tokens,
+            is_follow_up=any(queue.holds_up_job for queue in batches),
+            layout_versions={(queue.route.topic, queue.partition): queue.layout_version for queue in batches},
+        )
 
     def _compress(self, producer: ClientProducer, queues: list[PartitionQueue], size_max: int) -> bool:
         """Seal and compress the queues' batches. If that takes a while, return False, and schedule them afterwards."""

@@ -15,6 +15,7 @@ from logmq.api.jobs.handles import log_rejection
 from logmq.api.jobs.snoozing import Snooze, can_snooze, has_only, snooze, snooze_if_asked
 from logmq.api.task_queue import failures
 from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
+from logmq.api.task_queue.defined_task import definition_of
 from logmq.api.task_queue.deployments import Waits, next_delay_s, refuse
 from logmq.api.task_queue.handlers import UNWANTED, EventHandler
 from logmq.api.task_queue.messages import decode, task_name_in
@@ -34,7 +35,6 @@ from logmq.wire.jobs import Outcome
 if TYPE_CHECKING:
     from logmq.api.jobs.attempt import Attempt
     from logmq.api.record import Record
-    from logmq.api.task_queue.defined_task import DefinedTask
     from logmq.api.task_queue.definition import Definition, TaskDefinition
     from logmq.api.task_queue.task_client import TaskClient
 
@@ -53,8 +53,7 @@ class TaskRunner:
 
     def __init__(self, tasks: Mapping[str, TaskDefinition], handlers: Sequence[EventHandler], instance: int) -> None:
         self._instance = instance
-        self._tasks: dict[str, DefinedTask[..., Any]] = {name: one.task for name, one in tasks.items()}
-        """The public objects, since a child process that is not forked imports those by their names."""
+        self._tasks = tasks
         self._handlers = {(handler.group, handler.topic): handler for handler in handlers}
         self._waits = Waits()
         self._unchecked_set_up = {part for one in (*tasks.values(), *handlers) for part in _set_up_of(one.client)}
@@ -62,9 +61,12 @@ class TaskRunner:
         self.awaited: set[Attempt] = set()
         """The jobs of async tasks that are running within middleware."""
 
-    def _task_named(self, name: str) -> TaskDefinition | None:
-        task = self._tasks.get(name)
-        return None if task is None else task._definition
+    def __getstate__(self) -> dict[str, Any]:
+        """A child process that is not forked imports the public tasks by their names, also with another release."""
+        return {**vars(self), "_tasks": {name: one.task for name, one in self._tasks.items()}}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state, _tasks={name: definition_of(task) for name, task in state["_tasks"].items()})
 
     def _handler_of(self, attempt: Attempt) -> EventHandler | None:
         return self._handlers.get((attempt.group, attempt.topic))
@@ -73,7 +75,7 @@ class TaskRunner:
         """The rules of the task that a job calls, or of its handler."""
         if (handler := self._handler_of(attempt)) is not None:
             return handler.options.rules
-        task = self._task_named(task_name_in(attempt.record.value) or "")
+        task = self._tasks.get(task_name_in(attempt.record.value) or "")
         return _UNKNOWN_TASK if task is None else task.options.rules
 
     def call_of(self, attempt: Attempt) -> tuple[Definition, TaskCall] | None:
@@ -87,7 +89,7 @@ class TaskRunner:
                     return None
             else:
                 stored = decode(attempt.record.value)
-                task = known = self._tasks[stored.task]._definition
+                task = known = self._tasks[stored.task]
                 args, kwargs = known.signature.arguments_of(stored)
         except (ValueError, KeyError, TypeError):
             return None
@@ -103,7 +105,7 @@ class TaskRunner:
             _reject(job, f"it is not a call of a task: {error}")
             return None
 
-        task = self._task_named(call.task)
+        task = self._tasks.get(call.task)
         if task is None:
             self._leave_to_other_workers(job, missing_task(call.task), covers_shape=True)
             return None

@@ -26,7 +26,7 @@ class Scenario(NamedTuple):
 SCENARIOS = {
     "steady": Scenario("steady", 3, "live traffic to 1 and 10 groups, against Redis and Dramatiq"),
     "steady-others": Scenario("steady", 3, "the same against NATS JetStream and Apache Kafka"),
-    "produce": Scenario("produce", 3, "one message at a time and pipelined, against Redis"),
+    "produce": Scenario("produce", 3, "one message at a time, in bulk and pipelined, against Redis"),
     "streams": Scenario("streams", 3, "pipelined writes and reads, against Redis Streams and NATS JetStream"),
     "kafka": Scenario("kafka", 3, "Kafka clients, against Apache Kafka"),
     "catch-up": Scenario("catch_up", 3, "consumers that read from the disk beside a producer, against Apache Kafka"),
@@ -58,6 +58,7 @@ SCENARIOS = {
     "work": Scenario("work", 3, "`work`, against arq, Dramatiq and RQ"),
     "work-processes": Scenario("work", 3, "`work` with processes, against Celery's prefork pool and Dramatiq"),
     "orders": Scenario("tasks", 3, "typed tasks, enqueued one at a time while the worker runs, against five libraries"),
+    "moderate": Scenario("tasks", 3, "the delays and processor time of typed tasks at 100 a second"),
     "tasks": Scenario("tasks", 3, "a backlog of empty tasks, against Celery, Dramatiq, taskiq, SAQ and streaQ"),
     "arguments": Scenario("task_costs", 3, "encoding a task's argument, against Celery's serializer"),
     "job-status": Scenario("task_costs", 3, "the processor time of `job.status()`"),

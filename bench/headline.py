@@ -9,8 +9,8 @@ from typing import NamedTuple
 from bench import results
 from bench.results import Figures
 
-SCENARIOS = ("orders", "arguments", "job-status", "steady", "produce", "tasks")
-DURATION_MAX_S = 900
+SCENARIOS = ("orders", "moderate", "arguments", "job-status", "steady", "produce", "tasks")
+DURATION_MAX_S = 1500
 """For all of them. No round begins that would end later."""
 
 _PLACE = re.compile(r"(?<=<!-- headline -->\n\n).*?(?=<!-- end of the headline -->)", re.DOTALL)
@@ -25,6 +25,7 @@ _COLUMNS = (
     "Redis",
     "Celery",
     "Dramatiq",
+    "Dramatiq, 2 ms",
     "Dramatiq, synced",
     "taskiq",
     "SAQ",
@@ -39,7 +40,7 @@ _COLUMNS = (
 )
 _JOBS = ("jobs, 1 group", "jobs, 10 groups")
 _LIVE = (*_JOBS, "`subscribe`, 1 group", "`subscribe`, 10 groups")
-_PRODUCERS = ("produce, pipelined", "`send`, one at a time")
+_PRODUCERS = ("`send`, one at a time", "`send_many`, 1,000 at a time", "produce, pipelined")
 _TASKS = ("tasks on two processes", "tasks on eight threads", "async tasks")
 _TYPED = [f"typed {row}" for row in _TASKS]
 _ARGUMENTS = (
@@ -57,7 +58,7 @@ _STATUSES = (
     "the same by its uuid",
     "the same over HTTP",
 )
-_PEERS = ("Redis", "Celery", "Dramatiq", "taskiq", "SAQ", "streaQ", "PgQueuer", "Procrastinate")
+_PEERS = ("Redis", "Celery", "Dramatiq", "Dramatiq, 2 ms", "Dramatiq, synced", "taskiq", "SAQ", "streaQ")
 
 
 def _slow(*rows: str) -> list[str]:
@@ -77,6 +78,7 @@ class Table(NamedTuple):
 PAGE = (
     Table("typed tasks per second", _TYPED, is_rate=True),
     Table("processor time for a typed task, µs", _parts(_TYPED, "producers", "server", "worker")),
+    Table("a typed task at 100 a second, ms", _parts(_TASKS, "`enqueue`", "until the result", "processor time")),
     Table("processor time for an argument, µs", _ARGUMENTS),
     Table("processor time for `status()`, µs", _STATUSES),
     Table("messages per second", [*_LIVE, *_PRODUCERS, *_slow(*_JOBS, *_PRODUCERS)], is_rate=True),
@@ -87,14 +89,10 @@ PAGE = (
 )
 
 _COMPARED = {
-    **{row: row for row in _TYPED},
-    "async tasks": "empty async tasks from a backlog",
-    "on PostgreSQL": "the same on PostgreSQL",
-    "jobs, 1 group": "bare jobs, one group",
-    "jobs, 10 groups": "bare jobs, ten groups",
-    "in batches": "the same in batches of up to 500",
-    "produce, pipelined": "messages, pipelined",
-    "`send`, one at a time": "messages, one at a time",
+    "typed tasks on eight threads": "live typed tasks",
+    "tasks on eight threads": "a backlog of tasks",
+    "`send`, one at a time": "single sends",
+    "`send_many`, 1,000 at a time": "bulk sends",
 }
 """The rows of the README: their titles in the results, and there."""
 
@@ -102,27 +100,22 @@ _COMPARED = {
 def comparison(measured: Mapping[str, Figures]) -> str:
     """The README's table, in which each row has LogMQ with its default options, the fastest peer, and their ratio."""
     figures = {row: cells for some in measured.values() for row, cells in some.items()}
-    if "postgresql" in measured:  # its rows are the contenders
-        figures["on PostgreSQL"] = {name: cells["jobs a second"] for name, cells in measured["postgresql"].items()}
-    if "with batches" in (ten := figures.get("jobs, 10 groups", {})):
-        figures["in batches"] = {**ten, "LogMQ": ten["with batches"]}
-
     lines = ["| per second | LogMQ | fastest peer | its rate | ratio |\n", "|---|--:|---|--:|--:|\n"]
     for row, title in _COMPARED.items():
         if (cells := figures.get(row)) is None:
             continue
         peer_rate, peer = max((cells[name]["median"], name) for name in _PEERS if name in cells)
         ours, theirs = [results.cell(cells[name], ranges=False, rates=True) for name in ("LogMQ", peer)]
-        ratio = (
-            results.UNSTEADY if results.UNSTEADY in (ours, theirs) else f"{cells['LogMQ']['median'] / peer_rate:.2f}x"
-        )
-        lines.append(results.row_line([title, ours, peer, theirs, ratio]))
+        ratio = cells["ratio"]["median"] if "ratio" in cells else cells["LogMQ"]["median"] / peer_rate
+        shown_ratio = results.UNSTEADY if results.UNSTEADY in (ours, theirs) else f"{ratio:.2f}x"
+        library = peer.split(",")[0]  # without its setting
+        lines.append(results.row_line([title, ours, library, theirs, shown_ratio]))
     return "".join(lines)
 
 
 def with_comparison(page: str) -> str:
     """The page, with the comparison of the stored results after its mark, if it has one."""
-    return _COMPARISON_PLACE.sub(lambda _: comparison(results.stored([*SCENARIOS, "postgresql"])), page)
+    return _COMPARISON_PLACE.sub(lambda _: comparison(results.stored(SCENARIOS)), page)
 
 
 def for_page(measured: Mapping[str, Figures]) -> str:

@@ -35,6 +35,7 @@ _PREFETCHING = Contender("with `prefetch`", LogMQ(), clients.PrefetchingClient)
 _BATCHING = Contender("with batches", LogMQ(), clients.BatchingClient)
 _REDIS = Contender("Redis", Redis(), clients.RedisClient)
 _DRAMATIQ = Contender("Dramatiq", Redis(), clients.DramatiqClient)
+_POLLING_DRAMATIQ = Contender("Dramatiq, 2 ms", Redis(), clients.PollingDramatiqClient)
 _NATS = Contender("NATS JetStream", Nats(), clients.NatsClient)
 _KAFKA = [
     Contender("LogMQ", LogMQ(), clients.KafkaClient),
@@ -58,7 +59,7 @@ def steady_others(run: Run) -> Rows:
 
 def _jobs(run: Run) -> Rows:
     contenders = [_LOGMQ, _PREFETCHING, _BATCHING, _REDIS]
-    yield from _compare(run, "jobs", "jobs", "1 group", [*contenders, _DRAMATIQ])
+    yield from _compare(run, "jobs", "jobs", "1 group", [*contenders, _DRAMATIQ, _POLLING_DRAMATIQ])
     yield from _compare(run, "jobs", "jobs", "10 groups", contenders)  # Dramatiq has no groups
 
 

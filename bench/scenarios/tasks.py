@@ -1,7 +1,8 @@
 """Tasks with results, against other task libraries on Redis.
 
-`orders` has typed tasks that are enqueued while the worker runs, and `tasks` a backlog of empty ones.
-In both, LogMQ syncs every job. Redis syncs once a second, as most people run it, unless its column says otherwise.
+`orders` has typed tasks that are enqueued while the worker runs, `moderate` the same at a fixed rate, and `tasks` a
+backlog of empty ones. In these, LogMQ syncs every job. Redis syncs once a second, as most people run it, unless its
+column says otherwise.
 In `fan-in`, both servers sync before each answer.
 """
 
@@ -11,11 +12,12 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Mapping
-from contextlib import nullcontext
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from importlib.metadata import version
 from pathlib import Path
+from statistics import median
 
 from bench import results
 from bench.peers.logmq import LogMQ
@@ -29,10 +31,13 @@ PROCESSES = "tasks on two processes"
 THREADS = "tasks on eight threads"
 ASYNC = "async tasks"
 AUTO = "--prefetch auto"
-_PACKAGES = ("celery", "dramatiq", "taskiq", "taskiq-redis", "saq", "streaq", "redis", "hiredis")
+_PACKAGES = ("celery", "dramatiq", "taskiq", "taskiq-redis", "saq", "streaq", "redis", "hiredis", "pydantic")
 _DRAIN_S = 2
 _CALLS_S = 0.7
-_ORDERS_S = 1.5
+_TURN_S = 1
+_TURN_COUNT = 3
+_MODERATE_S = 3
+MODERATE_RATE = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,34 +71,91 @@ _PREFETCHING = [
 ]
 _CELERY = "celery -A {} worker -c 2 --prefetch-multiplier 64 --without-gossip --without-mingle --without-heartbeat"
 _DRAMATIQ = "dramatiq {} --processes 1 --threads 8"
-_DRAMATIQ_POLLING = {"dramatiq_queue_prefetch": "1000", "dramatiq_worker_timeout": "2"}
+_DRAMATIQ_FOR_RATES = {"dramatiq_queue_prefetch": "1000", "dramatiq_worker_timeout": "100"}
 """By default it sleeps whenever it holds two messages for each thread, or finds none, for up to 1,000 ms."""
+_DRAMATIQ_FOR_DELAYS = {**_DRAMATIQ_FOR_RATES, "dramatiq_worker_timeout": "2"}
+"""Frequent polls find a single task sooner, but take processor time from a busy worker."""
 _TASKIQ = "taskiq worker {}:broker --workers 1 --max-async-tasks 200 --max-prefetch 200 --no-parse --log-level WARNING"
 _PEERS = [
     Contender("Celery", PROCESSES, "celery_app", _CELERY, 600),
-    Contender("Dramatiq", THREADS, "dramatiq_app", _DRAMATIQ, 1500, environment=_DRAMATIQ_POLLING),
+    Contender("Dramatiq", THREADS, "dramatiq_app", _DRAMATIQ, 1500, environment=_DRAMATIQ_FOR_RATES),
     Contender("taskiq", ASYNC, "taskiq_app", _TASKIQ, 1300),
     Contender("SAQ", ASYNC, "saq_app", "saq {}.settings --quiet", 1200),
     Contender("streaQ", ASYNC, "streaq_app", "streaq run {}:worker", 700),
 ]
-_SYNCED_PEERS = [replace(one, title="Dramatiq, synced", peer=Redis()) for one in _PEERS if one.title == "Dramatiq"]
-CONTENDERS = [*OURS, *_ON_THE_SLOW_DISK, *_PREFETCHING, *_PEERS]
+(_RELAXED_DRAMATIQ,) = [one for one in _PEERS if one.title == "Dramatiq"]
+_SYNCED_DRAMATIQ = replace(_RELAXED_DRAMATIQ, title="Dramatiq, synced", peer=Redis())
+_POLLING_DRAMATIQ = replace(_RELAXED_DRAMATIQ, title="Dramatiq, 2 ms", environment=_DRAMATIQ_FOR_DELAYS)
+CONTENDERS = [*OURS, *_ON_THE_SLOW_DISK, *_PREFETCHING, *_PEERS, _POLLING_DRAMATIQ]
+_LIVE = [*OURS, *[one for one in _PREFETCHING if not one.has_slow_disk], *_PEERS, _SYNCED_DRAMATIQ]
 
 
 def orders(run: Run) -> Rows:
     _note_versions(run)
-    run.versions["pydantic"] = version("pydantic")
-    for contender in run.in_turns([*OURS, *_PEERS, *_SYNCED_PEERS]):
-        yield from column(contender.title, measure_orders(contender, run))
+    for row in (PROCESSES, THREADS, ASYNC):
+        yield from compare_orders([one for one in _LIVE if one.row == row], run)
 
 
-def measure_orders(contender: Contender, run: Run) -> dict[str, float]:
+def compare_orders(contenders: Sequence[Contender], run: Run) -> Rows:
+    """The contenders take short turns, since the speed of a machine drifts. LogMQ with its defaults comes first."""
+    turns: dict[str, list[dict[str, float]]] = {one.title: [] for one in contenders}
+    with ExitStack() as stack:
+        meters = [(one.title, stack.enter_context(_ordering(one, 0, run))) for one in run.in_turns(contenders)]
+        for _ in range(run.count(_TURN_COUNT)):
+            for title, take_turn in meters:
+                turns[title].append(take_turn(run.seconds(_TURN_S)))
+
+    row = f"typed {contenders[0].row}"
+    for title, figures in turns.items():
+        medians = {part: median(turn[part] for turn in figures) for part in figures[0]}
+        yield row, {title: medians.pop("rate")}
+        yield from column(title, {f"{row}: {part}": cost_us for part, cost_us in medians.items()})
+
+    if peers := [one.title for one in contenders if not isinstance(one.peer, LogMQ)]:
+        fastest = max(peers, key=lambda title: median(turn["rate"] for turn in turns[title]))
+        pairs = zip(turns[contenders[0].title], turns[fastest], strict=True)
+        yield row, {"ratio": median(ours["rate"] / theirs["rate"] for ours, theirs in pairs)}
+
+
+def moderate(run: Run) -> Rows:
+    """Each contender runs alone, since a worker that polls would delay the others."""
+    _note_versions(run)
+    peers = [one for one in _PEERS if one.title != "streaQ"]  # its caller needs 100 ms to stop waiting for a result
+    for contender in run.in_turns([*OURS, *peers, _POLLING_DRAMATIQ]):
+        yield from column(contender.title, measure_moderate(contender, run))
+
+
+def measure_moderate(contender: Contender, run: Run) -> dict[str, float]:
+    with _ordering(contender, MODERATE_RATE, run) as take_turn:
+        figures = take_turn(run.seconds(_MODERATE_S))
+    cpu_us = figures["producers"] + figures["server"] + figures["worker"]
+    return {
+        f"{contender.row}: `enqueue`": figures["enqueue"],
+        f"{contender.row}: until the result": figures["result"],
+        f"{contender.row}: processor time": cpu_us / 1000,
+    }
+
+
+@contextmanager
+def _ordering(contender: Contender, rate: float, run: Run) -> Iterator[Callable[[float], dict[str, float]]]:
+    """Start a contender's server, worker and producers. Yields a function that takes a turn of so many seconds."""
     with run.temporary() as directory, contender.peer.start(directory) as server:
-        arguments = [server.pid, run.seconds(_ORDERS_S)]
-        figures = _figures_of("ordering", arguments, str(server.address), directory, contender)
+        command, environment = _program("ordering", [server.pid, rate], str(server.address), contender)
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        with subprocess.Popen(command, cwd=directory, env=environment, text=True, **pipes) as program:
+
+            def answer() -> str:
+                if not (line := program.stdout.readline()):
+                    raise subprocess.CalledProcessError(program.wait(), command)
+                return line
+
+            def take_turn(duration_s: float) -> dict[str, float]:
+                print(duration_s, file=program.stdin, flush=True)
+                return json.loads(answer())
+
+            answer()
+            yield take_turn
         server.kill()  # a clean stop would only take time
-    row = f"typed {contender.row}"
-    return {row: figures.pop("rate"), **{f"{row}: {part}": cost_us for part, cost_us in figures.items()}}
 
 
 def _note_versions(run: Run) -> None:
@@ -116,21 +178,21 @@ def measure(contender: Contender, run: Run) -> dict[str, float]:
 
 def measure_at(address: str, directory: Path, contender: Contender, run: Run) -> dict[str, float]:
     backlog_count = run.count(contender.expected_rate * _DRAIN_S, 2 * work.TICK_INTERVAL)
-    figures = _figures_of("measuring", [backlog_count, run.seconds(_CALLS_S)], address, directory, contender)
+    command, environment = _program("measuring", [backlog_count, run.seconds(_CALLS_S)], address, contender)
+    figures = json.loads(subprocess.check_output(command, cwd=directory, env=environment))
     return {contender.row: figures["rate"], f"{contender.row}: median": figures["latency_ms"]}
 
 
-def _figures_of(
-    program: str, arguments: list[float], address: str, directory: Path, contender: Contender
-) -> dict[str, float]:
-    """Run a program of `bench.tasks` with a contender's application and worker."""
+def _program(
+    program: str, arguments: list[float], address: str, contender: Contender
+) -> tuple[list[str], dict[str, str]]:
+    """The command and the environment for a program of `bench.tasks`, with a contender's application and worker."""
     module = f"bench.tasks.{contender.app}"
     command = [sys.executable, "-m", f"bench.tasks.{program}", module, *map(str, arguments)]
     command += contender.worker.format(module).split()
 
     ours = {work.ADDRESS_VARIABLE: address, "PYTHONPATH": str(results.ROOT), "C_FORCE_ROOT": "1"}
-    output = subprocess.check_output(command, cwd=directory, env={**os.environ, **ours, **contender.environment})
-    return json.loads(output)
+    return command, {**os.environ, **ours, **contender.environment}
 
 
 def fan_in(run: Run) -> Rows:

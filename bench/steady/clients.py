@@ -26,7 +26,6 @@ PREFETCH = 2 * CONCURRENCY
 BATCH_SIZE = 500
 _SENDER_COUNT = 8
 _DRAMATIQ_PREFETCH = 1000
-_DRAMATIQ_POLL_MS = 2
 """By default, Dramatiq sleeps for 5 to 1,000 ms whenever it holds two messages for each thread, or finds none."""
 
 Handler = Callable[[bytes], None]
@@ -132,6 +131,8 @@ class RedisClient(Client):
 class DramatiqClient(Client):
     """A real worker on Redis, with a thread for each job. Dramatiq sends one message per call, so threads send them."""
 
+    poll_ms = 100
+
     async def open(self) -> None:
         self._broker = RedisBroker(url=f"redis://{self.address}")
         self._actor = dramatiq.actor(self._run, broker=self._broker, actor_name="run")
@@ -145,12 +146,18 @@ class DramatiqClient(Client):
 
     async def jobs(self, group: str, handle: Handler) -> None:
         self._handle = handle
-        worker = dramatiq.Worker(self._broker, worker_threads=CONCURRENCY, worker_timeout=_DRAMATIQ_POLL_MS)
+        worker = dramatiq.Worker(self._broker, worker_threads=CONCURRENCY, worker_timeout=self.poll_ms)
         worker.queue_prefetch = _DRAMATIQ_PREFETCH
         worker.start()
 
     def _run(self, text: str) -> None:
         self._handle(text.encode("latin-1"))
+
+
+class PollingDramatiqClient(DramatiqClient):
+    """Frequent polls find a single message sooner, but take processor time from a busy worker."""
+
+    poll_ms = 2
 
 
 class NatsClient(Client):

@@ -38,8 +38,8 @@ def test_the_page_has_the_stored_results():
 
 def test_the_readme_compares_each_row_with_its_fastest_peer():
     cells = {"LogMQ": figure(10, 12), "`auto`": figure(90, 90), "Redis": figure(40, 41), "Dramatiq": figure(5, 5)}
-    table = headline.comparison({"steady": {"jobs, 1 group": cells}})
-    assert table.splitlines()[2:] == ["| bare jobs, one group | 10 | Redis | 40 | 0.25x |"]
+    table = headline.comparison({"produce": {"`send`, one at a time": cells}})
+    assert table.splitlines()[2:] == ["| single sends | 10 | Redis | 40 | 0.25x |"]
 
     readme = (results.ROOT / "README.md").read_text("utf-8")
     assert table.splitlines()[0] in readme

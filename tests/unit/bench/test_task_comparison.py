@@ -32,7 +32,8 @@ def test_each_worker_gives_rows_of_the_main_tables(tmp_path, contender):
 @pytest.mark.slow
 def test_typed_tasks_and_their_costs_give_rows_of_the_main_tables(tmp_path):
     run = Run(tmp_path, scale=0)
-    rows = [*tasks.measure_orders(OURS[1], run), *dict(task_costs.arguments(run)), *dict(task_costs.job_status(run))]
+    rows = [*dict(tasks.compare_orders([OURS[1]], run)), *tasks.measure_moderate(OURS[1], run)]
+    rows += [*dict(task_costs.arguments(run)), *dict(task_costs.job_status(run))]
     assert set(rows) <= {row for table in headline.PAGE for row in table.rows}
 
 

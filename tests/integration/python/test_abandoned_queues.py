@@ -152,7 +152,7 @@ def test_a_schedule_stays_until_its_last_old_worker_has_gone(version):
     old, new = version(mail="new", nightly="old"), version(mail="new", nightly="new")
     with running(old, "old"):
         assert start(new) == {"old": ["task:nightly"], "new": ["task:nightly"]}
-        (abandoned,) = find_abandoned(new, ["tasks.queue.new"], new.tasks.values())
+        (abandoned,) = find_abandoned(new, ["tasks.queue.new"], new._tasks.tasks())
         (old_worker,) = old._tasks.declarations(old, ["tasks.queue.old"])
         for _ in range(6):
             abandoned.check()

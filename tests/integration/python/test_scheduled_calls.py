@@ -105,7 +105,7 @@ def test_a_worker_whose_schedule_does_not_fit_runs_its_other_jobs(caplog):
         with urlopen(f"http://{mq.address}/broker") as response:
             assert b"the schedule task:nightly of topic tasks.queue.default was refused" in response.read()
 
-        declared = QueueSchedules(mq, "tasks.queue.default", [nightly])
+        declared = QueueSchedules(mq, "tasks.queue.default", [nightly._definition])
         declared.start()
         mq.delete_schedule("mine")
         declared.check()
@@ -169,7 +169,9 @@ def test_sites_with_a_common_queue_keep_their_schedules_once_one_has_been_set_ag
 
 def test_a_running_worker_does_not_delete_a_schedule_twice(mq, start):
     start("a")
-    (abandoned,) = find_abandoned(mq, ["shop.queue.b"], [mq.task(name="nightly", queue="b", every=DAY_S)(lambda: None)])
+    (abandoned,) = find_abandoned(
+        mq, ["shop.queue.b"], [mq.task(name="nightly", queue="b", every=DAY_S)(lambda: None)._definition]
+    )
     assert list(map(start, "ba")) == ["b", "ab"]
     for _ in range(6):
         abandoned.check()
@@ -178,7 +180,9 @@ def test_a_running_worker_does_not_delete_a_schedule_twice(mq, start):
 
 def test_a_worker_that_was_cut_off_during_a_move_is_no_second_site(mq, start):
     start("a")
-    old = QueueSchedules(mq, "shop.queue.a", [mq.task(name="nightly", queue="a", every=DAY_S)(lambda: None)])
+    old = QueueSchedules(
+        mq, "shop.queue.a", [mq.task(name="nightly", queue="a", every=DAY_S)(lambda: None)._definition]
+    )
     old.start()
     assert start("b") == "b"
     for _ in range(4):

@@ -18,7 +18,7 @@ import pytest
 from pydantic import BaseModel, Field, HttpUrl, SecretBytes, SecretStr
 
 import logmq
-from logmq.api.task_queue.enqueueing import BoundTask, enqueueing
+from logmq.api.task_queue.enqueueing import enqueueing, pending_call
 from logmq.records.job_headers import EXCLUSIVE, LINE
 
 NOTHING = object()
@@ -81,8 +81,9 @@ def headers_of(kind, value, default=NOTHING, **options):
     function.__annotations__ = {"value": kind}
     function.__defaults__ = None if default is NOTHING else (default,)
     with logmq.Client("127.0.0.1:1") as mq:  # which is never asked
-        call = BoundTask(mq.task(function, **(options or {"unique": True})), [] if value is NOTHING else [value], {})
-        with enqueueing(mq, [call]) as (message,):
+        task = mq.task(function, **(options or {"unique": True}))._definition
+        call = pending_call(task, [] if value is NOTHING else [value], {})
+        with enqueueing(task.client, [call]) as (message,):
             return dict(message.headers)
 
 

@@ -298,6 +298,22 @@ def test_ci_fails_when_either_target_fails(checkout: Checkout, failing: str) -> 
     assert checkout.run(".ci/run", variables=variables).returncode == 1
 
 
+@pytest.mark.parametrize(("action", "code"), [("true", 0), (": >stray.log", 1), ("echo more >>pyproject.toml", 1)])
+@pytest.mark.needs("bash", "git-checkout")
+def test_ci_fails_if_the_tests_change_the_checkout(checkout: Checkout, action: str, code: int) -> None:
+    variables = ci_programs(checkout, 0, set())
+    programs = Path(variables["PATH"])
+    (programs / "git").symlink_to(shutil.which("git"))
+    checkout.program(programs / "make", f"#!/bin/sh\n{action}\n")
+    (checkout.path / ".gitignore").write_text("/log\n")
+    for command in ("init", "add .", "-c user.name=test -c user.email=test@example.com commit --message=first"):
+        assert checkout.run("git", *command.split()).returncode == 0
+
+    done = checkout.run(".ci/run", variables=variables)
+    assert done.returncode == code
+    assert ("have changed the checkout" in done.stderr) == bool(code)
+
+
 @pytest.mark.needs("bash")
 def test_ci_installs_what_is_missing(checkout: Checkout) -> None:
     """As root, only the missing packages are installed."""

@@ -52,6 +52,7 @@ nav:
   - Running:
       - docs/running/README.md
       - docs/running/broker.md
+      - docs/running/upgrading.md
       - deploy/README.md
       - docs/running/platforms.md
       - docs/running/embedded.md

@@ -1,4 +1,4 @@
-"""The program with which the changelog finds the jobs that an earlier broker has skipped."""
+"""The program with which the page on upgrading finds the jobs that an earlier broker has skipped."""
 
 import runpy
 

@@ -74,7 +74,7 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
             registry.prepare(client.public, message.topic, to_send=True)
             if message.headers:
                 require_features(client.runner(), [message])
-            receipt = client.topic(message.topic).send(message.value, key=message.key, headers=message.headers)
+            receipt = client.topic(message.topic).send(message.value, key=message.key, headers=message.headers or None)
         return TaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
 
     async def _enqueue_async(self, args: Sequence[object], kwargs: Mapping[str, object]) -> AsyncTaskJob[Any]:
@@ -89,7 +89,7 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
             if message.headers:
                 await require_features_async(client.session(), [message])
             topic = client.async_topic(message.topic)
-            receipt = await topic.send(message.value, key=message.key, headers=message.headers)
+            receipt = await topic.send(message.value, key=message.key, headers=message.headers or None)
         return AsyncTaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
 
     @overload

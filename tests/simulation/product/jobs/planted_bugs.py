@@ -217,15 +217,15 @@ def the_receipt_of_an_earlier_attempt_is_accepted(patch: Patch) -> None:
 
 
 def _shortcut_without(patch: Patch, *, pauses: bool) -> None:
-    serve_at_once = ServedQueue._serve_at_once
+    hand_out = ServedQueue._hand_out
 
-    def serve(self: ServedQueue, demand: Any) -> bool:
+    def serve(self: ServedQueue) -> None:
         with Patch.context() as meanwhile:
             if self.queue.state.is_paused == pauses:
-                meanwhile.setattr(Queue, "capacity", lambda _: 1000)
-            return serve_at_once(self, demand)
+                meanwhile.setattr(Queue, "capacity", lambda _, **__: 1000)
+            hand_out(self)
 
-    patch.setattr(ServedQueue, "_serve_at_once", serve)
+    patch.setattr(ServedQueue, "_hand_out", serve)
 
 
 @planted("a_paused_queue_hands_out_nothing", enqueue(1, calls(8, duration_s=1)), operator=[Step(2.5, "pause", 5)])

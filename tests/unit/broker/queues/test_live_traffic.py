@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, on_one_broker
 
 from logmq.broker.producing.contents import Content, append_of
+from logmq.broker.queues.core.demand import Demand
 from logmq.errors import JobFinished
-from logmq.wire.jobs import Ack, Outcome, TakeRequest
+from logmq.limits import KIB, QUEUE_CACHE_SIZE
+from logmq.model import TopicPartition
+from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest, records_of
 
 
 @on_one_broker
@@ -138,3 +143,111 @@ async def test_limits_apply_to_jobs_that_arrive_while_workers_wait(rig: Rig) -> 
     await rig.send(b"a")
     await rig.send(b"b")
     assert [[job.value for job in await poll] for poll in (first, second)] == [[b"a"], []]
+
+
+class Stream(Demand):
+    """A connected worker that begins without credit, and gets only the jobs that need no take."""
+
+    def __init__(self) -> None:
+        super().__init__(TakeRequest({TOPIC: None}, "stream", 0))
+        self._values: list[bytes | None] = []
+
+    def receive(self, taken: Taken) -> None:
+        self._values += [record.value for record in records_of(taken.data)]
+        self.set_credit(self.credit - len(taken.offsets))
+
+    def grant(self, credit: int) -> list[bytes | None]:
+        """The values of the jobs that it gets for this credit before the event loop has run anything else."""
+        self._values = []
+        self.set_credit(credit)
+        self.set_credit(0)
+        return self._values
+
+
+@asynccontextmanager
+async def busy_worker(rig: Rig) -> AsyncIterator[Stream]:
+    """A worker without credit, at a queue that has read all of its topic and has no jobs."""
+    await rig.take()
+    stream = Stream()
+    wait = asyncio.create_task(rig.broker.queues.workers.wait_for_jobs(GROUP, stream))
+    await asyncio.sleep(1)
+    try:
+        yield stream
+    finally:
+        wait.cancel()
+        stream.end()
+
+
+@on_one_broker
+async def test_new_jobs_wait_in_memory_until_a_worker_has_credit(rig: Rig) -> None:
+    await rig.create()
+    async with busy_worker(rig) as worker:
+        await rig.send(b"a")
+        await rig.send(b"b", b"c")
+        await rig.send(b"d")
+        assert worker.grant(2) == [b"a", b"b"]
+        await rig.send(b"e")
+        assert worker.grant(10) == [b"c", b"d", b"e"]
+
+    await asyncio.sleep(1)
+    await rig.restart(crash=True)
+    assert await rig.counts() == (0, 0, 5, 0)
+
+
+@on_one_broker
+async def test_partitions_take_turns_with_the_jobs_in_memory(rig: Rig) -> None:
+    await rig.create(partitions=2)
+    async with busy_worker(rig) as worker:
+        for number in range(3):
+            await send_together(rig, Content(b"a%d" % number), Content(b"b%d" % number))
+        await asyncio.sleep(0.001)
+        assert worker.grant(1) + worker.grant(1) + worker.grant(3) == [b"a0", b"b0", b"a1", b"a2", b"b1"]
+
+
+@on_one_broker
+async def test_an_urgent_job_overtakes_the_jobs_in_memory(rig: Rig) -> None:
+    await rig.create()
+    async with busy_worker(rig) as worker:
+        await rig.send(b"first")
+        await rig.send(b"second")
+        await rig.send(Content(b"urgent", None, (("logmq-job-priority", b"5"),)))
+        assert worker.grant(1) == []
+        assert not worker.is_waiting
+        assert await rig.values() == [b"urgent", b"first", b"second"]
+
+
+@on_one_broker
+async def test_a_queue_enters_new_jobs_although_its_worker_stays_busy(rig: Rig) -> None:
+    await rig.create()
+    async with busy_worker(rig):
+        await rig.send(b"first")
+        await rig.send(b"second")
+        await rig.send(Content(b"urgent", None, (("logmq-job-priority", b"5"),)))
+        await asyncio.sleep(0.2)
+        (served,) = rig.broker.queues.coordinators.of(GROUP)
+        assert served.queue.ready_count(None) == 3
+
+
+@on_one_broker
+async def test_jobs_in_memory_are_not_sent_once_their_messages_are_deleted(rig: Rig) -> None:
+    await rig.create()
+    async with busy_worker(rig) as worker:
+        await rig.send(b"deleted")
+        await rig.broker.led.trim(TopicPartition(TOPIC, 0), 1)
+        assert worker.grant(1) == []
+
+
+@on_one_broker
+async def test_jobs_beyond_the_memory_are_read_from_the_log(rig: Rig) -> None:
+    await rig.create()
+    sent = [b"%04d" % number * 12 * KIB for number in range(QUEUE_CACHE_SIZE // (40 * KIB))]
+    async with busy_worker(rig) as worker:
+        for value in sent:
+            await rig.send(value)
+            await asyncio.sleep(0.06)
+        assert worker.grant(1) == []
+
+    taken = []
+    while some := await rig.values():
+        taken += some
+    assert taken == sent

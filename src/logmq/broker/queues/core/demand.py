@@ -1,7 +1,7 @@
 """Workers that wait at their queues, each with credit for some jobs.
 
-A queue serves a demand in one of two ways. Messages that have just been committed are handed over at once (`receive`).
-For any other job the demand is woken, and its owner takes the job from the log. A long poll (`serving/polls.py`) is
+A queue sends ordinary jobs whose messages are in memory to a demand at once (`receive`). For any other job the demand
+is woken, and its owner takes the job from the log. A long poll (`serving/polls.py`) is
 demand that ends with its first jobs, and a stream (`protocols/kafka/job_stream.py`) is demand that stays.
 """
 

@@ -3,7 +3,6 @@
     an operation decides on a change  ->  `StateOwner.apply`  ->  the state, the log, and then the listeners
 
 An operation tells nobody what it has done. Each part of a queue listens for the kinds of changes that concern it.
-The only exception is `Queue.hand_over`, which starts new jobs that no listener cares about (docs/adr/0032).
 """
 
 from __future__ import annotations

@@ -101,7 +101,7 @@ class PrefetchRules:
         queue = self._queue
         jobs = queue.state.partitions[index]
         spare_count = queue.settings.partition_locks_max // 2 - len(jobs.running)
-        count = min(count, spare_count, queue.eligible_count(jobs, is_shortcut=False))
+        count = min(count, spare_count, queue.eligible_count(jobs))
         idle_count = self.idle_slot_count(prefetch)
         # If the worker dies, a job must be back before it expires.
         back_ms = queue.context.clock.now_ms() + prefetch.wait_ms + 2 * (request.lock_ms or queue.settings.lock_ms)

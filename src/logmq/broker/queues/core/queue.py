@@ -29,7 +29,6 @@ from logmq.broker.queues.core.rate import StartRate
 from logmq.broker.queues.core.recorder import UNMOVED_SIZE_MAX
 from logmq.broker.queues.core.refusals import Refusals
 from logmq.broker.queues.core.runs import Runs
-from logmq.broker.queues.messages.arrivals import Arrival
 from logmq.broker.queues.messages.reading import Selection
 from logmq.broker.queues.messages.scanning import Message
 from logmq.broker.queues.state.changes import (
@@ -520,14 +519,8 @@ class Queue:
     def _has_unreadable_jobs(self) -> bool:
         return "damage" in self.problems or any(jobs.unreadable.count for jobs in self.state.partitions.values())
 
-    def eligible_count(self, jobs: PartitionState, *, is_shortcut: bool, is_batch: bool = False) -> int:
-        """How many of a partition's next jobs may start now. Every way of delivering a job asks this, after `advance`.
-
-        The ways differ only in how they find the next jobs. `lock_jobs` always can. The two shortcuts, `hand_over` and
-        `next_ordinary_jobs`, send jobs at once, and leave to it whatever needs a read or a commit.
-        """
-        if is_shortcut and self.settings.is_ordered:
-            return 0  # the end of a key's previous job has to be durable first
+    def eligible_count(self, jobs: PartitionState, *, is_batch: bool = False) -> int:
+        """How many of a partition's next jobs may start now. Call `advance` first."""
         if self._is_promoting and jobs.deadlines.wake_ms() <= self._clock.now_ms():
             return 0  # more jobs have expired than one turn of the loop could drop
         return min(self.capacity(is_batch=is_batch), self._capacity_of(jobs))
@@ -646,65 +639,42 @@ class Queue:
             self._set_timer(max(_TIMER_MIN_S, wait_s))
         return wait_s > 0
 
-    def hand_over(self, arrival: Arrival) -> bool:
-        """Start new messages at the worker whose turn it is. False if they cannot all start there, now and in order."""
-        index = arrival.partition
-        jobs = self.state.partitions[index]
-        messages = arrival.messages
-        count = len(messages.found)
-        demand = next(iter(self.waiters), None)
-        if demand is None or count > self.eligible_count(jobs, is_shortcut=True):
-            return False
-        request = demand.request
-        batching = self.batching_of(request) if request.batching else None
-        fits = count <= demand.credit if batching is None else count <= batching.size and not self._may_delay(batching)
-        if not fits:
-            return False
-        if jobs.gaps or jobs.zones or jobs.cancelled.count or self.ready_count(None):
-            return False
-        partitions = request.topics[self.state.topic]
-        if messages.size > request.size_max or (partitions is not None and index not in partitions):
-            return False
-        if not demand.may_receive():
-            demand.wake()
-            return False
-        if self.parking.unfit_for(request.profile, index, messages):
-            return False
+    def next_ordinary_jobs(self, index: int, demand: Demand) -> list[int]:
+        """The jobs of a partition that a waiting worker gets next; empty if any of them needs the care of a take.
 
-        is_anchor_kept = jobs.anchors and jobs.anchors[0].offset >= arrival.log_start_offset
-        anchors = [jobs.anchors[0] if is_anchor_kept else arrival.anchor, arrival.anchor]
-        lock = self._new_lock(index, demand.request, demand.request_id, demand.credit, dict.fromkeys(messages.found, 1))
-        if batching is not None:
-            lock.keeps_attempts = lock.is_batch = True
-            self.batches.failures.note_started(lock)
-        self.log.start_new(self.state.number, lock, arrival.next_offset, arrival.ready, anchors)
-
-        self.waiters[demand] = self.waiters.pop(demand)  # it goes to the end of the line
-        demand.receive(self.taken(lock, messages, request, is_plain=arrival.is_plain))
-        return True
-
-    def next_ordinary_jobs(self, index: int, count: int) -> list[int]:
-        """The `count` jobs of a partition that start next, if all can start now and only their order matters.
-
-        It is empty if the queue has priorities, key order, conditions or parked jobs, or if any of them has run before.
+        A take forms batches, compares priorities, offers parked jobs, and sends a job alone that may crash its worker.
+        It also waits for a commit if a job has passed the gate, or follows another job with the same key.
         """
-        jobs = self.state.partitions[index]
-        if count > jobs.ready.count or count > self.eligible_count(jobs, is_shortcut=True):
+        request = demand.request
+        partitions = request.topics[self.state.topic]
+        if self.state.topic in request.batching or (partitions is not None and index not in partitions):
             return []
-        if self.state.has_priorities or self.parking.is_in_use or jobs.conditional.count:
+        if self.settings.is_ordered or (self.state.has_priorities and self._may_have_ranked_jobs()):
             return []
-        offsets, attempts = jobs.most_urgent()[1].front(count)
-        return offsets if len(offsets) == count and not any(attempts) else []
+        if self.parking.is_in_use and self._demand_for_parked() is not None:
+            return []
+
+        offsets, attempts = self.next_jobs(index, demand.credit)
+        conditional = self.state.partitions[index].conditional
+        if any(attempts) or (conditional.count and any(map(conditional.get, offsets))):
+            return []
+        return offsets
+
+    def _may_have_ranked_jobs(self) -> bool:
+        """Whether the next job of any partition has a priority, or the gate may be about to release such a job."""
+        partitions = self.state.partitions.values()
+        return self.gate.has_unexamined_jobs or any(jobs.ready.count and jobs.most_urgent()[0] for jobs in partitions)
 
     def note_served(self) -> None:
         """Let the other queues of its workers go first."""
         self.served_turn = next(_turns)
 
     def start_ordinary(self, index: int, messages: Selection, demand: Demand, *, is_plain: bool) -> None:
-        """Lock the jobs from `next_ordinary_jobs`, and send them to a worker."""
+        """Lock the jobs from `next_ordinary_jobs`, and send them to a waiting worker, whose turn then ends."""
         lock = self._new_lock(index, demand.request, demand.request_id, demand.credit, dict.fromkeys(messages.found, 1))
         self.apply(Locked(self.state.number, lock))
         self.note_served()
+        self.waiters[demand] = self.waiters.pop(demand)
         demand.receive(self.taken(lock, messages, demand.request, is_plain=is_plain))
 
     def taken(self, lock: Lock, messages: Selection, request: TakeRequest, *, is_plain: bool) -> Taken:
@@ -772,7 +742,7 @@ class Queue:
         jobs = self.state.partitions[index]
         if jobs.deadlines.count:
             self.advance()  # some may have expired while the request was waiting for a read
-        count_max = min(count, self.eligible_count(jobs, is_shortcut=False, is_batch=is_batch))
+        count_max = min(count, self.eligible_count(jobs, is_batch=is_batch))
         if count_max <= 0 or not jobs.ready.count:
             return [], []
         _, ready = jobs.most_urgent()
@@ -821,7 +791,7 @@ class Queue:
             if self._batch_wait_s(index, request, batching):
                 return None
 
-        count = min(batching.size, self.eligible_count(jobs, is_shortcut=False, is_batch=True))
+        count = min(batching.size, self.eligible_count(jobs, is_batch=True))
         batch = self.batches.choose(index, ready, count)
         if batch.attempts:
             lock = self.lock_chosen(index, request, batch.attempts, batch.after, is_batch=True)

@@ -2,7 +2,7 @@
 
 A background task follows the topic, so that jobs are counted and become due even if no worker is asking. It pauses
 while enough jobs are ready, so a long backlog stays on disk. Only its urgent parts are read out of turn. At the end of
-the topic, the task sleeps for as long as new messages can go straight to workers (arrivals.py).
+the topic, the task sleeps for as long as new messages are ordinary and the queue has workers (arrivals.py).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from logmq.broker.queues.intake.damage import Damage
 from logmq.broker.queues.intake.isolation import Isolation
 from logmq.broker.queues.intake.lookahead import Lookahead
 from logmq.broker.queues.intake.unstable import UnstableIntake
-from logmq.broker.queues.messages.arrivals import Arrivals
+from logmq.broker.queues.messages.arrivals import ReadArrival
 from logmq.broker.queues.messages.reading import Window, damaged_range
 from logmq.broker.queues.messages.scanning import scan
 from logmq.broker.queues.state.changes import MessagesRead, Purged
@@ -60,7 +60,8 @@ def _read_ahead_count(topic: TopicMetadata) -> int:
 class Intake:
     """Follows a queue's topic, and decides which of its messages to read when. Not thread-safe."""
 
-    def __init__(self, queue: Queue, damage: Damage) -> None:
+    def __init__(self, queue: Queue, damage: Damage, hand_out: Callable[[], None]) -> None:
+        """`hand_out` serves the waiting workers, after a commit has brought new jobs."""
         self.lock = asyncio.Lock()
         """Held while messages are read, and by whoever else moves a cursor or adds jobs."""
         self._taken_s = float("-inf")
@@ -83,6 +84,11 @@ class Intake:
         self._clock = queue.context.clock
         self._watch: tuple[asyncio.Timeout, list[int], bool] | None = None
         """The current wait for new messages, its partitions, and whether it counts uncommitted ones."""
+        self._arrived: set[int] = set()
+        """The partitions that have had commits during that wait, whose messages have yet to be entered."""
+        self._is_pausing = False
+        """Whether new messages are entered only for a worker with credit, until `_IDLE_PAUSE_S` is over."""
+        self._hand_out = hand_out
         self._following = queue.chore("reading messages", self._follow)
         self._following.start()
 
@@ -205,7 +211,7 @@ class Intake:
     def _has_read_all(self, topic: TopicMetadata) -> bool:
         """Whether it waits at the end of every partition. This is quicker than looking at each."""
         watches_all = self._watch is not None and len(self._watch[1]) == topic.partition_count
-        return watches_all and not self._queue.context.ends.has_pending_commit(topic.name)
+        return watches_all and not self._arrived and not self._queue.context.ends.has_pending_commit(topic.name)
 
     def _has_backlog(self, topic: TopicMetadata) -> bool:
         return len(self._with_capacity(topic)) < topic.partition_count
@@ -404,40 +410,71 @@ class Intake:
             return False
         finally:
             self._watch = None
+            self._arrived.clear()
         return True
 
-    def _receive(self, arrivals: Arrivals) -> bool:
-        """See `Receive`. Raises: UnknownTopic."""
-        is_handed_over = self._hand_over(arrivals)
-        if not is_handed_over:
-            self._watch = None  # now, since a take may come before the task goes on
-        return is_handed_over
+    def _receive(self, indexes: Collection[int], read: ReadArrival) -> bool:
+        """Note a commit to these partitions, and serve the waiting workers. Raises: UnknownTopic.
 
-    def _hand_over(self, arrivals: Arrivals) -> bool:
+        Returns False if the background task has to read the new messages from the log.
+        """
         queue = self._queue
-        if not queue.waiters or self.lock.locked():
-            return False
-        topic = queue.topic()
-        found = []
-        for index in arrivals.indexes:  # all of them first, since any may have a more urgent job
-            if (arrival := arrivals.after(topic, index, self._state.partitions[index].cursor)) is None:
-                return False
-            found.append(arrival)
-
-        if len(found) > 1 and sum([len(one.messages.found) for one in found]) > next(iter(queue.waiters)).credit:
-            return False  # a take gives the worker as many as it can have
+        self._arrived.update(indexes)
+        if self._is_pausing and not queue.waiters:
+            return True
 
         queue.advance()
-        for arrival in found:
-            if not queue.hand_over(arrival):
+        if not ((queue.waiters or queue.registered) and self._enter(read)):
+            self._watch = None  # now, since a take may come before the task goes on
+            return False
+        if queue.waiters:
+            self._hand_out()
+        else:
+            self._is_pausing = True
+            asyncio.get_running_loop().call_later(_IDLE_PAUSE_S, self._end_pause)
+        return True
+
+    def _end_pause(self) -> None:
+        """Enter the messages that no worker has asked for, since some may be due, or be the parents of other jobs."""
+        self._is_pausing = False
+        try:
+            self.enter_arrivals()
+        except LogMQError:
+            self._interrupt()  # the background task gets the error too
+
+    def enter_arrivals(self) -> None:
+        """Make jobs of the messages that have waited in memory for a worker with credit. Raises: UnknownTopic.
+
+        If any of them is not ordinary, the background task reads them from the log instead.
+        """
+        if self._arrived and not self._enter(self._queue.context.ends.read):
+            self._interrupt()
+
+    def _enter(self, read: ReadArrival) -> bool:
+        """Enter the new messages of all partitions that have had commits. Returns False if some need the log."""
+        queue = self._queue
+        topic = queue.topic()
+        if self._watch is None or self.lock.locked() or queue.settings.is_ordered or queue.chains.orders is not None:
+            return False
+
+        while self._arrived:
+            index = self._arrived.pop()
+            jobs = self._state.partitions[index]
+            if jobs.gaps or jobs.zones or not self._has_capacity(topic, index):
                 return False
-            self.admission.arrived_ms[arrival.partition] = self.admission.read_ms[arrival.partition] = arrival.time_ms
+            if (arrival := read(topic, index, jobs.cursor)) is None:
+                return False
+            if arrival.anchor is not None:
+                is_anchor_kept = jobs.anchors and jobs.anchors[0].offset >= arrival.log_start_offset
+                anchors = [jobs.anchors[0] if is_anchor_kept else arrival.anchor, arrival.anchor]
+                queue.apply(MessagesRead(self._state.number, index, arrival.next_offset, None, anchors, arrival.ready))
+            self.admission.arrived_ms[index] = self.admission.read_ms[index] = arrival.time_ms
         return True
 
     @property
     def is_at_end(self) -> bool:
-        """Whether it waits for new messages, and so has none to read."""
-        return self._watch is not None and bool(self._watch[1])
+        """Whether it waits for new messages, and has none to read or to enter."""
+        return self._watch is not None and bool(self._watch[1]) and not self._arrived
 
     def watch_again(self) -> None:
         """Start the wait for new messages again if it no longer covers what it should. Raises: UnknownTopic."""

@@ -1,10 +1,14 @@
-"""Hands each commit to the queues that wait at the end of its topic.
+"""Tells the queues that wait at the end of a topic of each commit, and reads its messages from memory.
 
-    commit --> one Arrival for each partition --> every waiting queue --> the worker that has waited longest
+    commit --> the store's recent commits --> an Arrival --> ready jobs --> the worker that has waited longest
 
-The messages are read, checked and packed once for all queues, and a queue needs no task to pass them on. That works
-for ordinary messages, which are ready at once and in their order. A queue stops waiting when any others arrive, or
-when no worker has credit for them all. It then reads them from the log, as one that is behind does (intake.py).
+New messages stay where their commit has left them until a worker has credit. They are then read, checked and packed
+once for all queues, and a queue needs no task to enter them. That works for ordinary messages, which are ready at once
+and in their order. A queue stops waiting when any others arrive, or too many at once. It then reads them from the log,
+as a queue that is behind does (intake.py).
+
+Nothing is kept here. The messages are in two caches of the whole broker, the store's and the `JobReader`'s, and those
+that have been evicted are read from the log.
 
 Under load, several commits are handed over together (coalescing.py).
 """
@@ -17,7 +21,7 @@ from collections.abc import Callable, Collection
 from msgspec import Struct
 
 from logmq.broker.queues.messages.coalescing import Coalescing
-from logmq.broker.queues.messages.reading import JobReader, Selection
+from logmq.broker.queues.messages.reading import JobReader
 from logmq.broker.queues.state.job_list import pack_run
 from logmq.broker.queues.state.values import Anchor
 from logmq.broker.topic_logs import TopicLogs
@@ -29,39 +33,38 @@ from logmq.storage.waiters import set_outcome
 
 
 class Arrival(Struct, frozen=True):
-    """Ordinary messages at the end of a partition."""
+    """The ordinary messages from some offset to the end of a partition."""
 
-    partition: int
     next_offset: int
     log_start_offset: int
     time_ms: int
-    messages: Selection
-    is_plain: bool
-    ready: bytes
+    ready: bytes = b""
     """Their jobs, as packed `Columns`."""
-    anchor: Anchor
+    anchor: Anchor | None = None
+    """None if there are no messages."""
 
 
-class Arrivals:
-    """What has been committed to a topic since the last hand-over. It is read when the first queue asks for it."""
+ReadArrival = Callable[[TopicMetadata, int, int], Arrival | None]
+"""Takes a topic, the index of a partition and an offset, and returns what `TopicEnds.read` does."""
 
-    __slots__ = ("_found", "_read", "indexes")
+Receive = Callable[[Collection[int], ReadArrival], bool]
+"""Takes the partitions that have had commits. Returns False if the queue has to read their messages from the log."""
 
-    def __init__(self, indexes: Collection[int], read: Callable[[TopicMetadata, int, int], Arrival | None]) -> None:
-        self.indexes = indexes
-        """The partitions that have changed."""
+
+class _SharedReads:
+    """Reads the messages of one hand-over when the first queue asks for them, and gives other queues the same."""
+
+    __slots__ = ("_found", "_read")
+
+    def __init__(self, read: ReadArrival) -> None:
         self._read = read
         self._found: dict[tuple[int, int], Arrival | None] = {}
 
-    def after(self, topic: TopicMetadata, index: int, offset: int) -> Arrival | None:
-        """All messages from an offset on; None unless they are ordinary and in memory. Raises: as a read does."""
+    def read(self, topic: TopicMetadata, index: int, offset: int) -> Arrival | None:
+        """All messages from an offset on; None unless they are ordinary and in memory. Raises: UnknownTopic."""
         if (index, offset) not in self._found:
             self._found[index, offset] = self._read(topic, index, offset)
         return self._found[index, offset]
-
-
-Receive = Callable[[Arrivals], bool]
-"""Passes new messages on to workers. Returns False if the queue has to read some of them from the log."""
 
 
 class _TopicEnd:
@@ -125,12 +128,14 @@ class TopicEnds:
             self._loop.call_soon(self._hand_over, end)
 
     def _hand_over(self, end: _TopicEnd) -> None:
-        arrivals = Arrivals(end.changed, self._read)
-        commit_count = max(end.changed.values()) if end.changed else 0
+        """Tell the waiting queues of the commits since the last hand-over, and decide when the next one is."""
+        changed = end.changed
         end.changed = {}
+        commit_count = max(changed.values(), default=0)
+        read = _SharedReads(self.read).read if len(end.waiting) > 1 else self.read
         for fallen_behind, receive in end.waiting.items() if commit_count else ():
             try:
-                if not fallen_behind.done() and not receive(arrivals):
+                if not fallen_behind.done() and not receive(changed, read):
                     fallen_behind.set_result(None)
             except Exception as error:
                 set_outcome(fallen_behind, None, error)
@@ -140,9 +145,16 @@ class TopicEnds:
         if end.is_gathering:
             self._loop.call_later(pause_s, self._hand_over, end)
 
-    def _read(self, topic: TopicMetadata, index: int, offset: int) -> Arrival | None:
+    def read(self, topic: TopicMetadata, index: int, offset: int) -> Arrival | None:
+        """All messages of a partition from an offset on, which the `JobReader` keeps for their workers.
+
+        None unless they are few, ordinary, and in memory, with no transaction open. Raises: UnknownTopic.
+        """
         partition = TopicPartition(topic.name, index)
         bounds = self._store.bounds(partition)
+        now_ms = self._clock.now_ms()
+        if offset == bounds.high_watermark:
+            return Arrival(offset, bounds.log_start_offset, now_ms)
         if not bounds.log_start_offset <= offset < bounds.last_stable_offset == bounds.high_watermark:
             return None
         try:
@@ -155,14 +167,5 @@ class TopicEnds:
         window = self._reader.window_of(topic, index, chunk)
         if (messages := window.select_ordinary()) is None or (anchor := window.anchor(len(window.offsets) - 1)) is None:
             return None
-        now_ms = self._clock.now_ms()
-        return Arrival(
-            partition=index,
-            next_offset=chunk.next_offset,
-            log_start_offset=bounds.log_start_offset,
-            time_ms=now_ms,
-            messages=messages,
-            is_plain=window.is_plain,
-            ready=pack_run(messages.found, now_ms),
-            anchor=anchor,
-        )
+        self._reader.keep_new((topic.id, index), window, messages)
+        return Arrival(chunk.next_offset, bounds.log_start_offset, now_ms, pack_run(messages.found, now_ms), anchor)

@@ -21,6 +21,7 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import Anchor, Range
 from logmq.broker.reporting.counts import GapCache
 from logmq.broker.topic_logs import TopicLogs
+from logmq.config import Config
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import DECOMPRESSED_SIZE_MAX, KIB, MIB, QUEUE_CACHE_SIZE, QUEUE_POSITIONS_COUNT, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
@@ -259,7 +260,7 @@ class Window:
         if may_have_job_headers(data):
             return None
 
-        for position, header in self.headers:
+        for number, (position, header) in enumerate(self.headers):
             if header.attributes & ~LOG_APPEND_TIME or header.record_count <= header.last_offset_delta:
                 return None
             batch = data[position : position + header.size]
@@ -267,6 +268,7 @@ class Window:
             if not split.is_well_formed():
                 return None
             selection.add(batch, split.offsets)
+            self._sound[number] = header.size
         return selection
 
     async def select(self, offsets: list[int], into: Selection) -> None:
@@ -404,7 +406,7 @@ _Source = tuple[int, int]
 class JobReader:
     """Reads for all queues of a broker. Not thread-safe."""
 
-    def __init__(self, logs: TopicLogs) -> None:
+    def __init__(self, logs: TopicLogs, config: Config) -> None:
         self.idle_turns = asyncio.Semaphore(_IDLE_QUEUES_PER_TURN)
         """Queues without workers pass through it before they read, so that thousands do not read in the same turn."""
         self.gaps = GapCache()
@@ -417,9 +419,13 @@ class JobReader:
         self._sizes: dict[Window, tuple[_Source, int]] = {}
         """All windows with the size that was counted for them, the least recently used first."""
         self._size = 0
+        self._size_max = max(config.scaled(QUEUE_CACHE_SIZE), QUEUE_CACHE_SIZE // 4)  # room for a large batch
         self._latest: Window | None = None
         """The last one that was read. All queues of a topic read its new messages, one right after the other."""
         self._latest_source: _Source | None = None
+        self._new = Selection(0)
+        """The messages from the last `keep_new`. Queues that hand out exactly these share one copy."""
+        self._new_source: _Source | None = None
 
     async def read(self, topic: TopicMetadata, index: int, offset: int, size_max: int, *, uncommitted: bool) -> Window:
         """Read a chunk. Raises: as `RecordStore.read`."""
@@ -441,22 +447,28 @@ class JobReader:
         return await self.select_into(Selection(size_max, needs_one), topic, index, offsets)
 
     def select_cached(self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int) -> Selection | None:
-        """The same on a single broker, without waiting. None unless one cached chunk has them all, and they fit."""
+        """The messages at ascending offsets, on a single broker. None unless the cache has them all, and they fit."""
         source = (topic.id, index)
-        window = self._find(source, offsets[0])
-        if window is None or offsets[-1] >= window.chunk.next_offset:
-            return None
         if offsets[0] < self._records.bounds(TopicPartition(topic.name, index)).log_start_offset:
-            return None
-        selection = Selection(size_max)
-        window.select_inline(offsets, selection)
-        self.keep(source, window)
-        return selection if selection.found == offsets else None
+            return None  # the cache may still have what was deleted
+        if source == self._new_source and offsets == self._new.found:
+            return self._new if self._new.size <= size_max else None
+
+        selection = Selection(size_max, needs_one=False)
+        while (position := len(selection.found)) < len(offsets):
+            if (window := self._find(source, offsets[position])) is None:
+                return None
+            stop = bisect_left(offsets, window.chunk.next_offset, position)
+            window.select_inline(offsets[position:stop], selection)
+            self.keep(source, window)
+            if len(selection.found) < stop:
+                return None
+        return selection
 
     async def select_into(
         self, selection: Selection, topic: TopicMetadata, index: int, offsets: list[int]
     ) -> Selection:
-        """The same, for an empty selection, which is returned."""
+        """Add the messages at ascending offsets to an empty selection, and return it. Raises: as `select`."""
         position = 0
         source = (topic.id, index)
         partition = TopicPartition(topic.name, index)
@@ -519,8 +531,14 @@ class JobReader:
         size = max(window.size + 200 * len(window.offsets) + KIB, _COUNTED_SIZE_MIN)
         self._sizes[window] = source, size
         self._size += size - counted
-        while self._size > QUEUE_CACHE_SIZE and len(self._sizes) > 1:
+        while self._size > self._size_max and len(self._sizes) > 1:
             self._evict(next(iter(self._sizes)))
+
+    def keep_new(self, source: _Source, window: Window, messages: Selection) -> None:
+        """Cache the window on some messages that have just been committed. `messages` has all of them."""
+        self.keep(source, window)
+        self._new = messages
+        self._new_source = source
 
     def _evict(self, window: Window) -> None:
         source, size = self._sizes.pop(window)

@@ -90,7 +90,7 @@ class Queues:
         self.awaited_count = 0
         """How many jobs the `JobWatcher`s of this broker have together."""
         self._registry = services.registry
-        reader = JobReader(logs)
+        reader = JobReader(logs, services.config)
         ends = TopicEnds(logs, reader, services.clock)
         self._context = QueueContext(
             **asdict(services),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -133,7 +134,7 @@ class ServedQueue:
     def __init__(self, queue: Queue) -> None:
         self.queue = queue
         self.damage = Damage(queue)
-        self.intake = Intake(queue, self.damage)
+        self.intake = Intake(queue, self.damage, self._hand_out)
         self.dead_letters = DeadLetters(queue, self.damage)
         self._keys = KeyReader(queue, self.intake, self.dead_letters.keys)
         self.prefetch_rules = PrefetchRules(queue)
@@ -173,11 +174,15 @@ class ServedQueue:
             demand.is_take_due = True
 
     def add_demand(self, demand: Demand) -> None:
-        """See `DemandQueue.add_demand`."""
-        if self.queue.waiters or not self._serve_at_once(demand):
-            self._put_in_line(demand)
+        """Let a worker with credit wait for jobs, or serve it now. Raises: the reason why the queue has ended."""
+        self._put_in_line(demand)
+        self.queue.advance()
+        self.intake.enter_arrivals()
+        if self.queue.context.logs.alone and len(demand.request.topics) == 1:
+            self._hand_out()
+        else:  # a take chooses among the worker's queues, and in a cluster it stores the lock first
+            self.queue.wake()
         self.intake.watch_again()
-        self.queue.wake()
 
     def _put_in_line(self, demand: Demand) -> None:
         waiters = self.queue.waiters
@@ -186,32 +191,41 @@ class ServedQueue:
         if not is_in_order:
             self.queue.waiters = dict.fromkeys(sorted(waiters, key=attrgetter("turn")))
 
-    def _serve_at_once(self, demand: Demand) -> bool:
-        """Use all the credit of a demand for the jobs that `take` would choose, if that needs no waiting.
+    def _hand_out(self) -> None:
+        """Send ready jobs from memory to the waiting workers, and wake workers for the jobs that need a take.
 
-        Otherwise it returns False, and no job has moved. Raises: UnknownTopic.
+        Workers and partitions take turns, as they do in takes. Only for a single broker. Raises: UnknownTopic.
         """
         queue = self.queue
-        request = demand.request
         topic = queue.topic()
-        if not queue.context.logs.alone or len(request.topics) > 1 or request.topics[topic.name] is not None:
-            return False
-        if topic.name in request.batching:
-            return False
-        queue.advance()
-        index = self._turn % topic.partition_count
-        if not (offsets := queue.next_ordinary_jobs(index, demand.credit)):
+        partitions = queue.state.partitions
+        ready = sorted([index for index, jobs in partitions.items() if jobs.ready.count])
+        first = bisect_left(ready, self._turn)
+        for index in ready[first:] + ready[:first]:
+            while queue.waiters and partitions[index].ready.count:
+                if not self._send_from_memory(topic, index, next(iter(queue.waiters))):
+                    queue.wake()
+                    return
+                self._turn = (index + 1) % topic.partition_count
+        queue.wake()
+
+    def _send_from_memory(self, topic: TopicMetadata, index: int, demand: Demand) -> bool:
+        """Send a worker the next jobs of a partition. If that needs a take, it returns False, and no job has moved."""
+        queue = self.queue
+        request = demand.request
+        if not (offsets := queue.next_ordinary_jobs(index, demand)):
             return False
         if self.intake.may_have_urgent_jobs(topic, demand.credit) or not demand.may_receive():
             return False
-        messages = queue.context.reader.select_cached(topic, index, offsets, request.size_max)
+
+        size_max = min(request.size_max, queue.context.logs.transit.answer_size_max)
+        messages = queue.context.reader.select_cached(topic, index, offsets, size_max)
         if messages is None or self.intake.isolation.is_in_doubt(index, messages):
             return False
         if queue.parking.unfit_for(request.profile, index, messages):
             return False
 
         self.intake.note_take()
-        self._turn = (index + 1) % topic.partition_count
         queue.start_ordinary(index, messages, demand, is_plain=topic.format is Format.PLAIN)
         return True
 
@@ -230,6 +244,7 @@ class ServedQueue:
                 topic = queue.topic()
         self.intake.note_take()
         queue.advance()
+        self.intake.enter_arrivals()
         if (batching := handout.request.batching.get(topic.name)) is not None:
             await self._read_ahead(topic, handout, batching.size)
             with suppress(*READ_FAILURES):  # the take reports it
@@ -384,6 +399,7 @@ class ServedQueue:
         topic = queue.topic()
         self.intake.note_take()
         queue.advance()
+        self.intake.enter_arrivals()
         if queue.capacity() <= 0 or topic.name in handout.request.batching:
             return
         await self._read_ahead(topic, handout, handout.count_left + self.prefetch_rules.idle_slot_count(prefetch))

@@ -41,7 +41,7 @@ from logmq.broker.queues.state.job_list import NEVER, Columns, JobList
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.summary import Summary, SummaryUpdate
-from logmq.broker.queues.state.values import Anchor, Block, Ending, JobResult, Lock, Move, Place, Range, SettingsCopy
+from logmq.broker.queues.state.values import Block, Ending, JobResult, Lock, Move, Place, Range, SettingsCopy
 from logmq.limits import JOB_ENDINGS_KEPT_MAX, JOB_ERRORS_KEPT_MAX, JOB_SNOOZE_REASONS_KEPT_MAX
 from logmq.wire.jobs import JobId
 
@@ -199,16 +199,6 @@ class QueueState:
             case SnoozesKept():
                 for id, reason in change.reasons:
                     self._note_snooze(id, reason)
-
-    def start_new(self, lock: Lock, cursor: int, anchors: list[Anchor]) -> None:
-        """Apply a `MessagesRead` that has only ready jobs and anchors, and the `Locked` of these jobs, in one step.
-
-        The partition must have no zones and no cancellations.
-        """
-        jobs = self.partitions[lock.partition]
-        jobs.cursor = cursor
-        jobs.anchors = anchors
-        self._add_lock(jobs, lock)
 
     def _add_lock(self, jobs: PartitionState, lock: Lock) -> None:
         jobs.running.update(dict.fromkeys(lock.attempts, lock))

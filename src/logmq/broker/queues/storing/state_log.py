@@ -28,7 +28,6 @@ import msgspec
 
 from logmq.broker.queues.state.changes import Change, Created, Deleted, Finished, Locked, Tagged, Untagged
 from logmq.broker.queues.state.state import QueueState
-from logmq.broker.queues.state.values import Anchor, Lock
 from logmq.broker.queues.storing.merging import merge_states
 from logmq.broker.queues.storing.rows import Scanned, changes_in, row_of
 from logmq.broker.queues.storing.snapshots import snapshot_of
@@ -195,17 +194,9 @@ class StateLog:
                 if not isinstance(row, Locked):
                     self._pending_ends.note(state, row)
                 state.apply(change)
-        self._store_soon(change.queue, rows)
 
-    def start_new(self, queue: int, lock: Lock, cursor: int, ready: bytes, anchors: list[Anchor]) -> None:
-        """As `change`, for the two changes of `QueueState.start_new`."""
-        rows = [_encode(Scanned(queue, lock.partition, cursor, ready, anchors=anchors)), _encode(Locked(queue, lock))]
-        self.queues[queue].start_new(lock, cursor, anchors)
-        self._store_soon(queue, rows)
-
-    def _store_soon(self, queue: int, rows: list[bytes]) -> None:
         self._weight += sum(map(len, rows)) + len(rows) * _ROW_WEIGHT
-        if not self._needs_snapshot and queue not in self._unsaved:
+        if not self._needs_snapshot and change.queue not in self._unsaved:
             self._pending += rows
         if self._timer is None:
             self._write_soon()

@@ -33,7 +33,8 @@ from logmq.limits import (
     WORKER_TASKS_MAX,
 )
 from logmq.records import batches
-from logmq.records.records import BatchRecord, decode, values
+from logmq.records.compression import decompress
+from logmq.records.records import BatchRecord, decode_body, values
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, JobIdentity, JobRecord, identity_of
 from logmq.wire.job_state import ENDED_STATES, QUEUE_STATES, BrokenTask, FailingTask, QueueCounts, StalledTask
 from logmq.wire.job_state import JobState as JobState  # noqa: PLC0414 - exported from here too
@@ -320,11 +321,11 @@ def credit_used(taken: Iterable[Taken]) -> int:
 
 def records_of(data: bytes) -> list[BatchRecord]:
     """The records of some batches. Raises: MalformedRecord, CannotDecompress."""
-    return [
-        record
-        for position, header in batches.headers(data)
-        for record in decode(data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
-    ]
+    records: list[BatchRecord] = []
+    for position, header in batches.headers(data):
+        body = data[position + batches.HEADER_SIZE : position + header.size]
+        records += decode_body(header, decompress(header.compression, body, DECOMPRESSED_SIZE_MAX))
+    return records
 
 
 class Outcome(IntEnum):

@@ -208,8 +208,8 @@ async def test_partitions_take_turns_with_the_jobs_in_memory(rig: Rig) -> None:
 async def test_an_urgent_job_overtakes_the_jobs_in_memory(rig: Rig) -> None:
     await rig.create()
     async with busy_worker(rig) as worker:
-        await rig.send(b"first")
-        await rig.send(b"second")
+        await rig.send(b"first", b"second")
+        await asyncio.sleep(0.1)  # they are ready jobs now
         await rig.send(Content(b"urgent", None, (("logmq-job-priority", b"5"),)))
         assert worker.grant(1) == []
         assert not worker.is_waiting
@@ -233,6 +233,7 @@ async def test_jobs_in_memory_are_not_sent_once_their_messages_are_deleted(rig: 
     await rig.create()
     async with busy_worker(rig) as worker:
         await rig.send(b"deleted")
+        await asyncio.sleep(0.1)  # it is a ready job now
         await rig.broker.led.trim(TopicPartition(TOPIC, 0), 1)
         assert worker.grant(1) == []
 

@@ -287,8 +287,8 @@ class Queue:
         owner.before(Requeued, self._rejoin_failed)
         owner.before(Requeued, self._recall_followers)
         owner.after(Requeued, self._note_times)
-        owner.after(Finished, lambda change: self._note_ended(change.partition, change.offsets))
-        owner.after(Failed, lambda change: self._note_ended(change.partition, list(change.failures)))
+        owner.after(Finished, self._note_ended)
+        owner.after(Failed, self._note_ended)
         owner.after(Buried, self._rejoin_revived)
         owner.after(Purged, lambda _: self._forget_order())
         owner.after(Sought, lambda _: self._forget_order())
@@ -311,7 +311,10 @@ class Queue:
         if self.followers.is_in_use:
             self.followers.recall(change.partition, packed_offsets(change.jobs))
 
-    def _note_ended(self, index: int, offsets: list[int]) -> None:
+    def _note_ended(self, change: Finished | Failed) -> None:
+        """Release the keys of jobs that have ended, and wake the requests that wait for these jobs."""
+        index = change.partition
+        offsets = change.offsets if isinstance(change, Finished) else list(change.failures)
         self.chains.leave(index, offsets)
         if self.followers.is_in_use:
             self.followers.remove(index, offsets)

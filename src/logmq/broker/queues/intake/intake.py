@@ -86,8 +86,8 @@ class Intake:
         """The current wait for new messages, its partitions, and whether it counts uncommitted ones."""
         self._arrived: set[int] = set()
         """The partitions that have had commits during that wait, whose messages have yet to be entered."""
-        self._is_pausing = False
-        """Whether new messages are entered only for a worker with credit, until `_IDLE_PAUSE_S` is over."""
+        self._pause: asyncio.TimerHandle | None = None
+        """Enters those messages if no worker has got credit by then."""
         self._hand_out = hand_out
         self._following = queue.chore("reading messages", self._follow)
         self._following.start()
@@ -420,23 +420,22 @@ class Intake:
         """
         queue = self._queue
         self._arrived.update(indexes)
-        if self._is_pausing and not queue.waiters:
+        if queue.waiters:
+            queue.advance()
+            if self._enter(read):
+                self._hand_out()
+                return True
+        elif queue.registered:  # its workers are connected, but busy
+            if self._pause is None:
+                self._pause = asyncio.get_running_loop().call_later(_IDLE_PAUSE_S, self._end_pause)
             return True
 
-        queue.advance()
-        if not ((queue.waiters or queue.registered) and self._enter(read)):
-            self._watch = None  # now, since a take may come before the task goes on
-            return False
-        if queue.waiters:
-            self._hand_out()
-        else:
-            self._is_pausing = True
-            asyncio.get_running_loop().call_later(_IDLE_PAUSE_S, self._end_pause)
-        return True
+        self._watch = None  # now, since a take may come before the task goes on
+        return False
 
     def _end_pause(self) -> None:
         """Enter the messages that no worker has asked for, since some may be due, or be the parents of other jobs."""
-        self._is_pausing = False
+        self._pause = None
         try:
             self.enter_arrivals()
         except LogMQError:
@@ -456,6 +455,9 @@ class Intake:
         topic = queue.topic()
         if self._watch is None or self.lock.locked() or queue.settings.is_ordered or queue.chains.orders is not None:
             return False
+        if self._pause is not None:
+            self._pause.cancel()
+            self._pause = None
 
         while self._arrived:
             index = self._arrived.pop()
@@ -479,8 +481,11 @@ class Intake:
     def watch_again(self) -> None:
         """Start the wait for new messages again if it no longer covers what it should. Raises: UnknownTopic."""
         topic = self._queue.topic()
-        uncommitted = self._queue.settings.reads_uncommitted
-        if self._watch is not None and self._watch[1:] != (self._with_capacity(topic), uncommitted):
+        if self._watch is None:
+            return
+        _, indexes, uncommitted = self._watch
+        lacks_partitions = len(indexes) < topic.partition_count and indexes != self._with_capacity(topic)
+        if lacks_partitions or uncommitted != self._queue.settings.reads_uncommitted:
             self._interrupt()
 
     def restart(self) -> None:

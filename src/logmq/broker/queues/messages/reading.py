@@ -72,6 +72,17 @@ class _Payloads(Struct, frozen=True):
         )
 
 
+class _SoundBatch(Struct, frozen=True, gc=False):
+    """A batch without gaps whose records are all well formed."""
+
+    start: int
+    end: int
+    """Its positions in its chunk."""
+    record_count: int
+    size: int
+    """Without compression."""
+
+
 class Selection(Struct):
     """What was read for some offsets. Those that are in neither list were left out because of the size limit."""
 
@@ -82,7 +93,7 @@ class Selection(Struct):
     """Whether a message was left out."""
     pieces: list[bytes | _Payloads] = []
     size: int = 0
-    """That of `batches` without compression, or a little more."""
+    """That of `data` without compression, or a little more."""
     inline_size_left: int = _INLINE_SIZE_MAX
     """How much more may be decompressed on the event loop."""
     found: list[int] = []
@@ -120,22 +131,17 @@ class Selection(Struct):
         self.missing += offsets
         self.malformed |= dict.fromkeys(offsets, str(error))
 
-    def batches(self) -> list[bytes]:
-        """The messages as record batches."""
-        return [piece if isinstance(piece, bytes) else piece.batch() for piece in self.pieces]
-
     def data(self) -> bytes:
-        """The same, joined. They are built only once, however many queues hand them out."""
+        """The messages as record batches. They are built only once, however many queues hand them out."""
         if self.joined is None:
-            self.joined = b"".join(self.batches())
+            self.joined = b"".join([piece if isinstance(piece, bytes) else piece.batch() for piece in self.pieces])
         return self.joined
 
     def records(self) -> dict[int, BatchRecord | None]:
         """The messages by their offsets, in order, with None for those that cannot be read."""
         whole = filterfalse(self.keys.__contains__, self.found) if self.keys else self.found
         found: dict[int, BatchRecord | None] = dict.fromkeys(sorted([*whole, *self.missing]))
-        for piece in self.batches():
-            found.update({record.offset: record for record in records_of(piece)})
+        found.update({record.offset: record for record in records_of(self.data())})
         return found
 
     def values(self) -> list[bytes | None]:
@@ -215,8 +221,8 @@ class Window:
         """The payloads of the frames by their offsets, once a worker has needed one."""
         self._split: Split | None = None
         """Only the last one, since a batch can expand a thousandfold."""
-        self._sound: dict[int, int] = {}
-        """The uncompressed sizes, by number, of the batches that were checked and can be handed out whole again."""
+        self._sound: dict[int, _SoundBatch] = {}
+        """The batches that were checked and can be handed out whole again, by their first offsets."""
         self._expands: bool | None = None
 
     @property
@@ -260,15 +266,16 @@ class Window:
         if may_have_job_headers(data):
             return None
 
-        for number, (position, header) in enumerate(self.headers):
+        for position, header in self.headers:
             if header.attributes & ~LOG_APPEND_TIME or header.record_count <= header.last_offset_delta:
                 return None
-            batch = data[position : position + header.size]
+            end = position + header.size
+            batch = data[position:end]
             split = Split(header, batch[HEADER_SIZE:])
             if not split.is_well_formed():
                 return None
             selection.add(batch, split.offsets)
-            self._sound[number] = header.size
+            self._sound[header.base_offset] = _SoundBatch(position, end, header.record_count, len(batch))
         return selection
 
     async def select(self, offsets: list[int], into: Selection) -> None:
@@ -287,12 +294,20 @@ class Window:
                 self._keep(split)
 
     def select_inline(self, offsets: list[int], into: Selection) -> list[int]:
-        """The same, up to the first batch that has to be split on a thread. Returns the offsets from there on."""
+        """Add the messages at these offsets, up to a batch that needs a thread. Returns the offsets from there on."""
         if self.is_plain:
             self._select_frames(offsets, into)
             return []
         position = 0
         while position < len(offsets) and not into.is_full:
+            first = offsets[position]
+            if (sound := self._sound.get(first)) is not None and into.size + sound.size <= into.size_max:
+                stop = position + sound.record_count
+                if stop <= len(offsets) and offsets[stop - 1] == first + sound.record_count - 1:
+                    into.add(self.chunk.data[sound.start : sound.end], offsets[position:stop], sound.size)
+                    position = stop
+                    continue
+
             number = bisect_right(self.offsets, offsets[position]) - 1
             stop = bisect_left(offsets, self.headers[number][1].next_offset, position) if number >= 0 else position
             if stop == position:
@@ -334,10 +349,6 @@ class Window:
         position, header = self.headers[number]
         size_left = into.size_max - into.size
         size = header.size
-        if len(offsets) == header.record_count and self._sound.get(number, size_left + 1) <= size_left:
-            into.add(self.chunk.data[position : position + size], offsets, self._sound[number])
-            return len(offsets)
-
         split = self._split
         if split is None or split.header is not header:
             try:
@@ -363,7 +374,7 @@ class Window:
             if header.attributes & TRANSACTIONAL:
                 into.transactional.append(Range(header.base_offset, header.next_offset))
             elif part.batch is stored and header.record_count > header.last_offset_delta:
-                self._sound[number] = part_size
+                self._sound[header.base_offset] = _SoundBatch(position, position + size, header.record_count, part_size)
         if len(part.offsets) < len(offsets):
             absent = {*offsets}.difference(part.offsets)
             into.missing += sorted(absent)

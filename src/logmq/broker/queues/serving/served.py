@@ -207,7 +207,8 @@ class ServedQueue:
                     queue.wake()
                     return
                 self._turn = (index + 1) % topic.partition_count
-        queue.wake()
+        if queue.parking.is_in_use or queue.settings.is_ordered:  # a take may find jobs although none is ready
+            queue.wake()
 
     def _send_from_memory(self, topic: TopicMetadata, index: int, demand: Demand) -> bool:
         """Send a worker the next jobs of a partition. If that needs a take, it returns False, and no job has moved."""

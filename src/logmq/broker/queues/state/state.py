@@ -251,7 +251,8 @@ class QueueState:
             if change.ready or change.delayed or change.failed:
                 jobs.forget(jobs.cancelled.offsets_in(0, jobs.cursor))
             jobs.cancelled.remove_range(0, jobs.cursor)
-        self.dedup_ids.update(change.dedup_ids, change.dedup_jobs)
+        if change.dedup_ids:
+            self.dedup_ids.update(change.dedup_ids, change.dedup_jobs)
 
     def _set_facts(self, jobs: PartitionState, change: FactsSet) -> None:
         for name, packed in change.facts.items():

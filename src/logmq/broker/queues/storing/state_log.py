@@ -188,7 +188,8 @@ class StateLog:
             _apply(self.queues, change)
         else:
             state = self.queues.get(change.queue)
-            row = _row_in(state, change) if isinstance(change, Untagged) else change
+            cursor_of = _no_cursor if state is None else state.cursor_of
+            row = row_of(change, cursor_of) if isinstance(change, Untagged) else change
             rows = list(map(_encode, row.rows())) if isinstance(row, Finished) else [_encode(row)]
             if state is not None:
                 if not isinstance(row, Locked):
@@ -439,9 +440,9 @@ def _apply(queues: dict[int, QueueState], row: Created | Deleted | Change) -> No
         queue.apply(row)
 
 
-def _row_in(state: QueueState | None, change: Untagged) -> Scanned:
+def _no_cursor(_index: int) -> int:
     """A queue that has been deleted has no cursors. Its rows are ignored when they are loaded."""
-    return row_of(change, (lambda _: 0) if state is None else state.cursor_of)
+    return 0
 
 
 def _not_stored(reason: str) -> Unavailable:

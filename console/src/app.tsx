@@ -5,14 +5,16 @@ import { useLayoutEffect, useRef } from "preact/hooks";
 import { loginNeeded, words } from "./api/client";
 import { broker, hidden, lostSince } from "./link";
 import { clock } from "./logic/format";
+import { MainMenu } from "./main-menu";
 import { link, route, type Route } from "./router";
-import { Access, accessIsOffered } from "./screens/access/access";
+import { Access } from "./screens/access/access";
 import { ChangeUser } from "./screens/access/users";
 import { Groups } from "./screens/groups";
 import { Login } from "./screens/login";
 import { Missing } from "./screens/missing";
 import { Overview } from "./screens/overview";
 import { QueueScreen } from "./screens/queue/queue";
+import { Queues } from "./screens/queues";
 import { Subjects } from "./screens/registry/subjects";
 import { SchedulesScreen } from "./screens/schedules";
 import { Settings } from "./screens/settings";
@@ -29,27 +31,7 @@ import { say, Toast } from "./ui/toast";
 const ApplicationScreen = onDemand(async () => (await import("./screens/tasks/application")).ApplicationScreen);
 const ClusterScreen = onDemand(async () => (await import("./screens/cluster")).ClusterScreen);
 const GroupScreen = onDemand(async () => (await import("./screens/group/group")).GroupScreen);
-const Queues = onDemand(async () => (await import("./screens/queues")).Queues);
 const SubjectScreen = onDemand(async () => (await import("./screens/registry/subject")).SubjectScreen);
-
-const SECTIONS: { name: string; title: string; icon: IconName; href: string }[] = [
-  { name: "", title: "Overview", icon: "overview", href: "#/" },
-  { name: "topics", title: "Topics", icon: "topics", href: link("topics") },
-  { name: "queues", title: "Queues", icon: "queues", href: link("queues") },
-  { name: "tasks", title: "Tasks", icon: "tasks", href: link("tasks") },
-  { name: "schedules", title: "Schedules", icon: "clock", href: link("schedules") },
-  { name: "groups", title: "Groups", icon: "groups", href: link("groups") },
-  { name: "schemas", title: "Schemas", icon: "schemas", href: link("schemas") },
-  { name: "cluster", title: "Cluster", icon: "cluster", href: link("cluster") },
-  { name: "access", title: "Access", icon: "access", href: link("access") },
-  { name: "settings", title: "Settings", icon: "settings", href: link("settings") },
-];
-
-/** A broker on local files has no cluster to show, and most users may not see who else there is. */
-function sections() {
-  const offered: Record<string, boolean> = { cluster: !!broker.value?.cluster, access: accessIsOffered() };
-  return SECTIONS.filter(({ name }) => offered[name] ?? true);
-}
 
 export function App() {
   const main = useRef<HTMLElement>(null);
@@ -115,22 +97,15 @@ function useArrival(main: { current: HTMLElement | null }, page: string): void {
   }, [page]);
 }
 
+/** The side of the window: the menu, the state of the broker, and the user's own controls. */
 function Navigation() {
-  const here = route.value.path[0] ?? "";
   return (
     <header class="side">
       <a class="brand" href="#/" aria-label="LogMQ, overview">
         <Logo />
         <span>LogMQ</span>
       </a>
-      <nav class="sections" aria-label="Sections">
-        {sections().map((section) => (
-          <a key={section.name} href={section.href} aria-current={section.name === here ? "page" : undefined}>
-            <Icon name={section.icon} />
-            <span>{section.title}</span>
-          </a>
-        ))}
-      </nav>
+      <MainMenu />
       <div class="side-foot">
         <State />
         <User />

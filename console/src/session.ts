@@ -1,10 +1,11 @@
 /** Who uses the console, and whether somebody has to say so first. A broker that asks nobody has no such somebody. */
 
 import { signal } from "@preact/signals";
-import { getWhoami, postLogin, postLogout } from "./api/broker";
+import { getTopic, getWhoami, postLogin, postLogout } from "./api/broker";
 import { isAbort, loginNeeded } from "./api/client";
 import type { Operation, Whoami } from "./api/types";
 import { reconnects } from "./link";
+import { useResource } from "./resource";
 
 /** Null until the broker has said it. */
 export const who = signal<Whoami | null>(null);
@@ -26,6 +27,13 @@ export function none(what: string): string {
 /** Whether this user may do something with the cluster; as long as it is not known, the broker is left to refuse. */
 export function mayCluster(operation: Operation): boolean {
   return who.value?.operations.includes(operation) ?? true;
+}
+
+/** Whether this user may do all of `operations` with a topic. False without a topic, and until the broker has answered. */
+export function useMayUseTopic(topic: string | undefined, ...operations: Operation[]): boolean {
+  const load = async (signal: AbortSignal) => (topic === undefined ? null : getTopic(topic, signal));
+  const allowed = useResource(topic ?? "", load).data.value?.operations ?? [];
+  return topic !== undefined && operations.every((operation) => allowed.includes(operation));
 }
 
 export function mayCreateTopics(): boolean {

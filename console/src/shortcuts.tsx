@@ -2,7 +2,9 @@
 
 import { signal } from "@preact/signals";
 import { useEffect, useLayoutEffect } from "preact/hooks";
-import { go, link, route } from "./router";
+import { PAGES } from "./logic/menu";
+import { addressOf } from "./main-menu";
+import { go, route } from "./router";
 import { Dialog } from "./ui/dialog";
 
 const KEYS: [string[], string][] = [
@@ -11,32 +13,9 @@ const KEYS: [string[], string][] = [
   [["Enter"], "Open the selected item"],
   [["Esc"], "Close a dialog or a message, clear a search"],
   [["Ctrl", "Enter"], "Send the message being written"],
-  [["g", "o"], "Overview"],
-  [["g", "t"], "Topics"],
-  [["g", "q"], "Queues"],
-  [["g", "k"], "Tasks"],
-  [["g", "j"], "Search jobs"],
-  [["g", "p"], "Schedules (periodic messages)"],
-  [["g", "g"], "Groups"],
-  [["g", "r"], "Schemas (the registry)"],
-  [["g", "s"], "Settings"],
-  [["g", "a"], "Access"],
-  [["g", "c"], "Cluster"],
+  ...PAGES.map(({ shortcut, title }): [string[], string] => [["g", shortcut], title]),
   [["?"], "This list"],
 ];
-const PLACES: Record<string, string> = {
-  o: "#/",
-  t: link("topics"),
-  q: link("queues"),
-  k: link("tasks"),
-  j: link("tasks", "jobs"),
-  p: link("schedules"),
-  g: link("groups"),
-  r: link("schemas"),
-  a: link("access"),
-  s: link("settings"),
-  c: link("cluster"),
-};
 /** How long `g` waits for the letter of the place to go to. */
 const SEQUENCE_MS = 1500;
 
@@ -53,7 +32,7 @@ export function Shortcuts() {
     let pressed_g = -Infinity;
     const onKeyDown = (event: KeyboardEvent) => {
       if (event.ctrlKey || event.metaKey || event.altKey || typing(event) || document.querySelector("dialog[open]")) return;
-      const place = event.timeStamp - pressed_g < SEQUENCE_MS ? PLACES[event.key] : undefined;
+      const place = event.timeStamp - pressed_g < SEQUENCE_MS ? PAGES.find(({ shortcut }) => shortcut === event.key) : undefined;
       const search = event.key === "/" ? document.querySelector<HTMLInputElement>("[data-search]") : null;
       if (place === undefined && search === null && event.key !== "?") {
         pressed_g = event.key === "g" ? event.timeStamp : -Infinity;
@@ -61,7 +40,7 @@ export function Shortcuts() {
       }
       event.preventDefault();
       pressed_g = -Infinity;
-      if (place !== undefined) go(place);
+      if (place !== undefined) go(addressOf(place));
       else if (search) (search.focus(), search.select());
       else open.value = true;
     };

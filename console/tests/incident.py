@@ -1,9 +1,14 @@
-"""For screenshots: a broker that has seen an hour with a bad release. Prints its address, and ends with its input."""
+"""For screenshots: a broker that has seen an hour with a bad release, and goes on working.
+
+It prints its address, and ends with its input.
+"""
 
 # ruff: noqa: D101, D103, T201
 
 import logging
+import select
 import sys
+import time
 from random import Random
 
 import logmq
@@ -15,7 +20,7 @@ PRICES = {"EUR": 1990}
 logging.disable()
 random = Random(1)
 broker = logmq.testing.Broker(sync="always")
-mq = logmq.Client()
+mq = logmq.Client(application="shop")
 
 
 class CardDeclined(Exception):
@@ -46,15 +51,39 @@ def send_receipt(order: int) -> None:
         raise TimeoutError("the mail server did not answer")
 
 
+@mq.task(name="shop.ask_for_review", queue="emails")
+def ask_for_review(order: int) -> None:
+    pass
+
+
+@mq.task(name="shop.close_books", cron="0 3 * * *")
+def close_books() -> None:
+    pass
+
+
+def place(order: int, currency: str) -> None:
+    mq.topic("orders", type=dict).send({"order": order, "status": "placed"})
+    charge_card.enqueue(order, currency)
+    send_receipt.enqueue(order)
+    if order % 4 == 0:
+        ask_for_review.using(delay=7 * 86_400).enqueue(order)
+
+
 with broker, broker.attach(mq):
     order = 48_000
     for minute in range(58):
+        started_s = time.monotonic()
         release = RELEASES[max(start for start in RELEASES if start <= minute)]
         for _ in range(random.randint(12, 20)):
             order += 1
-            charge_card.enqueue(order, "CHF" if release == "v42" and random.random() < 0.7 else "EUR")
-            send_receipt.enqueue(order)
+            place(order, "CHF" if release == "v42" and random.random() < 0.7 else "EUR")
         mq.work(timeout=0, release=release)
-        broker.move_time(60)
+        broker.move_time(60 - (time.monotonic() - started_s))
     print(broker.address, flush=True)
-    sys.stdin.read()
+
+    while not select.select([sys.stdin], [], [], 0.2)[0]:
+        mq.topic("page-views").send_many([b"GET /products/7 200"] * random.randint(40, 70))
+        if random.random() < 0.06:
+            order += 1
+            place(order, "EUR")
+            mq.work(timeout=0, release=release)

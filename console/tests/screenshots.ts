@@ -28,12 +28,12 @@ const SHOTS: Shot[] = [
   ["queue-workers", "#/queues/mailers/emails/workers"],
   ["queue-schedules", "#/queues/mailers/emails/schedules"],
   ["queue-group", "#/groups/mailers"],
-  ["jobs", "#/tasks/jobs"],
+  ["jobs", "#/tasks/jobs", (view) => view.rows("Jobs").first().waitFor()],
   ["job-history", "#/tasks/jobs?task=shop.charge_card&state=done", (view) => view.rows("Jobs").getByText("2 attempts").first().click()],
   ["workers", "#/tasks/workers"],
   ["subjects", "#/schemas"],
   ["schema", "#/schemas/payments-value"],
-  ["schema-changes", "#/schemas/orders-value/3?since=1"],
+  ["schema-changes", "#/schemas/orders-value/3?since=1", (view) => view.page.getByText(/backward/i).first().waitFor()],
   ["topic-schemas", "#/topics/orders/schemas"],
   ["messages", "#/topics/orders"],
   ["message", "#/topics/orders", openFourth],
@@ -198,11 +198,26 @@ test("every screen", async () => {
 const clickButton = (name: string) => (view: Console) => view.page.getByRole("button", { name }).click();
 
 const INCIDENT: Shot[] = [
-  ["overview", "#/", (view) => view.page.waitForTimeout(Number(process.env["CHART_MS"] ?? 15_000))],
+  ["overview", "#/", (view) => view.page.waitForTimeout(6000)],
+  ["overview-figures", "#/", (view) => view.page.getByText("Charts appear once").scrollIntoViewIfNeeded()],
+  ["job-topics", "#/topics", clickButton("Show")],
+  ["task-list", "#/tasks", (view) => view.rows("Tasks").last().scrollIntoViewIfNeeded()],
   ["tasks", "#/tasks", (view) => view.rows("Failures").first().waitFor()],
   ["task", "#/tasks?task=shop.charge_card"],
   ["failure", "#/tasks", (view) => view.rows("Failures").first().click()],
   ["retry-release", "#/tasks?release=v42", clickButton("Retry failed…")],
+  ["run-now", "#/tasks?task=shop.close_books", clickButton("Run now…")],
+  [
+    "run-again",
+    "#/tasks/jobs?state=failed",
+    async (view) => {
+      await view.rows("Jobs").first().click();
+      await clickButton("Run again…")(view);
+      await view.page.getByRole("button", { name: "Run again", exact: true }).click();
+      await view.page.getByText("Enqueued again as").waitFor();
+      await view.page.getByRole("button", { name: "Run again…" }).waitFor();
+    },
+  ],
 ];
 
 test("an incident", async () => {

@@ -37,8 +37,9 @@ export const getSettings = async (signal: AbortSignal) =>
 
 export type TopicList = Schemas["TopicPage"];
 
+/** The topics whose names contain `search`, with the roles of those that exist only for jobs. */
 export const getTopics = (search: string, internal: boolean, signal: AbortSignal) =>
-  call<TopicList>(`/topics${query({ search, internal, limit: PAGE_LENGTH })}`, { signal });
+  call<TopicList>(`/topics${query({ search, internal, roles: true, limit: PAGE_LENGTH })}`, { signal });
 
 export const getTopic = (topic: string, signal: AbortSignal) => call<Topic>(`/topics/${segment(topic)}`, { signal });
 

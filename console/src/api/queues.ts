@@ -1,6 +1,7 @@
 /** The calls of the HTTP API for queues, their jobs and the settings of groups. */
 
 import { withoutRepetition } from "../logic/decoded";
+import { hideMarks } from "../logic/json";
 import { fieldsOf } from "../logic/tasks";
 import { call, query, Refusal, segment } from "./client";
 import type { Job, JobPage, JobState, Queue, QueueHistory, Schemas } from "./types";
@@ -46,8 +47,9 @@ export const getJobs = async (queue: QueueName, wanted: JobsQuery, signal: Abort
 /** A job with its result, progress and bookmark as JSON text, because parsing would round large numbers. */
 export type JobWithTexts = Job & { resultText?: string | undefined; progressText?: string | undefined; bookmarkText?: string | undefined };
 
+/** Parses a job, and keeps the JSON that users' code has written as text. */
 function parseJob(text: string): JobWithTexts {
-  const fields = fieldsOf(text);
+  const fields = fieldsOf(hideMarks(text));
   return { ...trimmed(JSON.parse(text) as Job), resultText: fields?.get("result"), progressText: fields?.get("progress"), bookmarkText: fields?.get("bookmark") };
 }
 
@@ -57,6 +59,9 @@ export const getJob = (queue: QueueName, id: string, signal: AbortSignal) =>
 /** A page of the jobs that a job runs after, without the first `after` of them. */
 export const getParents = (queue: QueueName, id: string, after: number, signal: AbortSignal) =>
   call<Schemas["ParentPage"]>(`${pathOf(queue)}/jobs/${segment(id)}/parents${query({ after })}`, { signal });
+
+/** Enqueues a copy of a job that has ended. Each call makes another job. */
+export const rerunJob = (queue: QueueName, id: string) => call<Schemas["NewJob"]>(`${pathOf(queue)}/jobs/${segment(id)}/rerun`, { method: "POST" });
 
 export type JobAction = "retry" | "cancel";
 

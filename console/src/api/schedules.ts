@@ -18,7 +18,8 @@ export async function getSchedules(signal: AbortSignal, topic?: string, messages
   return schedules;
 }
 
-export const runSchedule = ({ topic, name }: Schedule) =>
+/** Sends the message of a schedule once more. Returns where the message is stored. */
+export const runSchedule = ({ topic, name }: Pick<Schedule, "topic" | "name">) =>
   call<Schemas["Placed"]>(`/topics/${segment(topic)}/schedules/${segment(name)}/run`, { method: "POST" });
 
 /** Those of the topics that have neither a running queue with a worker, nor a consumer group with a member. */

@@ -38,6 +38,7 @@ export interface components {
             record_count_exact: boolean;
             appended_records: number | null;
             appended_bytes: number;
+            role?: ("bookkeeping" | "failed_jobs" | "jobs" | "results") | null;
         };
         Format: "batch" | "plain";
         NewTopic: {
@@ -542,6 +543,11 @@ export interface components {
             states?: ("dead" | "delayed" | "ready")[] | null;
             running?: boolean;
         };
+        NewJob: {
+            id: string;
+            uuid: string;
+            task: string;
+        };
         TaskList: {
             tasks: components["schemas"]["TaskLine"][];
             is_counting?: boolean;
@@ -560,10 +566,15 @@ export interface components {
             failures_per_minute: number;
             running: components["schemas"]["TaskTimes"] | null;
             waiting: components["schemas"]["TaskTimes"] | null;
+            schedule?: components["schemas"]["TaskSchedule"] | null;
         };
         TaskTimes: {
             mean_ms: number;
             p95_ms: number;
+        };
+        TaskSchedule: {
+            topic: string;
+            name: string;
         };
         TaskHistory: {
             hour: components["schemas"]["TaskSeries"];

@@ -39,6 +39,7 @@ export function isUnattended(queue: QueueRow, now_ms: number): boolean {
   return !queue.paused && queue.worker_count === 0 && now_ms - (queue.oldest_ready_ms ?? now_ms) >= UNATTENDED_MS;
 }
 
+/** The concerns of one queue and of its tasks. */
 function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
   const concerns: Concern[] = [];
   const place = `${queue.topic} for ${queue.group}`;
@@ -58,16 +59,23 @@ function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
   const advice = queue.dead === 1 ? "it does not run again until you retry it" : "they do not run again until you retry them";
   const failures = isTaskQueue(queue) ? { path: ["tasks"], query: { group: queue.group, queue: queueName(queue) } } : {};
   if (queue.dead > 0) concerns.push({ ...concern("dead", plural(queue.dead, "failed job"), advice, queue.dead, "dead"), ...failures });
-  // A job whose task no worker has stays ready, and one that a worker has snoozed is delayed.
-  const putOffTab = queue.put_off > queue.delayed ? "ready" : "delayed";
-  if (queue.put_off > 0) add("put-off", `${plural(queue.put_off, "job")} parked`, "waiting for a worker with other code", queue.put_off, putOffTab);
 
+  // A parked job counts as ready too, and is often the oldest. So the jobs that wait get one line between them.
   const wait_ms = now_ms - (queue.oldest_ready_ms ?? now_ms);
   const ready = `${plural(queue.ready, "job")} ready${wait_ms > 0 ? ` for up to ${duration(wait_ms)}` : ""}`;
+  // A job whose task no worker has stays ready, and one that a worker has snoozed is delayed.
+  const putOffTab = queue.put_off > queue.delayed ? "ready" : "delayed";
   if (queue.paused) add("paused", "Paused", ready, queue.ready);
   else if (isUnattended(queue, now_ms)) add("unattended", "No worker", ready, queue.ready);
+  else if (queue.put_off > 0) add("put-off", `${plural(queue.put_off, "job")} parked`, whyParked(queue), queue.put_off, putOffTab);
   else if (wait_ms >= LONG_WAIT_MS) add("backlog", "Backlog", ready, queue.ready);
   return concerns;
+}
+
+/** Why jobs are parked, and how many of the ready jobs are certainly not among them. */
+function whyParked({ ready, put_off }: QueueRow): string {
+  const others = ready > put_off ? `; ${plural(ready - put_off, "more job")} ready` : "";
+  return `waiting for a worker with other code${others}`;
 }
 
 function ofOutbox(outbox: Outbox): Concern[] {

@@ -9,10 +9,19 @@ export const HISTORY_SPAN_MS = 300_000;
 /** Two looks further apart than this say nothing about what happened in between. */
 const GAP_MS = 10_000;
 
+/** Half of the shortest time axis. */
+export const CHART_SPAN_MIN_MS = 30_000;
+
 /** The history with one more look at its end, without what is older than the charts show. */
 export function extended(history: readonly Statistics[], next: Statistics): Statistics[] {
   const kept = history.filter((each) => each.time_ms > next.time_ms - HISTORY_SPAN_MS && each.time_ms < next.time_ms);
   return [...kept.slice(1 - HISTORY_LENGTH), next];
+}
+
+/** Whether the looks cover enough time for a chart. A gap, as while the page was hidden, does not count. */
+export function fillsChart(history: readonly Statistics[]): boolean {
+  const intervals_ms = series(history, (after, before) => after.time_ms - before.time_ms);
+  return intervals_ms.reduce((sum: number, each) => sum + (each ?? 0), 0) >= CHART_SPAN_MIN_MS;
 }
 
 /** One number for each look from it and the one before; null at a gap and where the broker started anew. */

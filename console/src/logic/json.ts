@@ -36,6 +36,12 @@ export function* layOut(text: string): Generator<Token> {
   }
 }
 
+/**
+ * JSON without the white space by which tasks mark the unset fields of models: a tab before the colon, and more after it.
+ * A string in JSON cannot contain a tab, so no value changes.
+ */
+export const hideMarks = (json: string) => json.replace(/"\t:[\t ]*/g, '":');
+
 const ESCAPES = /\\\\|(?:\\u[0-9a-fA-F]{4})+|\\\//g;
 
 /**

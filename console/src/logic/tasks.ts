@@ -1,8 +1,9 @@
 /** Recognises the messages of Django's and Celery's tasks. Their arguments stay text, because parsing would round large numbers. */
 
-import type { Message } from "../api/types";
-import { headerOf } from "./jobs";
-import { jsonOf, readable } from "./json";
+import type { QueueName } from "../api/queues";
+import type { Job, Message } from "../api/types";
+import { headerOf, isTaskQueue } from "./jobs";
+import { hideMarks, jsonOf, readable } from "./json";
 
 export interface Task {
   name: string;
@@ -27,10 +28,18 @@ export function taskOf(message: Message, isTask = false): Task | null {
   return { name: task, id: textOf(id), arguments: isDescribed ? argumentsOf(argsrepr, kwargsrepr) : null };
 }
 
+/** Whether the broker can copy a job: the job has ended, its message is still stored, and its task is neither Celery's nor Django's. */
+export function canRunAgain(queue: QueueName, { state, task, record }: Pick<Job, "state" | "task"> & { record: Message | null }): boolean {
+  const hasEnded = state === "finished" || state === "dead";
+  if (!hasEnded || !task || !record || !isTaskQueue(queue) || headerOf(record, "celery") !== null) return false;
+  const fields = typeof record.value === "string" ? fieldsOf(record.value) : null;
+  return fields !== null && !fields.has("queue_name");
+}
+
 /** Django's tasks, and those of Celery's protocol 1, are JSON objects. */
 function taskInValue({ value }: Message, isTask: boolean): Task | null {
   if (typeof value !== "string" || !value.includes('"task"')) return null;
-  const fields = fieldsOf(value);
+  const fields = fieldsOf(hideMarks(value));
   const name = textOf(jsonOf(fields?.get("task") ?? null));
   if (fields === null || name === null) return null;
 

@@ -1,14 +1,16 @@
 /** What needs attention, and what the broker does right now and did in the last minutes. */
 
+import { useSignal } from "@preact/signals";
 import { brokerNow } from "../api/clock";
 import type { Broker, Histogram, Statistics } from "../api/types";
 import { consumeCommands, produceCommands } from "../commands";
 import { broker, hidden, history } from "../link";
 import { bytes, compact, count, duration, latency, plural, timestamp } from "../logic/format";
-import { ends, rates, recentRate, series } from "../logic/history";
+import { CHART_SPAN_MIN_MS, ends, fillsChart, rates, recentRate, series } from "../logic/history";
 import { difference, quantile } from "../logic/quantiles";
 import { link } from "../router";
 import { Chart, type Line } from "../ui/chart";
+import { Button } from "../ui/controls";
 import { Commands, type Client } from "../ui/copy";
 import { Badge, Facts, Notice, Page, Waiting, type Tone } from "../ui/page";
 import { Panel } from "../ui/panel";
@@ -47,12 +49,7 @@ export function Overview() {
       ))}
       {facts.backup && <BackupProblem backup={facts.backup} />}
       {facts.topic_count === 0 ? <FirstMessage /> : <Attention />}
-      <div class="panels">
-        <Appends looks={looks} />
-        <Reads looks={looks} />
-        <Syncs looks={looks} facts={facts} />
-        <Requests looks={looks} />
-      </div>
+      <Traffic looks={looks} facts={facts} />
       <div class="panels panels-three">
         <ConnectionsPanel facts={facts} />
         {facts.cluster ? <LogsPanel facts={facts} /> : <DiskPanel facts={facts} />}
@@ -105,15 +102,42 @@ function helloCommands(): Record<Client, string[]> {
   return { nc: [produce.nc, consume.nc], curl: [produce.curl, consume.curl], kcat: [produce.kcat, consume.kcat] };
 }
 
+/** The broker's rates. The broker keeps no history of them, so they are only figures until the page has collected some. */
+function Traffic({ looks, facts }: { looks: readonly Statistics[]; facts: Broker }) {
+  const isWanted = useSignal(false);
+  const props = { looks, withChart: isWanted.value || fillsChart(looks) };
+  return (
+    <>
+      <div class={props.withChart ? "panels" : "panels panels-figures"}>
+        <Appends {...props} />
+        <Reads {...props} />
+        <Syncs {...props} facts={facts} />
+        <Requests {...props} />
+      </div>
+      {!props.withChart && (
+        <p class="charts-note quiet">
+          Charts appear once this page has measured for {duration(CHART_SPAN_MIN_MS)}.
+          <Button look="quiet" onClick={() => (isWanted.value = true)}>
+            Show charts now
+          </Button>
+        </p>
+      )}
+    </>
+  );
+}
+
 interface LooksProps {
   looks: readonly Statistics[];
+  withChart: boolean;
 }
 
-function LinesChart({ looks, ...chart }: LooksProps & Omit<Parameters<typeof Chart>[0], "times">) {
-  return <Chart {...chart} times={looks.map((look) => look.time_ms)} />;
+/** A chart with a point for each look; nothing without `withChart`. */
+function LinesChart({ looks, withChart, ...chart }: LooksProps & Omit<Parameters<typeof Chart>[0], "times">) {
+  return withChart ? <Chart {...chart} times={looks.map((look) => look.time_ms)} /> : null;
 }
 
-function Appends({ looks }: LooksProps) {
+/** The messages and bytes that are appended per second. */
+function Appends({ looks, withChart }: LooksProps) {
   const records = (look: Statistics) => look.appended_records;
   const size = recentRate(looks, (look) => look.appended_bytes, RATE_SPAN_MS);
   const lines: Line[] = [{ name: "messages/s", tone: "one", points: rates(looks, records) }];
@@ -124,19 +148,20 @@ function Appends({ looks }: LooksProps) {
       unit="messages/s"
       aside={`${bytes(size ?? 0)}/s`}
     >
-      <LinesChart looks={looks} title="Messages appended per second" lines={lines} format={compact} least={10} />
+      <LinesChart looks={looks} withChart={withChart} title="Messages appended per second" lines={lines} format={compact} least={10} />
     </Panel>
   );
 }
 
-function Reads({ looks }: LooksProps) {
+/** The bytes that are read per second. */
+function Reads({ looks, withChart }: LooksProps) {
   const size = (look: Statistics) => look.read_bytes;
   const reads = recentRate(looks, (look) => look.reads, RATE_SPAN_MS);
   const lines: Line[] = [{ name: "bytes/s", tone: "two", points: rates(looks, size) }];
   const [value, unit] = bytes(recentRate(looks, size, RATE_SPAN_MS) ?? 0).split(" ");
   return (
     <Panel title="Read" value={value!} unit={`${unit}/s`} aside={`${compact(reads ?? 0)} reads/s`}>
-      <LinesChart looks={looks} title="Bytes read per second" lines={lines} format={bytes} least={1024} unit="binary" />
+      <LinesChart looks={looks} withChart={withChart} title="Bytes read per second" lines={lines} format={bytes} least={1024} unit="binary" />
     </Panel>
   );
 }
@@ -150,7 +175,7 @@ function watchedPeriod(looks: readonly Statistics[]): string | null {
 }
 
 /** What an acknowledgement waits for: a sync of the disk, or in a cluster an object and a transaction. */
-function Syncs({ looks, facts: { sync, cluster } }: LooksProps & { facts: Broker }) {
+function Syncs({ looks, withChart, facts: { sync, cluster } }: LooksProps & { facts: Broker }) {
   const histogram = (look: Statistics) => (cluster ? look.commit_seconds : look.sync_seconds);
   const pair = ends(looks, LATENCY_SPAN_MS);
   const recent = pair && difference(histogram(pair[0]), histogram(pair[1]));
@@ -158,8 +183,8 @@ function Syncs({ looks, facts: { sync, cluster } }: LooksProps & { facts: Broker
   const p50 = recent && quantile(recent, 0.5);
   const syncs = recentRate(looks, (look) => histogram(look).count, RATE_SPAN_MS) ?? 0;
   const [value, unit] = p99 === null ? ["–", ""] : latency(p99).split(" ");
-  const period = watchedPeriod(looks);
-  const caption = p99 === null ? `nothing ${cluster ? "committed" : "synced"} in ${period}` : `${unit} p99 of ${period}`;
+  const figure = p99 === null ? `nothing ${cluster ? "committed" : "synced"}` : `${unit} p99`;
+  const caption = withChart ? `${figure} in ${watchedPeriod(looks)}` : figure;
   const lines: Line[] = [
     { name: "p50", tone: "one", points: quantiles(looks, histogram, 0.5) },
     { name: "p99", tone: "three", points: quantiles(looks, histogram, 0.99) },
@@ -177,7 +202,7 @@ function Syncs({ looks, facts: { sync, cluster } }: LooksProps & { facts: Broker
         </>
       }
     >
-      <LinesChart looks={looks} title={`Time that a ${cluster ? "commit" : "sync"} took`} lines={lines} format={latency} least={0.001} scale="logarithmic" />
+      <LinesChart looks={looks} withChart={withChart} title={`Time that a ${cluster ? "commit" : "sync"} took`} lines={lines} format={latency} least={0.001} scale="logarithmic" />
     </Panel>
   );
 }
@@ -190,7 +215,8 @@ function quantiles(
   return series(looks, (after, before) => quantile(difference(histogram(after), histogram(before)), q));
 }
 
-function Requests({ looks }: LooksProps) {
+/** The requests per second of each protocol, and the errors among them. */
+function Requests({ looks, withChart }: LooksProps) {
   const errors = recentRate(looks, (look) => look.errors, LATENCY_SPAN_MS) ?? 0;
   const period = watchedPeriod(looks);
   const all = (look: Statistics) => look.requests.text + look.requests.kafka + look.requests.http;
@@ -206,7 +232,7 @@ function Requests({ looks }: LooksProps) {
       unit="requests/s"
       aside={errors > 0 ? <Badge tone="warn">{compact(errors)} errors/s</Badge> : period && `no errors in ${period}`}
     >
-      <LinesChart looks={looks} title="Requests per second" lines={lines} format={compact} least={10} />
+      <LinesChart looks={looks} withChart={withChart} title="Requests per second" lines={lines} format={compact} least={10} />
     </Panel>
   );
 }

@@ -6,7 +6,6 @@ import type { QueueRow } from "../api/types";
 import { queueCommands } from "../commands";
 import { compact, plural } from "../logic/format";
 import { useResource } from "../resource";
-import { link } from "../router";
 import { none } from "../session";
 import { SearchBox } from "../ui/controls";
 import { Commands } from "../ui/copy";
@@ -21,12 +20,7 @@ export function Queues() {
   const wanted = search.value.trim().toLowerCase();
   const queues = data.value;
   const found = queues?.filter((row) => `${row.topic} for ${row.group}`.toLowerCase().includes(wanted)) ?? [];
-  const facts = (
-    <>
-      {queues && queues.length > 0 && <span>{plural(queues.length, "queue")}</span>}
-      <a href={link("schedules")}>schedules</a>
-    </>
-  );
+  const facts = queues && queues.length > 0 && <span>{plural(queues.length, "queue")}</span>;
   return (
     <Page title="Queues" facts={facts}>
       {error.value !== null && <Problem error={error.value} onRetry={reload} />}

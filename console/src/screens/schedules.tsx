@@ -2,13 +2,12 @@
 
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
-import { getTopic } from "../api/broker";
 import { getSchedules, getUnattended, runSchedule, type Schedule } from "../api/schedules";
 import { duration, plural, timestamp } from "../logic/format";
 import { taskOf } from "../logic/tasks";
 import { useResource } from "../resource";
 import { link } from "../router";
-import { none, who } from "../session";
+import { none, useMayUseTopic, who } from "../session";
 import { Button, SearchBox } from "../ui/controls";
 import { Dialog } from "../ui/dialog";
 import { FormDialog } from "../ui/form-dialog";
@@ -135,13 +134,14 @@ function timingOf({ every_ms, cron, timezone }: Schedule) {
   );
 }
 
+/** One schedule with its message and its last runs, and the button that runs the schedule now. */
 function ScheduleDialog({ schedule, onClose }: { schedule: Schedule; onClose: () => void }) {
   const { name, topic, message } = schedule;
-  const mayRun = useResource(topic, (signal) => getTopic(topic, signal)).data.value?.operations.includes("write");
+  const mayRun = useMayUseTopic(topic, "write");
   const isAsking = useSignal(false);
   if (isAsking.value) {
     return (
-      <FormDialog title={`Run ${name} now?`} action="Run now" submit={() => runSchedule(schedule)} done={`Sent the message of ${name}`} onDone={onClose} onClose={onClose}>
+      <FormDialog title={`Run ${name} now?`} action="Run now" submit={() => runSchedule(schedule)} done={`Sent the message of ${name}`} onClose={onClose}>
         <p>Its message is sent to {topic} once more. The next tick stays as it is.</p>
       </FormDialog>
     );

@@ -1,4 +1,4 @@
-/** All topics: found by a part of their name, in any order. */
+/** All topics: found by a part of their name, in any order. Those that exist only for jobs have a list of their own. */
 
 import { useComputed, useSignal } from "@preact/signals";
 import { useRef } from "preact/hooks";
@@ -41,6 +41,9 @@ const SORT_KEYS: Record<string, (topic: RatedTopic) => string | number> = {
   flow: (topic) => topic.byte_rate ?? -1,
 };
 
+const ROLES: Record<NonNullable<RatedTopic["role"]>, string> = { jobs: "jobs", failed_jobs: "failed jobs", results: "results", bookkeeping: "bookkeeping" };
+
+/** The user's topics, and below them the job queue's, which are listed on request or when a search finds some. */
 export function Topics() {
   const search = useSignal("");
   const asked = useRested(search.value);
@@ -60,10 +63,30 @@ export function Topics() {
   const total = list.data.value?.total;
   long.value = (total ?? 0) > LIVE_LENGTH;
 
+  const own = useComputed(() => rows.value.filter(({ role }) => !role)).value;
+  const ofJobs = useComputed(() => rows.value.filter(({ role }) => role)).value;
+  const wantsJobs = useSignal(false);
+  const showsJobs = wantsJobs.value || asked !== "";
+  const ownTotal = (total ?? 0) - ofJobs.length;
+  const isEmpty = total !== undefined && (asked ? total : ownTotal) === 0;
+  const grid = (label: string, topics: RatedTopic[]) => (
+    <Grid
+      name="topics"
+      label={label}
+      columns={COLUMNS}
+      rows={topics}
+      keyOf={(topic) => topic.name}
+      onOpen={(topic) => go(link("topics", topic.name))}
+      sorting={sorting.value}
+      onSort={(value) => (sorting.value = value)}
+      narrowRowHeight={62}
+    />
+  );
+
   return (
     <Page
       title="Topics"
-      facts={total !== undefined && <span>{asked ? `${count(total)} found` : total > 0 && plural(total, "topic")}</span>}
+      facts={total !== undefined && <span>{asked ? `${count(total)} found` : ownTotal > 0 && plural(ownTotal, "topic")}</span>}
       actions={
         mayCreateTopics() && (
           <Button look="primary" icon="plus" onClick={() => (creating.value = true)}>
@@ -91,26 +114,27 @@ export function Topics() {
           The first {count(rows.value.length)} of {plural(total, "topic")}: search for the others.
         </p>
       )}
-      {rows.value.length > 0 && (
-        <Grid
-          name="topics"
-          label="Topics"
-          columns={COLUMNS}
-          rows={rows.value}
-          keyOf={(topic) => topic.name}
-          onOpen={(topic) => go(link("topics", topic.name))}
-          sorting={sorting.value}
-          onSort={(value) => (sorting.value = value)}
-          narrowRowHeight={62}
-        />
+      {own.length > 0 && grid("Topics", own)}
+      {isEmpty && <NoTopics search={asked} what={total ? "topics of your own" : "topics"} onCreate={() => (creating.value = true)} />}
+      {ofJobs.length > 0 && (
+        <section class="job-topics">
+          <header>
+            <div>
+              <h2>{plural(ofJobs.length, "topic")} of the job queue</h2>
+              <p class="quiet">LogMQ keeps jobs and their results in these topics.</p>
+            </div>
+            {!asked && <Button onClick={() => (wantsJobs.value = !showsJobs)}>{showsJobs ? "Hide" : "Show"}</Button>}
+          </header>
+          {showsJobs && grid("The job queue's own", ofJobs)}
+        </section>
       )}
-      {total === 0 && <NoTopics search={asked} onCreate={() => (creating.value = true)} />}
       {creating.value && <CreateTopic onClose={() => (creating.value = false)} />}
     </Page>
   );
 }
 
-function NoTopics({ search, onCreate }: { search: string; onCreate: () => void }) {
+/** Says that a search has found nothing, or else that there are no `what` and how to create a topic. */
+function NoTopics({ search, what, onCreate }: { search: string; what: string; onCreate: () => void }) {
   if (search) {
     return (
       <Empty icon="search" title="No matching topics.">
@@ -119,7 +143,7 @@ function NoTopics({ search, onCreate }: { search: string; onCreate: () => void }
     );
   }
   return (
-    <Empty icon="topics" title={none("topics")}>
+    <Empty icon="topics" title={none(what)}>
       {mayCreateTopics() && (
         <>
           <p>A topic is created automatically by its first message:</p>
@@ -134,12 +158,14 @@ function NoTopics({ search, onCreate }: { search: string; onCreate: () => void }
   );
 }
 
+/** The name of a topic as a link, with badges for what is special about the topic. */
 function TopicName({ topic }: { topic: RatedTopic }) {
   return (
     <>
       <a class="name" href={link("topics", topic.name)} tabIndex={-1}>
         {topic.name}
       </a>
+      {topic.role && <Badge>{ROLES[topic.role]}</Badge>}
       {topic.internal && <Badge>internal</Badge>}
       {topic.compacted && <CompactedBadge />}
     </>

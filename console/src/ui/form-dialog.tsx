@@ -18,7 +18,7 @@ interface Props<T> {
   submit: () => Promise<T>;
   /** Said when it is done. */
   done: string | ((result: T) => string);
-  onDone: () => void;
+  onDone?: () => void;
   onClose: () => void;
   /** Another thing that can be done instead. */
   instead?: ComponentChildren;
@@ -37,7 +37,7 @@ export function FormDialog<T>(props: Props<T>) {
       const result = await submit();
       say(typeof done === "string" ? done : done(result));
       onClose();
-      onDone();
+      onDone?.();
     } catch (failure) {
       error.value = words(failure);
     }

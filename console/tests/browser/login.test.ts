@@ -101,3 +101,36 @@ test("who may see nothing of the broker is told so, and is not told that it is g
   await view.page.getByLabel("More actions").click();
   expect(await view.page.locator(".menu-items").innerText()).toBe("Copy…");
 });
+
+test("Run now and Run again are offered only to a user who may write to the queue's topic", async () => {
+  const topic = "tasks.queue.default";
+  const queue = `/groups/tasks/queues/${topic}`;
+  await call("PUT", `/topics/${topic}/schedules/task:sweep`, { every_ms: 365 * 86_400_000, value: { task: "sweep" } });
+  await call("POST", `/topics/${topic}/schedules/task:sweep/run`);
+  const taken = await broker.call<{ jobs: { receipt: string }[] }>("POST", `${queue}/take`, undefined, HEADERS);
+  await call("POST", `${queue}/reject`, { receipt: taken.jobs[0]!.receipt, reason: "no broom" });
+  await call("POST", "/users", { user: "carol", password: PASSWORD });
+  const allow = (operation: string, resource_type: string, resource_name: string) =>
+    call("POST", "/acls", { rules: [{ permission: "allow", principal: "User:carol", operation, resource_type, resource_name }] });
+  await allow("read", "group", "tasks");
+  await allow("read", "topic", topic);
+  const view = await openConsole({ url: broker.url });
+  await view.goto("#/");
+  await logIn(view, PASSWORD, "carol");
+  await view.page.getByRole("button", { name: "Log out carol" }).waitFor();
+
+  const places = [["#/tasks?task=sweep", "Run now…"], [`#/tasks/jobs?job=${topic}/0-0`, "Run again…"]] as const;
+  for (const [hash, name] of places) {
+    const rights = view.page.waitForResponse(`**/topics/${topic}`);
+    await view.goto(hash);
+    await (await rights).finished();
+    await view.page.evaluate(() => new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve))));
+    expect(await view.page.getByRole("button", { name }).count()).toBe(0);
+  }
+
+  await allow("write", "topic", topic);
+  for (const [hash, name] of places) {
+    await view.goto(hash);
+    await view.page.getByRole("button", { name }).waitFor();
+  }
+});

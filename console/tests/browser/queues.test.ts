@@ -34,7 +34,7 @@ test("the jobs of a queue are shown as text, retried and cancelled, and its sett
   await page.getByRole("link", { name: "emails for mailers" }).click();
   await click(view, "Next");
   await expect.poll(() => view.rows("Jobs").count()).toBe(14);
-  await page.getByRole("link", { name: /^Workers/ }).click();
+  await page.getByRole("main").getByRole("link", { name: /^Workers/ }).click();
   await page.getByRole("heading", { name: MARKUP }).waitFor();
   await page.getByRole("link", { name: /^Failed/ }).click();
   await view.rows("Jobs").getByText(MARKUP, { exact: true }).click();
@@ -68,7 +68,7 @@ test("the overview leads to failed jobs, a search narrows what is retried, and a
   await page.getByRole("link", { name: /^7 failed jobs invoices/ }).waitFor();
   expect(await view.complaints()).toEqual([]);
   await page.getByRole("link", { name: /^7 failed jobs invoices/ }).click();
-  await page.getByRole("region", { name: "History" }).getByText("8 failed").waitFor();
+  await page.getByRole("region", { name: "History" }).getByText("8 failed attempts").waitFor();
   await page.getByRole("searchbox").fill("MAILBOX IS FULL");
   await click(view, "Retry 2 jobs…");
   await click(view, "Retry 2 jobs");
@@ -297,7 +297,8 @@ test("all schedules are on one page with their messages, and those without a wor
 test("a freshly opened overview speaks only of the time that it has watched", async () => {
   const view = await openConsole({ url: broker.url, anew: true });
   await view.goto("#/");
-  await view.page.getByText(/(nothing synced in|p99 of) the last \d+ s/).waitFor();
+  await view.page.getByRole("button", { name: "Show charts now" }).click();
+  await view.page.getByText(/(nothing synced|p99) in the last \d+ s/).waitFor();
   expect(await view.page.getByText("the last minute").count()).toBe(0);
 });
 

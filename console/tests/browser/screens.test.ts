@@ -74,9 +74,28 @@ test("the overview counts what is appended, and says how long syncs take", async
   await expect.poll(() => figure("fdatasync").innerText()).toMatch(/^[\d.]+ (µs|ms) p99/);
   clearInterval(produce);
   const chart = view.page.getByRole("img", { name: /^messages\/s: / });
+  await view.page.getByRole("button", { name: "Show charts now" }).click();
   await chart.focus();
   await view.page.keyboard.press("ArrowLeft");
   await view.page.getByRole("figure", { name: "Messages appended per second" }).locator("figcaption b").waitFor();
+});
+
+test("the overview's charts take no room until the page has measured for long enough", async () => {
+  const view = await openConsole();
+  let step_ms = 0;
+  let ahead_ms = 0;
+  await view.page.route("**/broker/statistics", async (route) => {
+    const look = await (await route.fetch()).json();
+    ahead_ms += step_ms;
+    await route.fulfill({ json: { ...look, time_ms: look.time_ms + ahead_ms } });
+  });
+  await view.goto("#/");
+  await view.page.getByText("Charts appear once").waitFor();
+  expect(await view.page.getByRole("figure").count()).toBe(0);
+
+  step_ms = 6000;
+  await expect.poll(() => view.page.getByRole("figure").count()).toBe(4);
+  expect(await view.page.getByText("Charts appear once").count()).toBe(0);
 });
 
 test("colours follow the system until somebody chooses, and the choice lasts", async () => {

@@ -41,7 +41,7 @@ test("a task leads to its jobs, and a finished one shows its record and its hist
 
   await row.getByRole("link").click();
   await view.page.getByRole("figure", { name: "Durations" }).waitFor();
-  await view.page.getByRole("link", { name: "Jobs", exact: true }).click();
+  await view.page.getByRole("link", { name: "all its jobs" }).click();
   await expect.poll(() => view.rows("Jobs").count()).toBe(3);
   await view.rows("Jobs").getByText("48000, cents=1990").click();
   const dialog = view.page.getByRole("dialog", { name: "shop.charge_card" });
@@ -80,7 +80,7 @@ test("jobs are cancelled and retried by task, and users' text stays text", async
   await view.page.getByLabel("Application", { exact: true }).selectOption("other");
   await view.rows("Tasks").getByRole("link", { name: MARKUP }).click();
   await view.rows("Failures").getByText(MARKUP).first().waitFor();
-  await view.page.getByRole("link", { name: "Jobs", exact: true }).click();
+  await view.page.getByRole("link", { name: "all its jobs" }).click();
 
   await click(view, "Cancel matches…");
   await view.page.getByRole("button", { name: "Cancel 2 jobs" }).waitFor();

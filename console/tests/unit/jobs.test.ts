@@ -72,3 +72,12 @@ test("a task needs attention if most of its jobs fail, and not for the retries o
   expect(details({ failing_tasks })).toEqual([]);
   expect(details({ failing_tasks, broken_tasks: [{ task: "mail", jobs: 21, failed: 20 }] })).toEqual(["20 of its last 21 jobs failed"]);
 });
+
+test("a parked job is listed once, although it is ready too", () => {
+  const parked = { ...waiting(90_000), ready: 1, put_off: 1 };
+  const lines = (fields: Partial<QueueRow>) => concernsOf([queue("t", { ...parked, ...fields })], [], [], NOW).map(({ title, detail }) => `${title} | ${detail}`);
+  expect(lines({})).toEqual(["1 job parked | waiting for a worker with other code"]);
+  expect(lines({ ready: 501 })).toEqual(["1 job parked | waiting for a worker with other code; 500 more jobs ready"]);
+  expect(lines({ worker_count: 0 })).toEqual(["No worker | 1 job ready for up to 1 min 30 s"]);
+  expect(lines({ paused: true })).toEqual(["Paused | 1 job ready for up to 1 min 30 s"]);
+});

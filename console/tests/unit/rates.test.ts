@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { Histogram, Statistics, TopicRow } from "../../src/api/types";
-import { ends, extended, HISTORY_SPAN_MS, rates, recentRate } from "../../src/logic/history";
+import { ends, extended, fillsChart, HISTORY_SPAN_MS, rates, recentRate } from "../../src/logic/history";
 import { difference, quantile } from "../../src/logic/quantiles";
 import { TopicRates } from "../../src/logic/topic-rates";
 
@@ -63,4 +63,9 @@ test("a difference counts what came in between, all of it after a restart", () =
   const after = histogram([1, 8], [2, 20]);
   expect(difference(after, before)).toEqual(histogram([1, 3], [2, 10]));
   expect(difference(before, after)).toEqual(before);
+});
+
+test("a chart needs half a minute of looks, without the time of a gap", () => {
+  const fills = (...seconds: number[]) => fillsChart(seconds.map((second) => look(second, 0)));
+  expect([fills(), fills(0, 10, 20, 29), fills(0, 10, 20, 30), fills(0, 10, 200, 210)]).toEqual([false, false, true, false]);
 });

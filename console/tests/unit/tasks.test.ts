@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { taskOf } from "../../src/logic/tasks";
+import { canRunAgain, taskOf } from "../../src/logic/tasks";
 
 const ofValue = (value: string) => taskOf({ key: null, value, headers: [] });
 const ofCelery = (headers: unknown, value = "") => taskOf({ key: null, value, headers: [{ name: "celery", value: JSON.stringify({ headers }) }] });
@@ -27,4 +27,23 @@ test.each([
 test("without a name in Celery's headers, the value decides", () => {
   expect([null, 7, { task: {} }].map((headers) => ofCelery(headers))).toEqual([null, null, null]);
   expect(ofCelery({}, '{"task": "bill", "args": [7], "retries": 0}')).toMatchObject({ name: "bill", arguments: "7" });
+});
+
+test.each(["\t:", "\t: ", "\t:\t", "\t:\t "])("the mark %j of an unset field is not shown, and a string like it is", (mark) => {
+  const value = `{"task":"shop.ship","args":[{"floor"${mark}null,"note":"\\"\\t: "}],"kwargs":{"to":{"zip"${mark}1}}}`;
+  expect(ofValue(value)?.arguments).toBe(String.raw`{"floor":null,"note":"\"\t: "}, to={"zip":1}`);
+});
+
+test("only a job of @mq.task that has ended and still has its message can run again", () => {
+  const queue = { group: "shop", topic: "shop.queue.default" };
+  const record = { key: null, value: '{"task":"ship","kwargs":{"queue_name":1}}', headers: [] };
+  const job = { state: "finished", task: "ship", record } as const;
+  const states = ["ready", "delayed", "running", "dead", "finished"] as const;
+  expect(states.filter((state) => canRunAgain(queue, { ...job, state }))).toEqual(["dead", "finished"]);
+
+  const ofDjango = { ...record, value: '{"task":"ship","queue_name":"default"}' };
+  const ofCelery = { ...record, headers: [{ name: "celery", value: "{}" }] };
+  expect([null, ofDjango, ofCelery].map((other) => canRunAgain(queue, { ...job, record: other }))).toEqual([false, false, false]);
+  expect(canRunAgain(queue, { ...job, task: null })).toBe(false);
+  expect(canRunAgain({ ...queue, topic: "emails" }, job)).toBe(false);
 });

@@ -19,7 +19,15 @@ SOURCES = ROOT / "console"
 BUILT = ROOT / "src" / "logmq" / "protocols" / "http" / "console"
 PROGRAMS = SOURCES / "node_modules" / ".bin"
 PROXY = "proxy.test.ts"
-QUICK = ("screens.test.ts", "login.test.ts", "hostile.test.ts", "queues.test.ts", "registry.test.ts", "tasks.test.ts")
+QUICK = (
+    "screens.test.ts",
+    "login.test.ts",
+    "hostile.test.ts",
+    "queues.test.ts",
+    "registry.test.ts",
+    "tasks.test.ts",
+    "application.test.ts",
+)
 """The files of console/tests/browser that `make test-extra` runs."""
 SIZE_MAX = 80_000
 """Bytes that a browser loads for the first page, compressed. Readers on a slow line wait for each of them."""

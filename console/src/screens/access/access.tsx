@@ -4,10 +4,10 @@ import { link } from "../../router";
 import { mayCluster, who } from "../../session";
 import { Notice, Page, Tabs } from "../../ui/page";
 import { onDemand } from "../../ui/on-demand";
-import { Rules } from "./rules";
 import { Users } from "./users";
 
-const Quotas = onDemand(async () => (await import("./quotas")).Quotas);
+const Rules = onDemand(async () => (await import("./limits")).Rules);
+const Quotas = onDemand(async () => (await import("./limits")).Quotas);
 
 const PARTS = [
   { name: "users", title: "Users", right: "describe", Part: Users },

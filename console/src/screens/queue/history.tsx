@@ -20,6 +20,7 @@ export type SpanName = keyof typeof SPANS;
 
 export const total = (counts: number[]) => counts.reduce((sum, each) => sum + each, 0);
 
+/** The done jobs and the failed attempts of the last hour or day, as totals and as a chart. */
 export function History({ queue }: { queue: QueueName }) {
   const { data, error } = useResource("history", (signal) => getHistory(queue, signal), REFRESH_MS);
   const chosen = useSignal<SpanName>("Hour");
@@ -28,9 +29,10 @@ export function History({ queue }: { queue: QueueName }) {
   const bars = history && barsOf(history, span.span_ms, span.width_ms);
   // A broker starts counting when it loads the queue.
   const since = bars && history.start_ms > bars.times[0]! + span.width_ms ? ` since ${clock(history.start_ms).slice(0, 5)}` : "";
+  const failedCount = bars ? total(bars.failed) : 0;
   const lines: Line[] = [
     { name: "done", tone: "one", points: bars?.done ?? [] },
-    { name: "failed", tone: "bad", points: bars?.failed ?? [] },
+    { name: "failed attempts", tone: "bad", points: bars?.failed ?? [] },
   ];
   return (
     <section class="panel history" aria-label="History">
@@ -38,8 +40,8 @@ export function History({ queue }: { queue: QueueName }) {
         <p class="figure">
           <b>{bars ? count(total(bars.done)) : "–"}</b> done
         </p>
-        <p class={`figure${bars && total(bars.failed) > 0 ? " figure-bad" : ""}`} title="Every failed attempt counts, also if its job is retried">
-          <b>{bars ? count(total(bars.failed)) : "–"}</b> failed
+        <p class={`figure${failedCount > 0 ? " figure-bad" : ""}`} title="Every failed attempt counts, also if its job is retried">
+          <b>{bars ? count(failedCount) : "–"}</b> {failedCount === 1 ? "failed attempt" : "failed attempts"}
         </p>
         <Segmented
           label="Time span"
@@ -52,7 +54,7 @@ export function History({ queue }: { queue: QueueName }) {
         <p class="quiet">{words(error.value)}</p>
       ) : (
         <Chart
-          title="Done and failed attempts"
+          title="Done jobs and failed attempts"
           lines={lines}
           times={bars?.times ?? []}
           format={compact}

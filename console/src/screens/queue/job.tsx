@@ -8,7 +8,9 @@ import { findJob } from "../../api/tasks";
 import type { Job, JobRecord, JobState } from "../../api/types";
 import { ago, count, span, timestamp } from "../../logic/format";
 import { hasParents, isBeingCancelled, isTaskQueue, isUuid, partsOfError, shownState, type ShownState } from "../../logic/jobs";
+import { canRunAgain } from "../../logic/tasks";
 import { useResource } from "../../resource";
+import { useMayUseTopic } from "../../session";
 import { Button } from "../../ui/controls";
 import { CopyButton } from "../../ui/copy";
 import { Dialog } from "../../ui/dialog";
@@ -18,6 +20,7 @@ import { Contents } from "../topic/message";
 import { PayloadView } from "../topic/payload-view";
 import { actionsOf, Confirm } from "./job-actions";
 import { JobLink, Parents, WithJobLinks } from "./related-jobs";
+import { RunAgain } from "./run-again";
 import { StateBadge } from "./state-badge";
 import { summaryFacts } from "./summary";
 
@@ -40,6 +43,7 @@ interface JobProps {
   onClose: () => void;
 }
 
+/** A job with the buttons that its state allows. The dialog gives way to the question that a button asks. */
 export function JobDialog({ queue, id, listed, buttons, stateOf = shownState, onClose }: JobProps) {
   const state = useSignal<Job["state"]>("ready");
   const load = async (signal: AbortSignal) => {
@@ -52,6 +56,10 @@ export function JobDialog({ queue, id, listed, buttons, stateOf = shownState, on
   const actions = job ? buttons(job) : [];
 
   const isRestarting = useSignal(false);
+  const isCopying = useSignal(false);
+  const copyId = useSignal("");
+  const mayCopy = useMayUseTopic(job && canRunAgain(queue, job) ? queue.topic : undefined, "read", "write");
+  if (job && isCopying.value) return <RunAgain queue={queue} job={job} onEnqueued={(id) => (copyId.value = id)} onClose={() => (isCopying.value = false)} />;
   if (job && isRestarting.value) return <Confirm fresh action="retry" state={job.state as JobState} ids={[job.id]} search="" queue={queue} onDone={reload} onClose={onClose} />;
   const mayChange = actions.length > 0;
   if (mayChange && job?.bookmark !== undefined && actionsOf(job).includes("retry")) {
@@ -61,9 +69,23 @@ export function JobDialog({ queue, id, listed, buttons, stateOf = shownState, on
       </Button>,
     );
   }
+  if (mayCopy) {
+    actions.unshift(
+      <Button key="copy" onClick={() => (isCopying.value = true)}>
+        Run again…
+      </Button>,
+    );
+  }
   return (
     <Dialog title={(isTaskQueue(queue) && job?.task) || `Job ${job?.id ?? id}`} look="wide" actions={actions.length > 0 && actions} onClose={onClose}>
       {error.value !== null && <Problem error={error.value} onRetry={reload} />}
+      {copyId.value && (
+        <Notice>
+          <p>
+            Enqueued again as <JobLink queue={queue} id={copyId.value} />.
+          </p>
+        </Notice>
+      )}
       {job ? <JobDetails queue={queue} job={job} stateOf={stateOf} /> : error.value === null && <Waiting />}
     </Dialog>
   );

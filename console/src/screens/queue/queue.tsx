@@ -95,6 +95,7 @@ function NoWorker({ queue }: { queue: Queue }) {
   );
 }
 
+/** The state of a queue in a few words, and links to its group and its topics. */
 function QueueFacts({ queue }: { queue: Queue }) {
   return (
     <>
@@ -105,7 +106,7 @@ function QueueFacts({ queue }: { queue: Queue }) {
       {queue.waiting > 0 && <a href={queueLink(queue, "delayed")}>{count(queue.waiting)} waiting for other jobs</a>}
       {isTaskQueue(queue) && <a href={tasksLink("jobs", { group: queue.group, queue: queueName(queue) })}>all jobs</a>}
       <a href={link("topics", queue.topic)}>topic</a>
-      {queue.dead_letter_topic !== null && queue.dead > 0 && <a href={link("topics", queue.dead_letter_topic)}>dead letters</a>}
+      {queue.dead_letter_topic !== null && queue.dead > 0 && <a href={link("topics", queue.dead_letter_topic)}>topic of failed jobs</a>}
     </>
   );
 }

@@ -9,23 +9,25 @@ import { isTaskQueue, queueName, stateWord, TASK_GROUP } from "../../logic/jobs"
 import { useResource } from "../../resource";
 import { go } from "../../router";
 import { Select } from "../../ui/controls";
-import { Page, Problem, Tabs, Waiting } from "../../ui/page";
+import { Page, Problem, Waiting } from "../../ui/page";
 import { JOB_STATES } from "../queue/queue-table";
 import { JobSearch } from "./job-search";
 import { tasksLink } from "./links";
 import { outboxCount, OutboxSection } from "./outboxes";
+import { RunNow } from "./run-now";
 import { TaskOverview } from "./task-overview";
 import { WorkerTable } from "./worker-table";
 import "../../styles/tasks.css";
 
 const REFRESH_MS = 3000;
-const TABS = { "": "Tasks", jobs: "Jobs", workers: "Workers" };
+const TITLES = { "": "Tasks", jobs: "Jobs", workers: "Workers" };
 
+/** The page of tasks, of jobs or of workers, as `tab` says, for the application and the queue that `query` names. */
 export function ApplicationScreen({ tab, query }: { tab: string | undefined; query: URLSearchParams }) {
   const { data, error, reload } = useResource("queues", (signal) => getQueues(signal), REFRESH_MS);
   const allOutboxes = useResource("outboxes", (signal) => getOutboxes("", signal), REFRESH_MS);
   const shown = tab === "jobs" || tab === "workers" ? tab : "";
-  if (data.value === null) return <Page title={TABS[shown]}>{error.value === null ? <Waiting /> : <Problem error={error.value} onRetry={reload} />}</Page>;
+  if (data.value === null) return <Page title={TITLES[shown]}>{error.value === null ? <Waiting /> : <Problem error={error.value} onRetry={reload} />}</Page>;
 
   const applications = [...new Set(data.value.filter(isTaskQueue).map((row) => row.group))];
   const usual = applications.includes(TASK_GROUP) ? TASK_GROUP : (applications[0] ?? TASK_GROUP);
@@ -39,8 +41,11 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
 
   // The address has the filters of the search, which stay when another queue is chosen.
   const choose = (other: Scope) => go(tasksLink(shown, other, Object.fromEntries(new URLSearchParams(location.hash.split("?")[1]))));
-  const choices = (
+  const key = `${scope.group} ${scope.queue}`;
+  const task = shown === "" ? (query.get("task") ?? "") : "";
+  const actions = (
     <>
+      {task !== "" && <RunNow key={`${key} ${task}`} scope={scope} task={task} />}
       {groups.length > 1 && (
         <Select label="Application" value={scope.group} options={groups.map((group) => [group, group])} onChange={(group) => go(tasksLink(shown, { group, queue: "" }))} />
       )}
@@ -49,12 +54,11 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
       )}
     </>
   );
-  const key = `${scope.group} ${scope.queue}`;
-  const task = shown === "" ? (query.get("task") ?? "") : "";
   const above = task === "" ? {} : { above: { title: "Tasks", href: tasksLink("", scope) } };
+  const counts = queues.length > 0 && <Counts scope={scope} queues={chosen} outboxes={outboxes} />;
+  const facts = task === "" ? counts : <a href={tasksLink("jobs", scope, { task })}>all its jobs</a>;
   return (
-    <Page title={task || TABS[shown]} {...above} facts={queues.length > 0 && task === "" && <Counts scope={scope} queues={chosen} outboxes={outboxes} />} actions={choices}>
-      <Tabs label="Parts of the application" tabs={Object.entries(TABS).map(([each, title]) => ({ href: tasksLink(each, scope, each === "jobs" ? { task } : {}), title, current: each === shown }))} />
+    <Page title={task || TITLES[shown]} {...above} facts={facts} actions={actions}>
       {shown === "" && <TaskOverview key={`${key} ${task}`} scope={scope} task={task} release={query.get("release") ?? ""} />}
       {shown === "jobs" && <JobSearch key={key} scope={scope} query={query} />}
       {shown === "workers" && outboxes.map((outbox) => <OutboxSection key={`${key} ${outbox.name}`} outbox={outbox} onChange={allOutboxes.reload} />)}

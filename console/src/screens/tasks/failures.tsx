@@ -170,9 +170,9 @@ const COLUMNS: Column<FailureGroup>[] = [
   },
   { title: "Release", name: "releases", cell: (group) => <span title={releasesOf(group)}>{releasesOf(group) || "–"}</span> },
   { title: "Last", name: "last", end: true, cell: (group) => when(group.last_ms) },
-  { title: "Attempts", name: "attempts", end: true, cell: (group) => number(group.attempts) },
+  { title: "Failed attempts", name: "attempts", end: true, cell: (group) => number(group.attempts) },
   { title: "Retrying", name: "retrying", end: true, cell: (group) => number(group.retrying) },
-  { title: "Failed", name: "failed", end: true, cell: (group) => number(group.count) },
+  { title: "Failed jobs", name: "failed", end: true, cell: (group) => number(group.count) },
 ];
 
 function GroupDialog({ scope, group, actions, onClose }: { scope: Scope; group: FailureGroup; actions: ComponentChildren; onClose: () => void }) {
@@ -186,14 +186,14 @@ function GroupDialog({ scope, group, actions, onClose }: { scope: Scope; group: 
   const facts: [string, ComponentChildren][] = [
     ["Caused by", group.causes?.join(", caused by ")],
     ["Jobs", `${count(group.retrying ?? 0)} retrying, ${count(group.count)} failed`],
-    ["Attempts", `${count(group.attempts ?? 0)} failed in the last 24 hours`],
+    ["Failed attempts", `${count(group.attempts ?? 0)} in the last 24 hours`],
     ["Prefetched", group.prefetched ? `${count(group.prefetched)}, which have used no attempt` : undefined],
     ["Batches", group.batches ? `${count(group.batches)} failed and had to be split, which uses no attempt` : undefined],
     ["Task", group.task],
     ["Queue", group.queues.join(", ")],
     ["Release", releasesOf(group)],
     ["New in", group.new_in],
-    ["Failed", `${timestamp(group.first_ms).slice(0, -4)} to ${timestamp(group.last_ms).slice(0, -4)}`],
+    ["Seen", `${timestamp(group.first_ms).slice(0, -4)} to ${timestamp(group.last_ms).slice(0, -4)}`],
     ["Group", <span class="mono">{group.id}</span>],
     ["Latest job", call],
   ];

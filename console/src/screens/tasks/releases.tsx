@@ -46,7 +46,7 @@ export function Releases({ releases, failed, chosen, linkOf }: Props) {
     { title: "Attempts", name: "attempts", end: true, cell: (row) => <Figure value={attempts(row)} show={count} /> },
     { title: "Duration", name: "duration", end: true, cell: ({ mean_ms }) => (mean_ms === null ? "–" : span(mean_ms)) },
     { title: "Error rate", name: "errors", end: true, cell: errors },
-    { title: "Failed now", name: "failed", end: true, cell: (row) => (failed === null ? "–" : <Figure value={failedNow(row)} show={count} />) },
+    { title: "Failed jobs", name: "failed", end: true, cell: (row) => (failed === null ? "–" : <Figure value={failedNow(row)} show={count} />) },
   ];
   return (
     <section class="task-section">

@@ -42,7 +42,7 @@ export function TaskTable({ scope, task }: { scope: Scope; task: string }) {
     return (
       <Empty icon="tasks" title={none("tasks")}>
         <p>
-          A task of LogMQ, Django or Celery is listed here once it has run. Jobs that are still waiting are under <a href={tasksLink("jobs", scope)}>Jobs</a>.
+          A task of LogMQ, Django or Celery is listed here once a worker has announced it, or it has a job or a schedule.
         </p>
       </Empty>
     );
@@ -85,7 +85,10 @@ function columnsOf(linkOf: (row: TaskRow) => string): Column<TaskRow>[] {
       <a class="name" href={linkOf(row)} title={row.task} tabIndex={-1}>
         {row.task}
       </a>
-      <span class="quiet">{row.queues.join(", ")}</span>
+      <span class="quiet">
+        {row.queues.join(", ")}
+        {row.schedule && " · scheduled"}
+      </span>
     </div>
   );
   const figure = (title: string, name: string, cell: Column<TaskRow>["cell"]) => ({ title, name, cell, end: true, sortable: true });

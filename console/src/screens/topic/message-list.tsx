@@ -7,7 +7,7 @@ import { consumeCommands, produceCommands } from "../../commands";
 import { decodedOf } from "../../logic/decoded";
 import { bytes, timestamp } from "../../logic/format";
 import { parseCondition, textWithin } from "../../logic/condition";
-import { readable, seemsJson } from "../../logic/json";
+import { hideMarks, readable, seemsJson } from "../../logic/json";
 import { excerpt, payloadPreview } from "../../logic/payload";
 import { Commands } from "../../ui/copy";
 import { Grid, type Column } from "../../ui/grid";
@@ -130,7 +130,7 @@ export function Value({ record, search }: { record: Message; search: string }) {
 function previewOf(value: string, search: string): string {
   if (!seemsJson(value)) return excerpt(value, search, PREVIEW_LENGTH);
   const json = search === "" ? value.slice(0, PREVIEW_LENGTH * ESCAPE_LENGTH) : value;
-  return excerpt(readable(json), search, PREVIEW_LENGTH);
+  return excerpt(readable(hideMarks(json)), search, PREVIEW_LENGTH);
 }
 
 function nothingFound(cancelled: boolean, view: View): string {

@@ -215,6 +215,9 @@ JOB_SNOOZE_REASONS_KEPT_MAX = 10_000
 JOB_DEPLOYMENT_WAIT_S = 3600.0
 """How long a job waits for a worker with other code before it fails."""
 
+UNKNOWN_TASKS_NAMED_MAX = 20
+"""Tasks that no worker has, which a queue names to its workers, and a worker in its log. Producers choose the names."""
+
 PARKED_TASKS_MAX = 100
 """The lists of parked jobs in a partition. Jobs that would need a further one are sent, and snoozed."""
 

@@ -97,6 +97,15 @@ def test_the_tests_of_the_guide_to_testing_pass(tmp_path: Path) -> None:
     assert "3 passed" in shell("pytest --disable-plugin-autoload -p logmq.pytest_plugin", tmp_path)
 
 
+def test_each_statement_of_the_guide_to_testing_holds(tmp_path: Path) -> None:
+    module, code, _ = STEPS[ROOT / "docs" / "jobs" / "testing.md"][0]
+    (tmp_path / module).write_text(code)
+    (tmp_path / "test_claims.py").write_text(Path(__file__).with_name("testing_guide_claims.py").read_text())
+    plugins = "-p logmq.pytest_plugin -p pytest_asyncio.plugin"
+    summary = shell(f"pytest --disable-plugin-autoload {plugins}", tmp_path).splitlines()[-1]
+    assert " passed in " in summary and "skipped" not in summary
+
+
 @pytest.mark.parametrize("framework", ["fastapi", "flask"])
 def test_the_tests_of_a_frameworks_guide_pass(framework: str, tmp_path: Path) -> None:
     for kind, code, _ in STEPS[ROOT / "docs" / "integrations" / f"{framework}.md"]:

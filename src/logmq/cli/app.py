@@ -13,7 +13,8 @@ import click
 
 from logmq.cli import shell_completion
 from logmq.cli.exits import reported
-from logmq.errors import StartupError
+from logmq.cli.options.typed_names import suggestions
+from logmq.errors import NotAuthorized, StartupError, UnknownGroup, UnknownQueue, UnknownTopic
 from logmq.runtime.loading import loading
 from logmq.version import __version__
 
@@ -21,7 +22,7 @@ _SUBJECTS = {
     "The broker and its jobs": {
         "serve": "Start the broker.",
         "worker": "Run the tasks of a Python application.",
-        "task": "List tasks and workers, and search, retry and cancel their jobs.",
+        "task": "List tasks and workers, and search, retry, cancel and start jobs.",
         "schedule": "List, set, run and delete the schedules of periodic messages.",
     },
     "Events": {
@@ -92,6 +93,10 @@ class LazyGroup(CommandGroup):
                 return super().invoke(ctx)
             except click.Abort:  # Ctrl-C at a prompt
                 raise KeyboardInterrupt from None
+            except (UnknownTopic, UnknownGroup, UnknownQueue, NotAuthorized) as error:  # rights are given by name
+                for line in suggestions(ctx):
+                    error.add_note(line)
+                raise
 
 
 def load_command(name: str) -> click.Command:

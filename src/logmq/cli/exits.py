@@ -60,6 +60,8 @@ def reported() -> Iterator[None]:
             raise
         code, message = known
         sys.stderr.write(f"logmq: {visible_text(message)}\n")
+        for note in getattr(error, "__notes__", ()):
+            sys.stderr.write(f"{visible_text(note)}\n")
         try:
             sys.stdout.flush()
         except OSError:  # as on a full disk

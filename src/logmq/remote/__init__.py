@@ -5,6 +5,7 @@ that pays off. Everything takes the broker's `Address` first.
 
 calls                     single requests
 admin                     lists, describes and changes topics and groups
+known_names               finds the names that a user has probably meant
 writing                   stores values and records
 reading, key_reading      reads partitions and keys
 group_position            reads and commits a group's offsets

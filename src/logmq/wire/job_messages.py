@@ -125,3 +125,5 @@ class JobsResponse(Struct, array_like=True):
     """In a stream's first response: outcomes that wait for the answer to earlier ones would miss a long commit."""
     has_missed_turn: bool = False
     """In the response to a lower `limit`: it left no credit for the jobs that the broker was about to send."""
+    unknown_tasks: tuple[tuple[str, str], ...] = ()
+    """In a stream's response: topics, each with a task whose jobs wait there because no running worker has it."""

@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import pickle
+import re
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 
 import pytest
+from pydantic import SecretStr
+from tests.integration.users_stage import PASSWORD, directory_with_root, stage  # noqa: F401 - fixtures
+from tests.support.waiting import until
 
 import logmq
 from logmq.cli import app
 from logmq.cli.options.sections import OTHER_SUBJECT, subject_of
 from logmq.config import SETTINGS
+from logmq.values.similar_names import did_you_mean
 
 
 def make_invoice(number: int) -> int:
@@ -105,3 +114,171 @@ def test_the_help_is_grouped_by_subject(run):
     assert serve_help.index("Basics:") < serve_help.index("--data-dir") < serve_help.index("Users and TLS:")
     _, top_help = run("--help")
     assert top_help.index(" worker ") < top_help.index("Events:") < top_help.index(" work ")
+
+
+# -- starting jobs by hand ---------------------------------------------------------------------------------------------
+
+
+def test_enqueue_passes_exact_json_and_prints_the_uuid(mq, run):
+    @mq.task(name="shop.charge", queue="billing")
+    def charge(order: int, *, price: Decimal) -> str:
+        return f"{order} costs {price}"
+
+    arguments = "task", "enqueue", "shop.charge", "--args", "[7]", "--kwargs", '{"price": 1.10}', "--queue", "billing"
+    code, printed = run(*arguments)
+    uuid, note = printed.splitlines()
+    assert (code, note) == (0, "enqueued shop.charge in queue billing, as job 0-0")
+    mq.work(timeout=0)
+    assert mq.job(uuid).result() == "7 costs 1.10"
+
+    described, _ = json.JSONDecoder().raw_decode(run(*arguments, "--format", "json")[1])
+    assert described | {"uuid": None} == {
+        "id": "0-1",
+        "uuid": None,
+        "task": "shop.charge",
+        "queue": "billing",
+        "topic": "shop.queue.billing",
+    }
+    assert mq.job(described["uuid"]).status().state == "ready"
+
+
+def test_waiting_for_a_new_job_has_the_exit_codes_of_wait(mq, run, logmq_own_broker):
+    divide = mq.task(name="divide", max_attempts=1)(lambda number: 1 / number)
+    assert run("task", "enqueue", "divide", "--args", "[1]", "--wait", "--timeout", "0")[0] == 124
+
+    with ThreadPoolExecutor(1) as pool:
+        for number, expected_code, text in (4, 0, "0.25\n"), (0, 4, "ZeroDivisionError"):
+            waiting = pool.submit(run, "task", "enqueue", "divide", "--args", f"[{number}]", "--wait")
+            until(lambda: {"number": number} in logmq_own_broker.enqueued(divide))  # noqa: B023
+            mq.work(timeout=0)
+            code, printed = waiting.result()
+            assert code == expected_code and text in printed
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        ("--args", "{}"),
+        ("--args", "[1"),
+        ("--kwargs", "[]"),
+        ("--timeout", "5s"),
+        ("--queue", "no good"),
+        ("--application", "celery"),
+    ],
+)
+def test_enqueue_stores_nothing_if_an_option_is_wrong(mq, run, wrong):
+    assert run("task", "enqueue", "shop.charge", *wrong)[0] == 2
+    assert mq.topics() == []
+
+
+def test_enqueue_says_that_arguments_are_not_masked(run):
+    assert "The arguments are not masked" in run("task", "enqueue", "--help")[1]
+
+
+def test_a_scheduled_task_runs_under_its_own_name(mq, run):
+    mq.task(name="shop.nightly", cron="0 3 * * *", queue="reports")(lambda: "report")
+    mq.work(timeout=0)
+
+    code, printed = run("task", "run", "shop.nightly")
+    mq.work(timeout=0)
+    assert code == 0 and mq.job(printed.splitlines()[0]).result() == "report"
+    code, printed = run("task", "run", "nightly")
+    assert code == 1 and "no schedule for the task nightly" in printed and "did you mean shop.nightly?" in printed
+    assert run("task", "run", "shop.nightly", "--application", "other")[0] == 1
+
+
+def test_an_ended_job_runs_again_with_its_secrets_masked(mq, run):
+    seen = []
+
+    @mq.task
+    def log_in(password: SecretStr) -> None:
+        seen.append(password.get_secret_value())
+
+    job = log_in.enqueue(SecretStr("hunter2"))
+    code, printed = run("task", "rerun", job.uuid)
+    assert code == 1 and "is still ready" in printed
+
+    mq.work(timeout=0)
+    code, printed = run("task", "rerun", job.uuid)
+    copy = printed.splitlines()[0]
+    mq.work(timeout=0)
+    assert code == 0 and copy != job.uuid and seen == ["hunter2", "hunter2"]
+    assert "**********" in (shown := run("task", "job", copy, "--format", "json")[1]) and "hunter2" not in shown
+
+
+# -- names that do not exist -------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("command", "expected_code", "meant"),
+    [
+        ("consume ordrs", 1, "orders"),
+        ("topic describe Orders", 1, "orders"),
+        ("topic describe default", 1, "shop.queue.default"),
+        ("topic delete ordesr --yes", 1, "orders"),
+        ("topic copy shop.queue.default ordrs --append", 1, "orders"),
+        ("schedule list ordrs", 1, "orders"),
+        ("group describe shpo", 1, "shop"),
+        ("group jobs shop defualt", 1, "default"),
+        ("group pause shpo default", 1, "shop"),
+        ("task list --application shpo", 0, "shop"),
+        ("task workers --application shpo", 0, "shop"),
+        ("task jobs --queue defualt", 1, "default"),
+        ("task failures --task make_invoice", 0, "shop.make_invoice"),
+        ("task enqueue make_invoice", 0, "shop.make_invoice"),
+        ("task enqueue shop.make_invoice --queue defualt", 0, "default"),
+    ],
+)
+def test_every_kind_of_name_gets_a_suggestion(mq, run, command, expected_code, meant):
+    mq.topic("orders").send(b"1")
+    mq.task(name="shop.make_invoice")(make_invoice).enqueue(1)
+    code, printed = run(*command.split())
+    assert code == expected_code and printed.count(f"; did you mean {meant}?\n") == 1
+
+
+@pytest.mark.parametrize("command", ["produce ordrs 1", "schedule set ordrs tick 1 --every 1h"])
+@pytest.mark.parametrize("is_terminal", [False, True])
+def test_a_person_hears_of_a_typo_that_creates_a_topic(mq, run, monkeypatch, command, is_terminal):
+    mq.topic("orders").send(b"1")
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
+    code, printed = run(*command.split())
+    assert code == 0 and ("did you mean orders?" in printed) == is_terminal
+
+
+def test_a_name_that_the_user_may_not_see_is_not_suggested(stage, run, monkeypatch):  # noqa: F811
+    for topic in "orders", "salaries":
+        stage.log.create_topic(topic)
+    stage.allow("read topic:orders")
+    monkeypatch.setenv("LOGMQ_SERVER", stage.broker.address)
+    monkeypatch.setenv("LOGMQ_USER", "ada")
+    monkeypatch.setenv("LOGMQ_PASSWORD", PASSWORD)
+
+    assert "did you mean orders?" in run("topic", "describe", "ordrs")[1]
+    code, printed = run("topic", "describe", "salarys")
+    assert code == 1 and "salaries" not in printed
+    stage.allow("describe topic:salaries")
+    assert "did you mean salaries?" in run("topic", "describe", "salarys")[1]
+
+
+def test_a_worker_suggests_the_queue_or_the_group_that_was_meant(mq):
+    mq.task(queue="images")(make_invoice)
+    mq.topic("orders").handler(group="billing")(lambda event: None)
+    with pytest.raises(ValueError, match=r"did you mean images\?"):
+        mq.work(queues=["imgaes"], timeout=0)
+    with pytest.raises(ValueError, match=r"did you mean billing\?"):
+        mq.work(groups=["biling"], timeout=0)
+
+
+@pytest.mark.parametrize(
+    ("typed", "known"),
+    [("orders", ["orders", "order"]), ("orders-2", ["orders-1"]), ("mail", ["orders"]), ("shop.mail", ["shop.bill"])],
+)
+def test_nothing_is_suggested_for_a_known_a_numbered_or_a_different_name(typed, known):
+    assert did_you_mean(typed, known) is None
+
+
+@pytest.mark.parametrize(("is_terminal", "word"), [(False, "DEAD"), (True, "FAILED")])
+def test_a_person_reads_failed_and_a_script_reads_dead(mq, run, monkeypatch, is_terminal, word):
+    mq.task(make_invoice).enqueue(1)
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: is_terminal)
+    assert re.findall("DEAD|FAILED", run("group", "list")[1]) == [word]

@@ -286,7 +286,7 @@ def test_the_log_says_how_each_attempt_has_ended(broker, caplog):
         zip([job.uuid for job in jobs], ["failed", "done", "retried", "snoozed"], strict=True)
     )
     assert lines[0].message.startswith(f"task once (job {jobs[0].uuid}) failed after ")
-    assert lines[0].message.endswith("is a dead letter now: ZeroDivisionError: division by zero")
+    assert lines[0].message.endswith("is a failed job now: ZeroDivisionError: division by zero")
     assert "is retried within 60.0 s" in lines[2].message
     assert [error.task for error in caplog.records if error.exc_info] == ["once", "often"]
 

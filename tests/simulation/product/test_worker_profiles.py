@@ -15,6 +15,7 @@ from tests.simulation.product.simulation import Simulation, on_both_engines, on_
 import logmq
 from logmq.broker.queues.core import parking
 from logmq.broker.queues.intake import intake
+from logmq.limits import UNKNOWN_TASKS_NAMED_MAX
 from logmq.protocols.kafka.handlers import jobs as job_handlers
 from logmq.wire.jobs import WorkerProfile
 
@@ -89,6 +90,60 @@ async def test_a_backlog_of_an_unknown_task_holds_up_nothing(simulation: Simulat
     await jobs[-1].result(timeout=PROMPT_S)
     assert new.started == list(range(100))
     assert (await describe_queue(simulation))["counters"]["taken"] == taken_count + 100
+
+
+def warnings_in(caplog: pytest.LogCaptureFixture) -> list[str]:
+    """What workers have logged about unknown tasks."""
+    return [one.getMessage() for one in caplog.records if "no running worker has the task" in one.getMessage()]
+
+
+@pytest.mark.parametrize("is_enqueued_first", [False, True])
+@on_both_engines
+async def test_a_worker_names_the_task_that_it_lacks(simulation: Simulation, caplog, is_enqueued_first: bool) -> None:
+    """It does so within seconds, once for all jobs, again after ten minutes, and no more once the jobs have run."""
+    old, new = versions(simulation)
+    if is_enqueued_first:
+        await new.tasks["new"].enqueue()
+    working = await old.start()
+    if not is_enqueued_first:
+        await new.tasks["new"].enqueue()
+
+    await asyncio.sleep(7)
+    (warning,) = warnings_in(caplog)
+    assert warning.startswith("jobs wait in queue default, since no running worker has the task 'new';")
+    await new.tasks["new"].enqueue()
+    await asyncio.sleep(580)
+    assert len(warnings_in(caplog)) == 1
+    await asyncio.sleep(30)
+    assert len(warnings_in(caplog)) == 2
+
+    await new.work()
+    await asyncio.sleep(620)
+    assert len(warnings_in(caplog)) == 2
+    working.cancel()
+
+
+@on_one_broker
+async def test_a_job_that_waits_for_a_busy_worker_is_not_reported(simulation: Simulation, caplog) -> None:
+    old, new = versions(simulation)
+    workers = [await old.start(), await new.start(concurrency=1)]
+    for _ in range(2):
+        await new.tasks["new"].enqueue(seconds=60)
+    await asyncio.sleep(30)
+    assert len(new.started) == 1 and warnings_in(caplog) == []
+    for working in workers:
+        working.cancel()
+
+
+@on_one_broker
+async def test_many_unknown_tasks_do_not_flood_the_log(simulation: Simulation, caplog) -> None:
+    old, _ = versions(simulation)
+    working = await old.start()
+    for number in range(50):
+        await old.mq.remote_task(f"unknown-{number}").enqueue()
+    await asyncio.sleep(120)
+    assert len(warnings_in(caplog)) == UNKNOWN_TASKS_NAMED_MAX
+    working.cancel()
 
 
 @on_one_broker
@@ -349,3 +404,30 @@ async def test_the_time_in_the_prefetch_buffer_counts_as_waiting(simulation: Sim
     assert timedelta(seconds=1.4) < counted.mean_wait < timedelta(seconds=2)
     (report,) = await simulation.hosts[0].broker.queues.reports("tasks")
     assert report.counters.running_s == pytest.approx(3, abs=0.1)
+
+
+# -- the list of tasks -------------------------------------------------------------------------------------------------
+
+
+@on_both_engines
+async def test_every_broker_lists_all_tasks_and_runs_a_job_again(simulation: Simulation) -> None:
+    """A task is shown in the queues of its jobs and its schedule, or else in the queues of its worker."""
+    app = Application(simulation, ["idle", "once"])
+    app.mq.task(name="nightly", queue="reports")(lambda: None)
+    schedule = {"cron": "0 3 * * *", "value": {"task": "nightly"}, "is_task": True}
+    await simulation.http("PUT", "/topics/tasks.queue.reports/schedules/task:nightly", schedule)
+    await app.mq.remote_task("later").using(delay=3600).enqueue()
+    working = await app.start()
+    job = await app.tasks["once"].enqueue("again")
+    await job.result()
+
+    assert {task.name: task.queues for task in await app.mq.list_tasks()} == {
+        "idle": ["default", "reports"],
+        "later": ["default"],
+        "nightly": ["reports"],
+        "once": ["default"],
+    }
+    copy = (await simulation.http("POST", f"/groups/tasks/queues/{TOPIC}/jobs/{job.uuid}/rerun")).json
+    await app.mq.job(copy["uuid"]).result()
+    assert app.started == ["again", "again"]
+    working.cancel()

@@ -22,10 +22,10 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from logmq.api.task_queue.applications import group_of, queue_prefix
-from logmq.api.task_queue.options import SCHEDULE_PREFIX
 from logmq.api.task_queue.schedules import QueueDeclarations, QueueKeys
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import NotAuthorized, UnknownQueue, UnknownSchedule, UnknownTopic
+from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX
 from logmq.wire.http.tasks import DEFAULT_GROUP
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ class _Application(msgspec.Struct, frozen=True):
 
     def moved_schedules(self) -> set[Place]:
         """The `schedules` whose tasks are now in this queue."""
-        names = {f"{SCHEDULE_PREFIX}{task}" for task in self.tasks}
+        names = {f"{TASK_SCHEDULE_PREFIX}{task}" for task in self.tasks}
         return {(topic, name) for topic, name in self.schedules if name in names}
 
 
@@ -170,7 +170,7 @@ def _review(client: WorkerClient, topic: str, options: list[TaskOptions]) -> _Fi
     stored = _Application() if record is None else msgspec.json.decode(record.value, type=_Application)
     own_tasks = sorted(one.name for one in options if one.topic == topic)
     used_topics = {one.topic for one in options}
-    declared = {(one.topic, f"{SCHEDULE_PREFIX}{one.name}") for one in options if one.timing is not None}
+    declared = {(one.topic, f"{TASK_SCHEDULE_PREFIX}{one.name}") for one in options if one.timing is not None}
 
     abandoned = set[Place]()
     known_namesakes = set[Place]()

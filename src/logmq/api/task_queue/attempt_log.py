@@ -133,7 +133,8 @@ class AttemptLog:
         if attempt.outcome is Outcome.RETRY and not attempt.is_last:
             return "retried", f"{failed}, and is retried {self._retry_time(attempt)}{reason}"
         settings = self._queue_settings(attempt)
-        fate = "is dropped" if settings is not None and settings.dead_letter_topic == "none" else "is a dead letter now"
+        is_kept = settings is None or settings.dead_letter_topic != "none"
+        fate = "is a failed job now" if is_kept else "is dropped"
         return "failed", f"{failed}, and {fate}{reason}"
 
     def _retry_time(self, attempt: _Attempt) -> str:

@@ -17,12 +17,10 @@ from logmq.api.worker.rules import JobRules
 from logmq.config.groups import QUEUE_SETTINGS
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_DELAY_MAX_MS
 from logmq.values.arguments import check_count, check_seconds, check_several, checked
-from logmq.wire.http.schedules import check_schedule_name
+from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX, check_schedule_name
 from logmq.wire.http.tasks import DEFAULT_GROUP
 
 DEFAULT_ATTEMPTS: int = QUEUE_SETTINGS["share.delivery.count.limit"].default
-SCHEDULE_PREFIX = "task:"
-"""Marks the schedules that come from the decorator. No others are ever deleted."""
 _OWN_OPTIONS = {"name", "cron", "every", "timezone", "unique", "exclusive", "max_per_key"}
 """These say what a task is, so they cannot be defaults."""
 
@@ -229,7 +227,7 @@ def _timing(function: Callable[..., Any], name: str, given: TaskArguments) -> Ti
         return None
 
     timing = Timing.parse(cron, every, timezone)
-    check_schedule_name(f"{SCHEDULE_PREFIX}{name}")
+    check_schedule_name(f"{TASK_SCHEDULE_PREFIX}{name}")
     try:
         signature_of(function).bind()
     except TypeError as error:

@@ -16,10 +16,10 @@ from logmq.api.arguments.values import ValueCodec
 from logmq.api.job_features import require_features_async
 from logmq.api.task_queue.applications import queue_prefix
 from logmq.api.task_queue.enqueueing import BoundTask, PendingCall, checked_calls, enqueueing
-from logmq.api.task_queue.options import SCHEDULE_PREFIX, Timing
+from logmq.api.task_queue.options import Timing
 from logmq.errors import NotAuthorized, UnknownSchedule, UnknownTopic
 from logmq.values.arguments import checked
-from logmq.wire.http.schedules import check_schedule_name
+from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX, check_schedule_name
 
 if TYPE_CHECKING:
     from logmq.api.job_reports import ScheduleInfo
@@ -65,7 +65,7 @@ class ScheduledCalls:
         """The schedules whose names have this prefix."""
         checked(prefix, str, "prefix")
         found = [one for topic in await self._topics() for one in await self._admin(topic).all()]
-        wanted = [one for one in found if one.name.startswith(prefix) and not one.name.startswith(SCHEDULE_PREFIX)]
+        wanted = [one for one in found if one.name.startswith(prefix) and not one.name.startswith(TASK_SCHEDULE_PREFIX)]
         return sorted(wanted, key=attrgetter("name"))
 
     async def delete(self, name: str) -> None:
@@ -92,8 +92,9 @@ class ScheduledCalls:
 
 
 def _check_name(name: str) -> None:
-    if check_schedule_name(checked(name, str, "a schedule name")).startswith(SCHEDULE_PREFIX):
-        raise ValueError(f"names that begin with {SCHEDULE_PREFIX!r} are for the schedules of @mq.task; use another")
+    if check_schedule_name(checked(name, str, "a schedule name")).startswith(TASK_SCHEDULE_PREFIX):
+        reserved = f"names that begin with {TASK_SCHEDULE_PREFIX!r}"
+        raise ValueError(f"{reserved} are for the schedules of @mq.task; use another")
 
 
 def _check_repeatable(call: PendingCall) -> None:

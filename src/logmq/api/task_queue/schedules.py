@@ -12,8 +12,9 @@ from logmq.api.task_queue.applications import group_of
 from logmq.api.task_queue.declared import Declarations, allow_attempts, delete_other_schedules
 from logmq.api.task_queue.messages import Call, encode
 from logmq.api.task_queue.middleware import CalledTask, TaskCall
-from logmq.api.task_queue.options import SCHEDULE_PREFIX, TaskOptions, Timing
+from logmq.api.task_queue.options import TaskOptions, Timing
 from logmq.errors import NotAuthorized, TooManySchedules, UnknownTopic
+from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX
 
 if TYPE_CHECKING:
     from logmq.api.record import Record
@@ -132,7 +133,7 @@ class QueueSchedules(QueueDeclarations):
         require_features(self._client._runner(), self._schedules)
         if self._has_started:
             self._forget_deletions()
-        self._refusals += set_schedules(self._topic, SCHEDULE_PREFIX, self._schedules, self._logger)
+        self._refusals += set_schedules(self._topic, TASK_SCHEDULE_PREFIX, self._schedules, self._logger)
         self._has_started = True
 
     def _forget_deletions(self) -> None:
@@ -150,4 +151,4 @@ def _schedule_of(task: DeclaredTask, timing: Timing) -> Schedule:
     except Exception as error:  # the user's function for a key may raise anything
         problem = f"cannot make the key for the schedule of task {task.name}, whose calls have no headers"
         raise ValueError(f"{problem}: {error!r}") from error
-    return Schedule(f"{SCHEDULE_PREFIX}{options.name}", encode(Call(options.name)), timing, options.priority, headers)
+    return Schedule(TASK_SCHEDULE_PREFIX + options.name, encode(Call(options.name)), timing, options.priority, headers)

@@ -19,7 +19,7 @@ from logmq.api.task_queue import (
     declared,
 )
 from logmq.api.task_queue.abandoned import find_abandoned
-from logmq.api.task_queue.applications import queue_topic
+from logmq.api.task_queue.applications import queue_of, queue_topic
 from logmq.api.task_queue.attempt_log import AttemptLog
 from logmq.api.task_queue.definition import TaskRegistry
 from logmq.api.task_queue.failures import LostAttempts
@@ -41,6 +41,7 @@ from logmq.api.worker.rules import JobRules
 from logmq.diagnostics.log_relay import logger
 from logmq.limits import WORKER_TASKS_MAX, WORKER_TASKS_SIZE_MAX
 from logmq.values.arguments import check_several, checked
+from logmq.values.similar_names import did_you_mean
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX
 
 if TYPE_CHECKING:
@@ -180,6 +181,7 @@ def _listing_tasks(options: WorkOptions, names: Iterable[str]) -> WorkOptions:
 
 
 def _chosen_handlers(handlers: list[EventHandler], groups: Iterable[str]) -> list[EventHandler]:
+    """The handlers of these groups. Raises: TypeError, ValueError."""
     check_several(groups, "groups")
     chosen = [checked(group, str, "each group") for group in groups]
     if not chosen:
@@ -187,7 +189,8 @@ def _chosen_handlers(handlers: list[EventHandler], groups: Iterable[str]) -> lis
     known = sorted({handler.group for handler in handlers})
     for group in chosen:
         if group not in known:
-            raise ValueError(f"no handler has the group {group!r}; the groups are: {', '.join(known) or 'none'}")
+            advice = did_you_mean(group, known) or f"the groups are: {', '.join(known) or 'none'}"
+            raise ValueError(f"no handler has the group {group!r}; {advice}")
     return [handler for handler in handlers if handler.group in chosen]
 
 
@@ -212,9 +215,12 @@ class _ClientTasks(NamedTuple):
     """The names of the worker's queues that no task uses, by topic."""
 
     def prepare(self, client: WorkerClient, topic: str) -> None:
+        """Create a queue that the worker serves. Raises: NoSuchQueue."""
         if topic in self.drained and topic not in client.topics():
             problem = f"no task uses the queue {self.drained[topic]!r}, and the broker does not have it"
-            raise NoSuchQueue(f"{problem}; if it is for using(queue=...), name it in the other_queues of a task")
+            question = did_you_mean(self.drained[topic], [queue_of(one) for one in self.registry.declared_topics()])
+            advice = "if it is for using(queue=...), name it in the other_queues of a task"
+            raise NoSuchQueue(f"{problem}; {question or advice}")
         self.registry.served_topics.add(topic)
         self.registry.prepare(client, topic)
 

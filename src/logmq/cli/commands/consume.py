@@ -16,6 +16,7 @@ from logmq.cli.consuming.formats import Rendering, rendering_of
 from logmq.cli.consuming.messages import grep
 from logmq.cli.options.broker import Target, server_option, target_argument
 from logmq.cli.options.parameters import CountParameter, Position, Quantity, Separator, parse_seconds
+from logmq.cli.options.typed_names import NameOf, suggest_before_creating
 from logmq.cli.output.standard_output import while_output_is_read, write_all
 from logmq.cli.output.terminal import ProgressLine
 from logmq.client.address import Address
@@ -48,7 +49,9 @@ _GARBAGE_THRESHOLD = 100_000
     type=Quantity("duration", parse_seconds, "30s or 10m", minimum=1),
     help=f"How long to wait for a broker that goes away; {CONNECT_TIMEOUT_S:g}s by default.",
 )
-@click.option("--group", "-g", metavar="GROUP", help="Resume from this group's offsets, and commit them.")
+@click.option(
+    "--group", "-g", type=NameOf("group"), metavar="GROUP", help="Resume from this group's offsets, and commit them."
+)
 @click.option(
     "--key", "-k", metavar="KEY", help="Print only the newest message with this key; with --follow, all of them."
 )
@@ -102,6 +105,8 @@ def consume(
     output of --format json can be restored with `logmq produce --format json`. With --format jsonl, the fields of JSON
     values become columns for pandas, Polars and DuckDB.
     """
+    if follow or group is not None:
+        suggest_before_creating()
     rendering, decoding = rendering_of(form, key_separator, target.topic), decoding_of(decode, schema, registry, form)
     retry_s = CONNECT_TIMEOUT_S if retry_ms is None else retry_ms / 1000
     if key is not None and follow:

@@ -26,6 +26,7 @@ from logmq.cli.options.parameters import (
     show_time,
     yes_option,
 )
+from logmq.cli.options.typed_names import suggest_before_creating
 from logmq.cli.output.details import count_cell, end_header, print_transactions
 from logmq.cli.output.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
@@ -70,7 +71,7 @@ def _print_groups(groups: Sequence[Mapping[str, Any]]) -> None:
     if readers and workers:
         click.echo()
     if workers:
-        print_table(["GROUP", *map(str.upper, counts)], workers)
+        print_table(["GROUP", *[group_queues.in_table(name).upper() for name in counts]], workers)
 
 
 @group.command()
@@ -119,6 +120,7 @@ def seek(name: str, target: Target, position: str, server: Address) -> None:
     offset such as +01:00.
     """
     check_group(name)
+    suggest_before_creating()
     if position.startswith("@"):
         _announce_time(int(position[1:]))
     described = admin.describe_partitions(server, target.topic)

@@ -25,6 +25,7 @@ from logmq.cli.options.parameters import (
     parse_seconds,
     priority_option,
 )
+from logmq.cli.options.typed_names import suggest_before_creating
 from logmq.cli.output.terminal import ProgressLine, visible_text
 from logmq.cli.producing.conditional import condition_of, records_of
 from logmq.cli.producing.csv_table import CsvOptions, CsvTable
@@ -170,6 +171,7 @@ def produce(
     )
     _check(recipe)
     _check_input(recipe.form, table, encoding)
+    suggest_before_creating()
     job = ProduceJob(server, target.partition, recipe, offsets, quiet, condition_of(if_last, if_end, recipe))
     if message is not None:
         _check_message(message, file, recipe)

@@ -18,6 +18,7 @@ from logmq.cli.options.parameters import (
     priority_option,
     show_time,
 )
+from logmq.cli.options.typed_names import NameOf, suggest_before_creating
 from logmq.cli.output.terminal import print_json, print_table, visible_text
 from logmq.client.address import Address
 from logmq.client.listings import listed_schedules
@@ -36,7 +37,7 @@ def schedule() -> None:
 
 
 @schedule.command("list")
-@argument("topic", required=False, help="List only the schedules of this topic.")
+@argument("topic", type=NameOf("topic"), required=False, help="List only the schedules of this topic.")
 @server_option
 @format_option
 def list_schedules(topic: str | None, server: Address, output: OutputFormat) -> None:
@@ -89,6 +90,7 @@ def set_schedule(
         from logmq.records.job_headers import PRIORITY  # noqa: PLC0415 - it loads the settings
 
         headers += ((PRIORITY, str(priority)),)
+    suggest_before_creating()
     request = set_request(
         topic,
         name,
@@ -109,7 +111,10 @@ def set_schedule(
 @_name
 @server_option
 def run(topic: str, name: str, server: Address) -> None:
-    """Send a schedule's message now. Its next tick stays as it is."""
+    """Send a schedule's message now. Its next tick stays as it is.
+
+    For a task with `cron` or `every`, `logmq task run` needs only the task's name.
+    """
     placed = call(server, RUN_SCHEDULE(topic=topic, schedule=check_schedule_name(name)))
     click.echo(f"sent the message of schedule {name} of {topic}, as job {placed.partition}-{placed.offset}", err=True)
 

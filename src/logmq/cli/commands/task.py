@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from logmq.api.admin.tasks import found_jobs, fully_counted
 from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
-from logmq.cli.jobs import task_changes, task_failures, task_job, task_outboxes
+from logmq.cli.jobs import task_changes, task_failures, task_job, task_outboxes, task_starting
 from logmq.cli.jobs.group_queues import counted_jobs, first_line, one_line
-from logmq.cli.jobs.task_applications import name_others, name_others_with_workers, name_similar_task
+from logmq.cli.jobs.task_applications import name_others, name_others_with_workers, suggest_or_name_others
 from logmq.cli.jobs.task_selection import (
     SINCE_HELP,
     TASK_HELP,
@@ -29,6 +29,7 @@ from logmq.cli.jobs.task_selection import (
     time_ms,
 )
 from logmq.cli.options.parameters import CountParameter, OutputFormat, Position, argument
+from logmq.cli.options.typed_names import NameOf
 from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import Cell, is_too_wide, print_json, print_list
 from logmq.client.address import Address
@@ -46,7 +47,7 @@ _MAIN_COLUMNS = {"TASK", "DONE", "RETRIED", "FAILED", "PER MINUTE", "DURATION"}
 
 @click.group(cls=CommandGroup)
 def task() -> None:
-    """List tasks, failures and workers, and search, retry and cancel their jobs."""
+    """List tasks, failures and workers, and search, retry, cancel and start jobs."""
 
 
 @task.command("list")
@@ -54,7 +55,8 @@ def task() -> None:
 def list_tasks(group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
     """List the tasks with their outcomes, rates and times.
 
-    The counts begin up to a day before the broker started.
+    It has every task that a running worker knows, or that has jobs or a schedule. RETRIED counts the failed attempts
+    that were followed by another, and FAILED the failed jobs. The counts begin up to a day before the broker started.
     """
     request = calls.LIST_TASKS(calls.ApplicationQuery(group, queue))
     tasks = call_for_records(server, lambda link: fully_counted(link.call, request)).tasks
@@ -63,16 +65,18 @@ def list_tasks(group: str, queue: str | None, server: Address, output: OutputFor
     if is_too_wide(headers, rows):
         rows = [[cell for header, cell in zip(headers, row, strict=True) if header in _MAIN_COLUMNS] for row in rows]
         headers = [header for header in headers if header in _MAIN_COLUMNS]
-    print_list(output, tasks, headers, rows, "no job of a task has ended yet")
+    print_list(
+        output, tasks, headers, rows, "there are no tasks; a task is listed once it has a worker, a job or a schedule"
+    )
     _advise(server, group, output, is_empty=not tasks)
 
 
-def _advise(server: Address, group: str, output: OutputFormat, *, is_empty: bool, name: str | None = None) -> None:
+def _advise(server: Address, group: str, output: OutputFormat, *, is_empty: bool) -> None:
     """Tell a person where the jobs may be that a list lacks."""
     if output is not OutputFormat.JSON:
         task_outboxes.warn_of_stalls(server, group)
         if is_empty:
-            name_similar_task(server, group, name)
+            suggest_or_name_others(server, group)
 
 
 def _task_row(one: calls.TaskLine) -> list[Cell]:
@@ -87,7 +91,7 @@ def _duration(duration_ms: float) -> str:
 
 
 @task.command()
-@single_option("name", "--task", metavar="NAME", help=TASK_HELP)
+@single_option("name", "--task", type=NameOf("task"), metavar="NAME", help=TASK_HELP)
 @release_option
 @since_option
 @click.option("--limit", type=CountParameter(min=1), default=10, help="Maximum number of groups.")
@@ -150,7 +154,7 @@ def _print_failures(server: Address, query: calls.FailuresQuery, limit: int) -> 
     task_failures.advise_on_failed(query, found)
     task_failures.advise_on_unfinished(query, found, history, queues)
     if not everything.job_count and not any(history.day.retried):
-        name_similar_task(server, query.group, query.task)
+        suggest_or_name_others(server, query.group)
     task_outboxes.warn_of_stalls(server, query.group)
     return found
 
@@ -223,7 +227,7 @@ def _worker_row(worker: calls.WorkerLine) -> list[Cell]:
 
 @task.command()
 @argument("words", nargs=-1, metavar="[WORD]...", help="Words that must all occur in the arguments, task or error.")
-@click.option("name", "--task", metavar="NAME", help=TASK_HELP)
+@click.option("name", "--task", type=NameOf("task"), metavar="NAME", help=TASK_HELP)
 @click.option("--state", type=state_choice(calls.SearchedState), help="Only the jobs in this state.")
 @filter_options
 @click.option("--since", type=Position(), metavar="TIME", help=SINCE_HELP)
@@ -259,7 +263,7 @@ def jobs(
             _print_found(one)
     else:
         print_list(output, found, headers, rows, "no job matches")
-    _advise(server, group, output, is_empty=not found, name=name)
+    _advise(server, group, output, is_empty=not found)
     if page.next is not None:
         click.echo(f"stopped after {counted_jobs(limit)}; there may be more, so raise --limit to see them", err=True)
     if query.release is not None and state is None and query.retrying is None:
@@ -283,4 +287,6 @@ def _job_row(job: calls.FoundJob) -> list[Cell]:
 
 
 for command in (task_job.job, task_job.wait, task_changes.retry, task_changes.cancel):
+    task.add_command(command)
+for command in (task_starting.enqueue, task_starting.run, task_starting.rerun):
     task.add_command(command)

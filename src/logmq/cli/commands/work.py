@@ -24,6 +24,7 @@ from logmq.api.worker.sources.contract import Source
 from logmq.cli.exits import ExitCode
 from logmq.cli.options.broker import server_option, topic_argument
 from logmq.cli.options.parameters import CountOrAuto, CountParameter, Quantity, argument, parse_seconds
+from logmq.cli.options.typed_names import NameOf, suggest_before_creating
 from logmq.cli.working.command_slots import CommandSlots
 from logmq.cli.working.job_attempts import JobAttempts, ResultFormat, say
 from logmq.cli.working.job_command import JobCommand
@@ -39,7 +40,14 @@ _PREFETCH_MAX = JOBS_TAKEN_MAX - _CONCURRENCY_MAX
 @click.command(context_settings={"show_default": False})
 @topic_argument
 @argument("command", nargs=-1, required=True, help="The program to run and its arguments, after --.")
-@click.option("--group", "-g", required=True, metavar="GROUP", help="The group whose workers share the jobs.")
+@click.option(
+    "--group",
+    "-g",
+    type=NameOf("group"),
+    required=True,
+    metavar="GROUP",
+    help="The group whose workers share the jobs.",
+)
 @click.option(
     "--concurrency",
     "-c",
@@ -136,6 +144,7 @@ def work(
                 return await _run(options, source, attempts)
 
     run_under_init()
+    suggest_before_creating()
     raise SystemExit(asyncio.run(serve()))
 
 

@@ -8,6 +8,7 @@ import click
 
 from logmq.cli.options.broker import server_option, topic_argument
 from logmq.cli.options.parameters import OneOf, Position, argument, partitions_option, settings_option
+from logmq.cli.options.typed_names import note_name
 from logmq.cli.output.terminal import ProgressLine
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ServerError
@@ -56,6 +57,8 @@ def copy(
     Messages keep their keys, headers, timestamps and order. The new topic gets the partitions, format and settings of
     the old one unless you override them. It is deleted again if the copy does not finish.
     """
+    if append:
+        note_name("topic", target, click.get_current_context())
     wanted = NewCopy(target, start, end, append, partitions, stored_as, dict(settings))
     copied = over_http(server, lambda link: _copy(link, topic, wanted))
     click.echo(f"copied {copied.copied_records:,} messages from {topic} to {target}", err=True)

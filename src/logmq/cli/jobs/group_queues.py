@@ -26,6 +26,7 @@ from logmq.cli.options.parameters import (
     parse_seconds,
     yes_option,
 )
+from logmq.cli.options.typed_names import NameOf, suggest_before_creating
 from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import Cell, print_json, print_table, text_of, visible_text
 from logmq.client.address import Address
@@ -70,7 +71,7 @@ _DEAD_CODE = 4
 _CANCELLED_CODE = 5
 _UNFINISHED_CODE = 124  # as for timeout(1)
 
-group_argument = argument("name", metavar="GROUP", help="The group's name.")
+group_argument = argument("name", type=NameOf("group"), metavar="GROUP", help="The group's name.")
 fresh_option = click.option(
     "--fresh", is_flag=True, help="Drop their bookmarks, so that they start from the beginning."
 )
@@ -106,7 +107,7 @@ def _topic_of(server: Address, group: str, name: str) -> str:
 
 def print_queues(queues: Sequence[QueueAnswer]) -> None:
     """Print the counts of some queues, their workers and their problems."""
-    states = [_in_table(state).upper() for state in STATES]
+    states = [in_table(state).upper() for state in STATES]
     print_table(["TOPIC", *states, "READY SINCE", "NEXT DUE"], list(map(_queue_row, queues)))
     workers = [
         (worker.name, queue.topic, worker.running, local_time(worker.since_ms))
@@ -116,7 +117,8 @@ def print_queues(queues: Sequence[QueueAnswer]) -> None:
     if workers:
         click.echo()
         print_table(["WORKER", "TOPIC", "RUNNING", "SINCE"], workers)
-    notes = [f"dead letters are in {one.dead_letter_topic}" for one in queues if one.dead and one.dead_letter_topic]
+    copies = "copies of the failed jobs" if sys.stdout.isatty() else "dead letters"
+    notes = [f"{copies} are in {one.dead_letter_topic}" for one in queues if one.dead and one.dead_letter_topic]
     notes += [f"{one.topic} is paused" for one in queues if one.paused]
     notes += [f"{one.topic} starts at most {one.rate_limit:g} jobs per second" for one in queues if one.rate_limit]
     notes += [f"problem in {one.topic}: {problem}" for one in queues for problem in one.problems]
@@ -133,7 +135,7 @@ def stall_warning(stalled: StalledTask, queue: str) -> str:
     return f"{stalled.task} has {counted_jobs(stalled.jobs)} without progress: {example}"
 
 
-def _in_table(state: str) -> str:
+def in_table(state: str) -> str:
     """A person reads `failed`, while scripts rely on `dead`."""
     return as_task_word(state) if sys.stdout.isatty() else state
 
@@ -320,6 +322,7 @@ def wait(name: str, topic: str, id: str, timeout_ms: int | None, server: Address
     \b
         logmq group wait tasks default 0-17 --timeout 1m
     """
+    suggest_before_creating()  # it waits for a queue that does not exist yet
     topic = _topic_of(server, name, topic)
     timeout_s = inf if timeout_ms is None else timeout_ms / 1000
     answer = wait_for_end(server, name, topic, id, timeout_s)
@@ -406,7 +409,7 @@ def _print_jobs(found: Sequence[JobAnswer], *, with_tasks: bool) -> None:
     show_value = _arguments_or_value_of if with_tasks else _value_of
     columns: dict[str, list[Cell]] = {
         "ID": [job.id for job in found],
-        "STATE": [_in_table(job.state) for job in found],
+        "STATE": [in_table(job.state) for job in found],
         "ATTEMPTS": [job.attempts for job in found],
         "PRIORITY": [_priority_of(job.record) for job in found],
         "TIME": [local_time(job.time_ms) for job in found],
@@ -505,6 +508,7 @@ def cancel(
     chosen = JobsToCancel(*_selection(ids, states), running=running)
     if running and states:
         raise click.UsageError("--running needs the ids of jobs, and cannot be used with --all")
+    suggest_before_creating()
     topic = _topic_of(server, name, topic)
     if states and not yes:
         ask_to_delete(f"all {' and '.join(map(as_task_word, states))} jobs of group {name} in {topic}")
@@ -581,6 +585,7 @@ def settings(
     if both := sorted(changed.keys() & resets):
         raise click.UsageError(f"{both[0]} cannot be both set and reset")
     changed |= dict.fromkeys(resets)
+    suggest_before_creating()
     if changed:
         request = ALTER_GROUP_SETTINGS(GroupSettingsChange({**changed}), group=name)
     else:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from difflib import get_close_matches
 from functools import wraps
 from typing import Any, cast
 
 import click
 
 from logmq.cli.options.parameters import F
+from logmq.cli.options.typed_names import NameOf, suggest_names
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
 from logmq.client.listings import listed_queues
@@ -20,11 +20,10 @@ from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
 from logmq.wire.http.outboxes import LIST_OUTBOXES, OutboxLine
 from logmq.wire.http.queues import FIND_JOB, QueueLine
-from logmq.wire.http.tasks import DEFAULT_GROUP, LIST_TASKS, ApplicationQuery
+from logmq.wire.http.tasks import DEFAULT_GROUP
 from logmq.wire.job_records import as_uuid
 
 _NAMED_MAX = 20
-_SIMILARITY_MIN = 0.85
 _ADVICE = "pass --application with its name"
 
 
@@ -50,6 +49,7 @@ def application_option(command: F) -> F:
         "group",
         "--group",
         "--application",
+        type=NameOf("group"),
         default=DEFAULT_GROUP,
         metavar="NAME",
         envvar="LOGMQ_APPLICATION",
@@ -65,29 +65,10 @@ def name_others(server: Address, group: str) -> None:
         click.echo(hint, err=True)
 
 
-def name_similar_task(server: Address, group: str, name: str | None) -> None:
-    """After an empty answer, name the task that was probably meant, or else the other applications."""
-    if name is not None and (similar := _similar_tasks(name, _task_names(server, group))):
-        meant = " or ".join(similar)
-        click.echo(visible_line(f"{group} knows no task {name}; did you mean {meant}?"), err=True)
-    else:
+def suggest_or_name_others(server: Address, group: str) -> None:
+    """After an empty answer, say which name was probably meant, or else which other applications there are."""
+    if not suggest_names():
         name_others(server, group)
-
-
-def _task_names(server: Address, group: str) -> list[str]:
-    with suppress(LogMQError):  # a hint must not make its command fail
-        return [one.task for one in call(server, LIST_TASKS(ApplicationQuery(group))).tasks]
-    return []
-
-
-def _similar_tasks(name: str, names: list[str]) -> list[str]:
-    """The tasks whose full names end with `name`, or else a task with a similar spelling. None if `name` exists."""
-    if name in names:
-        return []
-    if full_names := [one for one in names if one.endswith(f".{name}")]:
-        return full_names[:_NAMED_MAX]
-    by_spelling = {one.rpartition(".")[2]: one for one in names} if "." not in name else {one: one for one in names}
-    return [by_spelling[one] for one in get_close_matches(name, by_spelling, n=1, cutoff=_SIMILARITY_MIN)]
 
 
 def name_others_with_workers(server: Address, group: str) -> None:
@@ -95,7 +76,7 @@ def name_others_with_workers(server: Address, group: str) -> None:
     if names := _others(group, [one.group for one in _task_queues(server) if one.worker_count]):
         click.echo(f"another application has workers; {_ADVICE}: {visible_line(', '.join(names))}", err=True)
     else:
-        name_others(server, group)
+        suggest_or_name_others(server, group)
 
 
 def _hint(server: Address, group: str, uuid: str | None) -> str | None:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from logmq.cli.exits import ExitCode
 from logmq.cli.jobs import group_queues, task_failures, task_outboxes
 from logmq.cli.jobs.group_queues import counted_jobs
-from logmq.cli.jobs.task_applications import application_option, name_similar_task
+from logmq.cli.jobs.task_applications import application_option, suggest_or_name_others
 from logmq.cli.jobs.task_selection import (
     UNTIL_HELP,
     call_for_records,
@@ -27,6 +27,7 @@ from logmq.cli.jobs.task_selection import (
 )
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import F, Position, argument, ask_to_delete, stacked, yes_option
+from logmq.cli.options.typed_names import NameOf
 from logmq.cli.output.details import local_time
 from logmq.client.address import Address
 from logmq.client.http_link import RequestRefused
@@ -39,7 +40,11 @@ from logmq.wire.job_records import as_uuid
 _Change: TypeAlias = calls.TaskToRetry | calls.TaskToCancel
 
 _target_argument = argument(
-    "target", required=False, metavar="[TASK|UUID]", help="The name of a task, or the uuid or id of one job."
+    "target",
+    type=NameOf("task"),
+    required=False,
+    metavar="[TASK|UUID]",
+    help="The name of a task, or the uuid or id of one job.",
 )
 _dry_run_option = click.option("--dry-run", is_flag=True, help="Only print how many jobs match.")
 _words_option = single_option("words", "--search", metavar="WORDS", help="As the words of `logmq task jobs`.")
@@ -65,7 +70,7 @@ def _states_option(accepted: object, default: Sequence[str]) -> Callable[[F], F]
 @_selection_options
 @_change_options
 def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
-    """Run failed jobs again, by task, filter or uuid.
+    """Retry failed jobs, by task, filter or uuid.
 
     With a filter, it says how many jobs match and asks first. Jobs that fail after that are left alone.
 
@@ -81,7 +86,7 @@ def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
 
     click.echo(f"{counted_jobs(count)} made ready", err=True)
     if not count:
-        name_similar_task(server, change.group, change.task)
+        suggest_or_name_others(server, change.group)
     if count and (change.release or change.failure):
         query = calls.FailuresQuery(change.group)  # a child can be in another queue than its parent
         task_failures.advise_on_unstarted(query, call_for_records(server, calls.LIST_FAILURES(query)))
@@ -104,7 +109,7 @@ def cancel(server: Address, yes: bool, refused: bool, **options: Any) -> None:
     if count is not None:
         click.echo(f"{counted_jobs(count)} cancelled", err=True)
     if count == 0:
-        name_similar_task(server, change.group, change.task)
+        suggest_or_name_others(server, change.group)
 
 
 def _cancel_refused(server: Address, change: calls.TaskToCancel, yes: bool) -> int | None:
@@ -122,7 +127,7 @@ def _cancel_refused(server: Address, change: calls.TaskToCancel, yes: bool) -> i
 def _print_count(server: Address, change: _Change, count: int) -> None:
     click.echo(count)
     if not count:
-        name_similar_task(server, change.group, change.task)
+        suggest_or_name_others(server, change.group)
 
 
 def _change_fields(

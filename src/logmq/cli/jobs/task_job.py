@@ -26,11 +26,11 @@ from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.queues import DESCRIBE_JOB, FIND_JOB, LIST_PARENTS, JobAnswer, JobQuery, ParentAnswer, ParentsQuery
 
 _PARENTS_SHOWN = 10
-_uuid_argument = argument("uuid", metavar="UUID", help="The job's uuid, or its id together with --queue.")
+uuid_argument = argument("uuid", metavar="UUID", help="The job's uuid, or its id together with --queue.")
 
 
 @click.command()
-@_uuid_argument
+@uuid_argument
 @report_options
 def job(uuid: str, group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
     """Show a job's state, result and error, and its attempts.
@@ -102,7 +102,7 @@ def _parent_row(group: str, parent: ParentAnswer) -> list[Cell]:
 
 
 @click.command()
-@_uuid_argument
+@uuid_argument
 @group_queues.wait_timeout_option
 @report_options
 def wait(
@@ -113,9 +113,16 @@ def wait(
     For a unique job that was merged, it waits for the job that does the work. The exit codes are those of
     `logmq group wait`.
     """
+    topic, id = locate_job(server, group, queue, uuid)
+    wait_and_print(server, group, topic, id, timeout_ms, output)
+
+
+def wait_and_print(
+    server: Address, group: str, topic: str, id: str, timeout_ms: int | None, output: OutputFormat
+) -> None:
+    """Wait for a job, or for the job that it was merged into, and print the result. Raises: SystemExit without one."""
     timeout_s = inf if timeout_ms is None else timeout_ms / 1000
     deadline_s = monotonic() + timeout_s
-    topic, id = locate_job(server, group, queue, uuid)
     while True:
         answer = group_queues.wait_for_end(server, group, topic, id, max(0, deadline_s - monotonic()))
         original = None if answer is None else _merged_into(server, group, topic, decode_answer(answer, JobAnswer))

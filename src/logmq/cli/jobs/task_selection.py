@@ -13,6 +13,7 @@ from logmq.cli.jobs.group_queues import StateChoice
 from logmq.cli.jobs.task_applications import application_option
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import Position, format_option, stacked
+from logmq.cli.options.typed_names import NameOf
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
 from logmq.client.older_brokers import needing_records
@@ -42,7 +43,7 @@ def _only_value(context: click.Context, option: click.Parameter, values: Sequenc
 single_option = partial(click.option, multiple=True, callback=_only_value)
 """A filter that refuses to be repeated. A plain option would keep its last value, and drop the others unnoticed."""
 
-queue_option = click.option("--queue", metavar="NAME", help="Only this queue, such as default.")
+queue_option = click.option("--queue", type=NameOf("queue"), metavar="NAME", help="Only this queue, such as default.")
 release_option = single_option("--release", metavar="NAME", help="Only the jobs that have ended in this release.")
 since_option = single_option("--since", type=Position(), metavar="TIME", help=SINCE_HELP)
 filter_options = stacked(

@@ -12,6 +12,7 @@ from click.core import ParameterSource
 
 from logmq.cli.options.parameters import argument
 from logmq.cli.options.passwords import with_login
+from logmq.cli.options.typed_names import note_name
 from logmq.client.address import Address, parse_address, parse_several
 from logmq.client.connecting import SERVER
 from logmq.client.probe import probe
@@ -68,7 +69,8 @@ class TopicName(click.ParamType):
     name = "topic"
 
     def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Validate the name. Raises: BadParameter."""
+        """Validate the name, and note it for suggestions. Raises: BadParameter."""
+        note_name("topic", value, ctx)
         try:
             return check_topic_name(value)
         except InvalidTopicName as error:

@@ -26,11 +26,12 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.core.demand import Demand
 from logmq.errors import LogMQError, NotAuthorized
-from logmq.limits import JOBS_TAKEN_MAX
+from logmq.limits import JOBS_TAKEN_MAX, UNKNOWN_TASKS_NAMED_MAX
 from logmq.protocols.jobs import give_back, require_work, returns_of, with_payer
 from logmq.protocols.kafka.client_context import ClientContext
 from logmq.protocols.kafka.framing import Frame, respond
 from logmq.protocols.kafka.kept_locks import KeptLocks
+from logmq.security.access import Operation, ResourceType
 from logmq.wire.failures import failure_of
 from logmq.wire.job_messages import DELIVERY, END_OF_STREAM, JobsRequest, JobsResponse
 from logmq.wire.jobs import Prefetch, Taken, TakeRequest, credit_used
@@ -325,9 +326,18 @@ class JobStream(Demand):
             if any(outcome):
                 refusals = [None if one is None else failure_of(one) for one in outcome]
             update.response = JobsResponse(refusals=refusals, has_missed_turn=update.has_missed_turn)
+            if self.unknown_tasks:
+                update.response.unknown_tasks = self._pop_unknown_tasks()
             if self._kept_locks is not None:
                 self._kept_locks.acknowledged(self.group, update.request.acks, outcome, self._context)
             self._raise_limit()
+
+    def _pop_unknown_tasks(self) -> tuple[tuple[str, str], ...]:
+        """The topics and tasks that the queues have noted since the last response, if the user may still read them."""
+        noted, self.unknown_tasks = self.unknown_tasks, {}
+        access = self._context.session.access
+        readable = [topic for topic in noted if access.may(Operation.READ, ResourceType.TOPIC, topic)]
+        return tuple([(topic, task) for topic in readable for task in noted[topic]][:UNKNOWN_TASKS_NAMED_MAX])
 
     def _raise_limit(self) -> None:
         """Apply the limit of the last request that is answered with all before it, unless a later one is lower."""

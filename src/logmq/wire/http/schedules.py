@@ -17,7 +17,7 @@ from logmq.wire.http.records import Base64, HeaderAnswer
 NAME_HEADER = "logmq-schedule"
 """The header in which the message of a tick names its schedule."""
 TASK_SCHEDULE_PREFIX = "task:"
-"""The schedule in the decorator of a task has the name of the task after this prefix."""
+"""The schedule in the decorator of a task has the name of the task after this prefix. Workers delete no others."""
 _NAME = re.compile(r"[A-Za-z0-9._:-]{1,249}")
 
 

@@ -5,5 +5,7 @@ kafka.py     the source in Kafka's protocol: a stream, or long polls if the brok
 stream.py    one stream, which gets jobs without asking for each
 absence.py   how long its deliveries may have lain unread
 
+unknown_tasks.py warns of the jobs whose tasks all workers lack.
+
 `remote/working.py` is the source of `logmq work` for a port that serves only HTTP.
 """

@@ -15,6 +15,7 @@ from logmq.api.kafka.retry import Retry
 from logmq.api.waiting import resolve
 from logmq.api.worker.sources.contract import SourceListener
 from logmq.api.worker.sources.stream import JobStream
+from logmq.api.worker.sources.unknown_tasks import UnknownTaskWarnings
 from logmq.errors import InvalidJobRequest, LogMQError
 from logmq.runtime.liveness import POLL_S
 from logmq.wire.job_messages import JobsResponse
@@ -35,6 +36,7 @@ class KafkaSource:
         self.worker = handle.worker
         self.submit = self.worker.submit
         self.flush = self.worker.flush
+        self.unknown_tasks = UnknownTaskWarnings(handle.group)
         self._on_reconnect = on_reconnect
         self._was_told_to_stop = False
         self._stream: JobStream | None = None

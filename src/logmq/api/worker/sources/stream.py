@@ -23,6 +23,7 @@ from logmq.api.kafka.link import KafkaLink
 from logmq.api.worker.machine import QUICK_JOB_S
 from logmq.api.worker.sources.absence import Absence
 from logmq.api.worker.sources.contract import SourceListener
+from logmq.api.worker.sources.unknown_tasks import UnknownTaskWarnings
 from logmq.client.errors import ClientError, ConnectionLost, refusal_of
 from logmq.errors import LogMQError
 from logmq.limits import JOBS_TAKEN_MAX
@@ -51,6 +52,7 @@ class StreamOwner(Protocol):
     worker: JobWorker
     listener: SourceListener
     credit: int
+    unknown_tasks: UnknownTaskWarnings
 
 
 class _Receiver:
@@ -292,6 +294,8 @@ class JobStream:
                 self._sent_count -= len(exchange.attempts)
             if response.has_missed_turn:
                 self._source.listener.on_missed_turn(state.plan.group)
+            if response.unknown_tasks:
+                self._source.unknown_tasks.warn(response.unknown_tasks)
         self._advance()
 
     def _start(self, exchange: Exchange, response: JobsResponse) -> None:

@@ -47,6 +47,8 @@ class Demand(ABC):
         """Whether a queue has asked for a take at its next heartbeat or poll, which otherwise looks at no queue."""
         self.is_between_polls = False
         """If so, it only keeps its place in line, and does not count as a worker."""
+        self.unknown_tasks: dict[str, Sequence[str]] = {}
+        """By topic, the tasks that all workers lack, until its owner has passed them on."""
         self._queues: Sequence[DemandQueue] = ()
         self._registrations: dict[str, RegisteredDemands] = {}
         self._woken: asyncio.Future[None] | None = None

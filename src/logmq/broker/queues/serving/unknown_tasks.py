@@ -1,4 +1,7 @@
-"""Parks a backlog of jobs that a worker cannot run, and fails those for which no worker comes (core/parking.py)."""
+"""Parks a backlog of jobs that a worker cannot run, reports their tasks, and fails them if no worker comes.
+
+core/parking.py describes the states.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.values import JobEnd
 from logmq.diagnostics.log_relay import logger
-from logmq.limits import JOB_DEPLOYMENT_WAIT_S, JOBS_FAILED_MAX, READ_SIZE
+from logmq.limits import JOB_DEPLOYMENT_WAIT_S, JOBS_FAILED_MAX, READ_SIZE, UNKNOWN_TASKS_NAMED_MAX
 from logmq.model import TopicMetadata
 from logmq.runtime.turns import in_turns
 from logmq.wire.jobs import WorkerProfile
@@ -17,6 +20,8 @@ from logmq.wire.jobs import WorkerProfile
 _log = logger(__name__)
 
 _FAILED_PER_TURN = 100
+_RECONNECT_S = 1.5
+"""After a restart of the broker, the worker that has a task may come back a moment later than the others."""
 
 
 class UnknownTasks:
@@ -75,8 +80,17 @@ class UnknownTasks:
 
         now_s = self._clock.monotonic()
         self._since_s = {task: self._since_s.get(task, now_s) for task in tasks}
+        self._tell_workers(now_s)
         if any(map(self._is_overdue, self._since_s)):
             self._failing.start()
+
+    def _tell_workers(self, now_s: float) -> None:
+        """Let the workers know which tasks they lack. They hear of it in the answer to their next heartbeat."""
+        queue = self._queue
+        tasks = [task for task, since_s in self._since_s.items() if now_s - since_s >= _RECONNECT_S]
+        if named := tasks[:UNKNOWN_TASKS_NAMED_MAX]:
+            for demand in queue.registered:
+                demand.unknown_tasks[queue.state.topic] = named
 
     def _is_unknown(self, task: str) -> bool:
         """A queue that is paused or has no workers keeps its jobs for any length of time."""

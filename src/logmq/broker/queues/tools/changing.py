@@ -16,6 +16,7 @@ from logmq.broker.queues.tools.admin import bring_up_to_date
 from logmq.broker.queues.tools.chosen_jobs import ChosenJobs
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_CANCELLED_WITH_RECORDS_MAX
+from logmq.wire.job_state import as_task_word
 from logmq.wire.jobs import JobId, JobState
 
 _RETRIED, _CANCELLED = "retried", "cancelled"
@@ -252,7 +253,7 @@ def _check_named(served: ServedQueue, id: JobId, states: Collection[JobState], a
     if state is None:
         raise JobFinished(job)
     if state not in states:
-        raise WrongJobState(job, state, action)
+        raise WrongJobState(job, as_task_word(state), action)
     if state is JobState.DEAD and queue.state.is_moving(*id):
         raise WrongJobState(job, "on its way to the dead-letter topic", action)
 

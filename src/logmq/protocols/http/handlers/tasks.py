@@ -69,13 +69,17 @@ async def list_tasks(request: Request) -> Response:
     scheduled = await _scheduled_tasks(request, [one for one in topics if is_task_queue(query.group, one)])
 
     by_task: defaultdict[str, dict[str, TaskCounters]] = defaultdict(dict)
+    announced: defaultdict[str, dict[str, TaskCounters]] = defaultdict(dict)
     for report in await _reports(request, counts_latest=True, lists_tasks=True):
-        names = [task for worker in report.workers for task in worker.profile.tasks or ()]
-        names += [one.task for one in report.stalled_tasks if one.task != report.topic]
+        queue = queue_name(report.group, report.topic)
+        for task in {task for worker in report.workers for task in worker.profile.tasks or ()}:
+            announced[task][queue] = _NO_ATTEMPTS
+        names = [one.task for one in report.stalled_tasks if one.task != report.topic]
         names += [one.task for one in scheduled if one.topic == report.topic]
         names += with_jobs.by_topic.get(report.topic, [])
         for task, counters in (dict.fromkeys(names, _NO_ATTEMPTS) | report.tasks).items():
-            by_task[task][queue_name(report.group, report.topic)] = counters
+            by_task[task][queue] = counters
+    by_task = announced | by_task  # a worker names all its tasks to each queue, so jobs and schedules are more exact
 
     declared = {
         task: TaskSchedule(topic, TASK_SCHEDULE_PREFIX + task) for topic, task, is_declared in scheduled if is_declared

@@ -67,6 +67,7 @@ from logmq.storage.local.recovery.repair import read_records, scan
 from logmq.storage.local.segment import Segment
 from logmq.storage.local.tail import Tail
 from logmq.storage.objects.contract import ObjectMissing, Objects
+from logmq.values.similar_names import did_you_mean
 
 _FILLER = b"\x7f"
 """Takes the place of lost bytes. Zeros would pass for empty messages if the index were lost, too."""
@@ -211,10 +212,9 @@ def select(point: Point, topics: Collection[str]) -> dict[TopicPartition, Stored
     logs = dict(point.stored_logs())
     for topic in topics:
         if TopicPartition(topic, 0) not in logs:
-            raise BackupError(
-                f"the backup has no topic {topic!r} at {show_time(point.time_ms)}; if it was deleted, choose a time"
-                " before that with --until"
-            )
+            question = did_you_mean(topic, {one.topic for one in logs})
+            advice = question or "if it was deleted, choose a time before that with --until"
+            raise BackupError(f"the backup has no topic {topic!r} at {show_time(point.time_ms)}; {advice}")
     return {one: log for one, log in logs.items() if not topics or one.topic in topics or one.topic in INTERNAL_TOPICS}
 
 

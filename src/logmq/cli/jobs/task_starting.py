@@ -1,0 +1,186 @@
+"""`logmq task enqueue`, `run` and `rerun`, which each start a new job by hand."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import click
+import msgspec
+
+from logmq.api.task_queue.applications import queue_topic
+from logmq.cli.exits import ExitCode
+from logmq.cli.jobs import task_job
+from logmq.cli.jobs.group_queues import wait_timeout_option
+from logmq.cli.jobs.task_applications import application_option, suggest_or_name_others
+from logmq.cli.jobs.task_selection import locate_job, queue_option
+from logmq.cli.options.broker import server_option
+from logmq.cli.options.parameters import OutputFormat, argument, format_option, stacked
+from logmq.cli.options.typed_names import NameOf, suggest_names
+from logmq.cli.output.terminal import print_json
+from logmq.client.address import Address
+from logmq.client.listings import listed_schedules
+from logmq.client.older_brokers import refused_as_too_old
+from logmq.config.groups import is_task_queue
+from logmq.errors import LogMQError
+from logmq.remote.calls import call
+from logmq.values.escaping import visible_line
+from logmq.wire.http.queues import DESCRIBE_JOB, RERUN_JOB
+from logmq.wire.http.schedules import RUN_SCHEDULE, TASK_SCHEDULE_PREFIX
+from logmq.wire.http.tasks import queue_name
+from logmq.wire.jobs import JobId
+
+
+class Json(click.ParamType):
+    """A JSON array or object. Its items keep their exact text, so that no number is rounded."""
+
+    name = "json"
+
+    def __init__(self, kind: Any, example: str) -> None:
+        self._kind = kind
+        self._example = example
+
+    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Parse the text. Raises: BadParameter."""
+        try:
+            return msgspec.json.decode(value, type=self._kind)
+        except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+            raise click.BadParameter(f"{error}; write JSON such as '{self._example}'") from None
+
+
+class _Started(NamedTuple):
+    """A job that a command has enqueued. The uuid of a schedule's job is known only to a user who may read it."""
+
+    task: str
+    topic: str
+    id: str
+    uuid: str | None
+
+
+_name_argument = argument("name", type=NameOf("task"), help="The task's full name.")
+_start_options = stacked(
+    click.option("--wait", is_flag=True, help="Wait for the job, and print its result as `logmq task wait` does."),
+    wait_timeout_option,
+    application_option,
+    server_option,
+    format_option,
+)
+
+
+@click.command()
+@_name_argument
+@click.option("--args", type=Json(list[msgspec.Raw], '[7, "text"]'), help="Positional arguments, as a JSON array.")
+@click.option(
+    "--kwargs", type=Json(dict[str, msgspec.Raw], '{"order_id": 7}'), help="Keyword arguments, as a JSON object."
+)
+@click.option("--queue", type=NameOf("queue"), metavar="NAME", default="default", help="The queue for the job.")
+@_start_options
+def enqueue(
+    name: str,
+    args: list[msgspec.Raw] | None,
+    kwargs: dict[str, msgspec.Raw] | None,
+    queue: str,
+    group: str,
+    server: Address,
+    **reporting: Any,
+) -> None:
+    """Enqueue a job of a task, and print its uuid.
+
+    \b
+        logmq task enqueue shop.send_receipt --args '[7]' --kwargs '{"copy": true}' --wait
+
+    The arguments are not masked: even those that the task declares as secrets appear in the console and in searches.
+
+    Like `remote_task`, this does not import the task. So only the worker checks the name and the arguments, no
+    middleware runs here, and the job lacks the queue, priority, unique, exclusive and expires of the task's decorator.
+    """
+    from logmq.api.client import Client  # noqa: PLC0415 - the other subcommands do not need the Python API
+
+    _check_waiting(**reporting)
+    queue = queue_name(group, queue)
+    try:
+        client = Client(server, application=group)
+        task = client.remote_task(name).using(queue=queue)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+
+    suggest_names()  # first, since the job makes its task and its queue exist
+    with client:
+        job = task.enqueue(*args or [], **kwargs or {})
+    _report(server, group, _Started(name, queue_topic(queue, group), job.id, job.uuid), **reporting)
+
+
+@click.command()
+@_name_argument
+@queue_option
+@_start_options
+def run(name: str, queue: str | None, group: str, server: Address, **reporting: Any) -> None:
+    """Run a scheduled task now, and print the job's uuid.
+
+    This is for a task with `cron` or `every`. The job is the same as that of a tick, and the next tick stays as it is.
+    """
+    _check_waiting(**reporting)
+    schedule = TASK_SCHEDULE_PREFIX + name
+    topic = _topic_of_schedule(server, group, queue, name)
+    placed = call(server, RUN_SCHEDULE(topic=topic, schedule=schedule))
+
+    id = str(JobId(placed.partition, placed.offset))
+    uuid = None
+    with suppress(LogMQError):  # the job is enqueued, even if this user may not read it
+        uuid = call(server, DESCRIBE_JOB(group=group, topic=topic, job=id)).uuid
+    _report(server, group, _Started(name, topic, id, uuid), **reporting)
+
+
+def _topic_of_schedule(server: Address, group: str, queue: str | None, task: str) -> str:
+    """The topic that has the schedule of a task. Raises: SystemExit: there is none. UsageError: there are several."""
+    schedules = call(server, lambda link: listed_schedules(link, None))
+    topics = [one.topic for one in schedules if one.name == TASK_SCHEDULE_PREFIX + task]
+    topics = [one for one in topics if is_task_queue(group, one) and queue in {None, one, queue_name(group, one)}]
+    if len(topics) > 1:
+        queues = " and ".join(queue_name(group, topic) for topic in topics)
+        raise click.UsageError(f"task {task} has a schedule in the queues {queues}; choose one with --queue")
+    if topics:
+        return topics[0]
+
+    advice = "a worker sets the schedule when it starts, and `logmq task enqueue` starts any other task"
+    click.echo(visible_line(f"logmq: {group} has no schedule for the task {task}; {advice}"), err=True)
+    suggest_or_name_others(server, group)
+    raise SystemExit(ExitCode.REFUSED)
+
+
+@click.command()
+@task_job.uuid_argument
+@queue_option
+@_start_options
+def rerun(uuid: str, queue: str | None, group: str, server: Address, **reporting: Any) -> None:
+    """Run an ended job again, and print the new job's uuid.
+
+    The broker copies the job with its arguments, and its secrets stay masked. The copy has no due time, expiry, parents
+    or deduplication id. The original stays as it is; to give a failed job new attempts instead, use `logmq task retry`.
+    """
+    _check_waiting(**reporting)
+    topic, id = locate_job(server, group, queue, uuid)
+    with refused_as_too_old("run a job again", ["NOT_FOUND"]):
+        copy = call(server, RERUN_JOB(group=group, topic=topic, job=id))
+    _report(server, group, _Started(copy.task, topic, copy.id, copy.uuid), **reporting)
+
+
+def _check_waiting(*, wait: bool, timeout_ms: int | None, output: OutputFormat) -> None:
+    """Check the options for waiting, before a job is enqueued. Raises: UsageError."""
+    if timeout_ms is not None and not wait:
+        raise click.UsageError("--timeout needs --wait")
+
+
+def _report(
+    server: Address, group: str, job: _Started, *, wait: bool, timeout_ms: int | None, output: OutputFormat
+) -> None:
+    """Print the new job, or wait for it and print its result. Raises: SystemExit if it ends without a result."""
+    queue = queue_name(group, job.topic)
+    reference = job.uuid or job.id
+    click.echo(visible_line(f"enqueued {job.task} in queue {queue}, as job {reference if wait else job.id}"), err=True)
+    if wait:
+        task_job.wait_and_print(server, group, job.topic, job.id, timeout_ms, output)
+    elif output is OutputFormat.JSON:
+        print_json({"id": job.id, "uuid": job.uuid, "task": job.task, "queue": queue, "topic": job.topic})
+    else:
+        click.echo(reference)

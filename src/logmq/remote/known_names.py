@@ -1,0 +1,53 @@
+"""Compares names that a user has typed with those that the broker lists for this user."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from logmq.client.address import Address
+from logmq.errors import LogMQError, UnknownGroup
+from logmq.remote import admin
+from logmq.remote.calls import call
+from logmq.values.escaping import visible_line
+from logmq.values.similar_names import did_you_mean
+from logmq.wire.http.queues import LIST_QUEUES_OF_GROUP
+from logmq.wire.http.tasks import LIST_TASKS, ApplicationQuery, queue_name
+
+
+def corrections(server: Address, typed: Sequence[tuple[str, str]]) -> list[str]:
+    """A line for each name that seems misspelled. `typed` has pairs such as `("topic", "ordrs")`.
+
+    Queues and tasks are looked up in the group among them. It raises no error, since a hint must not fail its command.
+    """
+    group = dict(typed).get("group")
+    lines = []
+    for kind, name in dict.fromkeys(typed):
+        with suppress(LogMQError, OSError):
+            if question := did_you_mean(name, _known_names(server, kind, group)):
+                lines.append(visible_line(f"found no {kind} {name}; {question}"))
+    return lines
+
+
+def _known_names(server: Address, kind: str, group: str | None) -> set[str]:
+    """All that a user could have meant by a name of this kind. Raises: ClientError."""
+    if kind == "group":
+        return {one["name"] for one in admin.list_groups(server)}
+    if kind == "topic":  # commands about a group accept the short name of a queue for its topic
+        return {one["name"] for one in admin.list_topics(server, internal=False)} | _queue_names(server, group)
+    if kind == "queue":
+        return _queue_names(server, group)
+
+    assert kind == "task" and group is not None
+    return {one.task for one in call(server, LIST_TASKS(ApplicationQuery(group))).tasks}
+
+
+def _queue_names(server: Address, group: str | None) -> set[str]:
+    """The short names and the topics of a group's queues; none without a group. Raises: ClientError."""
+    if group is None:
+        return set()
+    try:
+        topics = {one.topic for one in call(server, LIST_QUEUES_OF_GROUP(group=group)).queues}
+    except UnknownGroup:
+        return set()
+    return topics | {queue_name(group, topic) for topic in topics}

@@ -286,6 +286,9 @@ FAILURE_GROUPS_LISTED_MAX = 100
 RELEASES_LISTED_MAX = 50
 """Releases in one response, and in each of its groups."""
 
+TASK_LIST_EXAMINED_MAX = 100_000
+"""Jobs of a queue that one listing of tasks reads, so that a huge backlog cannot delay it. The next one reads on."""
+
 JOB_SEARCH_PAGE_MAX = 200
 """Jobs in one page of a search of all states. A dead one takes a read of its dead letter."""
 

@@ -100,7 +100,6 @@ def warnings_in(caplog: pytest.LogCaptureFixture) -> list[str]:
 @pytest.mark.parametrize("is_enqueued_first", [False, True])
 @on_both_engines
 async def test_a_worker_names_the_task_that_it_lacks(simulation: Simulation, caplog, is_enqueued_first: bool) -> None:
-    """It does so within seconds, once for all jobs, again after ten minutes, and no more once the jobs have run."""
     old, new = versions(simulation)
     if is_enqueued_first:
         await new.tasks["new"].enqueue()
@@ -111,8 +110,18 @@ async def test_a_worker_names_the_task_that_it_lacks(simulation: Simulation, cap
     await asyncio.sleep(7)
     (warning,) = warnings_in(caplog)
     assert warning.startswith("jobs wait in queue default, since no running worker has the task 'new';")
-    await new.tasks["new"].enqueue()
-    await asyncio.sleep(580)
+    working.cancel()
+
+
+@on_one_broker
+async def test_the_warning_is_repeated_every_ten_minutes_until_the_jobs_have_run(
+    simulation: Simulation, caplog
+) -> None:
+    old, new = versions(simulation)
+    working = await old.start()
+    for _ in range(2):
+        await new.tasks["new"].enqueue()
+        await asyncio.sleep(295)
     assert len(warnings_in(caplog)) == 1
     await asyncio.sleep(30)
     assert len(warnings_in(caplog)) == 2

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import logging
 from pathlib import Path
 from typing import Any
@@ -211,3 +212,21 @@ async def test_a_long_backlog_is_read_in_several_requests_and_only_once(
     answers = [(await http.client.get("/tasks")).json() for _ in range(4)]
     assert [one.get("is_counting", False) for one in answers] == [True, True, False, False]
     assert [len(one["tasks"]) for one in answers] == [1, 1, 2, 2]
+
+
+async def test_a_listing_does_not_wait_for_the_end_of_a_huge_backlog(
+    http: HttpStage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("logmq.broker.queues.records.task_names.TASK_LIST_EXAMINED_MAX", 200)
+    records = [{"value": {"task": task}} for task in ["common"] * 300 + ["rare"]]
+    await enqueue(http.client, "default", "common")
+    assert (await http.client.post("/topics/tasks.queue.default/records", json={"records": records})).is_success
+    assert [list(await listed(http.client)) for _ in range(2)] == [["common"], ["common", "rare"]]
+
+
+async def test_the_waiting_jobs_of_celery_are_listed_by_their_task(http: HttpStage) -> None:
+    envelope = json.dumps({"headers": {"task": "shop.mail", "id": new_uuid(1)}, "properties": {}})
+    record = {"value": [[], {}, {}], "headers": {"celery": envelope}}
+    assert (await http.client.post("/topics/celery.queue.default/records", json={"records": [record]})).is_success
+    assert (await http.client.put("/groups/celery/queues/celery.queue.default")).is_success
+    assert [one["task"] for one in (await http.client.get("/tasks?group=celery")).json()["tasks"]] == ["shop.mail"]

@@ -13,9 +13,9 @@ from itertools import chain
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters
 from logmq.broker.queues.state.values import Range
-from logmq.limits import QUEUE_TASK_NAMES_MAX
+from logmq.limits import QUEUE_TASK_NAMES_MAX, READ_SIZE, TASK_LIST_EXAMINED_MAX
 from logmq.model import TopicPartition
-from logmq.wire.job_records import identity_of
+from logmq.wire.job_records import identity_of, task_in
 
 _JOBS_PER_TURN = 256
 """So many messages are decoded in about 3 ms."""
@@ -33,11 +33,14 @@ class TaskNames:
         """For each partition, the offset before which all jobs have been examined."""
         self._ends: dict[int, int] = {}
         """Where the current round ends in the partitions that it has yet to finish. Producers cannot prolong it."""
+        self._left_count = 0
+        """How many more jobs the current round may examine."""
         self._lock = asyncio.Lock()
 
     async def read_until(self, deadline_s: float) -> bool:
-        """Add the tasks of new jobs to `names` until a monotonic time. Returns whether all jobs have been examined.
+        """Add the tasks of new jobs to `names` until a monotonic time. Returns whether the round is complete.
 
+        A round covers the jobs that existed when it began, up to `TASK_LIST_EXAMINED_MAX` of them.
         Raises: UnknownTopic, Unavailable.
         """
         clock = self._queue.context.clock
@@ -58,6 +61,7 @@ class TaskNames:
         partitions = list(queue.topic().partitions())
         await logs.refresh_bounds(partitions)
         self._ends = {one.index: logs.records.bounds(one).last_stable_offset for one in partitions}
+        self._left_count = TASK_LIST_EXAMINED_MAX
         if self._version != queue.state.version:
             self._version = queue.state.version
             self._cursors.clear()
@@ -65,17 +69,29 @@ class TaskNames:
     async def _read_some(self, index: int, end: int) -> bool:
         """Examine the next jobs of a partition before the offset `end`. Returns whether there may be more."""
         offsets = self._next_offsets(index, Range(self._cursors.get(index, 0), end))
-        if not offsets or len(self.names) >= QUEUE_TASK_NAMES_MAX:
+        if not offsets or self._left_count <= 0 or len(self.names) >= QUEUE_TASK_NAMES_MAX:
             return False
 
-        messages = await self._dead_letters.messages(index, offsets)
-        for message in messages.values():
-            task = identity_of(message).task
+        tasks = await self._tasks_at(index, offsets)
+        for task in dict.fromkeys(tasks.values()):
             if task is not None and len(self.names) < QUEUE_TASK_NAMES_MAX:
                 self.names.add(task)
-        self._cursors[index] = max(messages, default=offsets[-1]) + 1
+        self._cursors[index] = max(tasks, default=offsets[-1]) + 1
+        self._left_count -= len(tasks)
         await asyncio.sleep(0)
-        return len(messages) < len(offsets) or len(offsets) == _JOBS_PER_TURN
+        return len(tasks) < len(offsets) or len(offsets) == _JOBS_PER_TURN
+
+    async def _tasks_at(self, index: int, offsets: list[int]) -> dict[int, str | None]:
+        """The tasks of as many of these jobs as one read covers, by offset."""
+        queue = self._queue
+        selection = await queue.context.reader.select(queue.topic(), index, offsets, READ_SIZE)
+        tasks = dict(zip(selection.found, map(task_in, selection.values()), strict=True))
+
+        # Whole records take longer to decode. Celery has its task in a header, and a failed job may have only a letter.
+        others = sorted([*selection.missing, *[offset for offset, task in tasks.items() if task is None]])
+        async for offset, message in self._dead_letters.each_message(index, others):
+            tasks[offset] = identity_of(message).task
+        return tasks
 
     def _next_offsets(self, index: int, within: Range) -> list[int]:
         """The first offsets in a range that have an unfinished or failed job, or that the queue has not read."""

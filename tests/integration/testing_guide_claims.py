@@ -163,7 +163,7 @@ def describe_job() -> list:
     return [
         job.attempt,
         job.headers["tenant"],
-        job.bookmark(),
+        job.bookmark(int),
         job.is_cancelled,
         [one.result() for one in double.parents()],
     ]

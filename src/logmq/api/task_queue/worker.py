@@ -189,8 +189,9 @@ def _chosen_handlers(handlers: list[EventHandler], groups: Iterable[str]) -> lis
     known = sorted({handler.group for handler in handlers})
     for group in chosen:
         if group not in known:
-            advice = did_you_mean(group, known) or f"the groups are: {', '.join(known) or 'none'}"
-            raise ValueError(f"no handler has the group {group!r}; {advice}")
+            problem = f"no handler has the group {group!r}; the groups are: {', '.join(known) or 'none'}"
+            question = did_you_mean(group, known)
+            raise ValueError(f"{problem}; {question}" if question else problem)
     return [handler for handler in handlers if handler.group in chosen]
 
 

@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from logmq.errors import InvalidTransactionState, LogMQError, OutOfOrderSequence, ProducerFenced, Throttled
 from logmq.limits import ENDED_PRODUCER_KEPT_MS, ENDED_PRODUCERS_MAX
@@ -54,11 +54,11 @@ class Remembered(NamedTuple):
     appended: Appended
 
 
-class ProducerState(Struct):
-    """One producer's epoch and last batches."""
+class ProducerState(Struct, frozen=True):
+    """One producer's epoch and last batches. Each batch replaces it, so an earlier state can be kept without a copy."""
 
     epoch: int
-    batches: deque[Remembered] = field(default_factory=lambda: deque(maxlen=BATCHES_REMEMBERED))
+    batches: tuple[Remembered, ...] = ()
     decision: int = 0
     """The highest number of a decision that a marker made known, see `ProducerBatch`."""
 
@@ -102,7 +102,7 @@ class Producers:
 
     def rows(self) -> tuple[tuple[int, int, tuple[Remembered, ...]], ...]:
         """Everything that is remembered: producer id, epoch and last batches."""
-        return tuple([(number, one.epoch, tuple(one.batches)) for number, one in self._by_id.items()])
+        return tuple([(number, one.epoch, one.batches) for number, one in self._by_id.items()])
 
     def active(self) -> list[ActiveProducer]:
         """The producers as shown to admin clients."""
@@ -130,13 +130,13 @@ class Producers:
     ) -> None:
         """Add what `rows` and `decisions` returned."""
         for producer_id, epoch, remembered in rows:
-            batches = deque(remembered, maxlen=BATCHES_REMEMBERED)
+            batches = tuple(remembered[-BATCHES_REMEMBERED:])
             self._by_id[producer_id] = ProducerState(epoch, batches, decisions.get(producer_id, 0))
 
     def copy(self) -> Producers:
         """An independent copy."""
         copy = Producers()
-        copy.load(self.rows(), self.decisions())
+        copy._by_id = self._by_id.copy()
         copy.transactions = None if self.transactions is None else self.transactions.copy()
         return copy
 
@@ -219,28 +219,30 @@ class Producers:
             self._unknown.pop(batch.producer_id, None)
         if batch.role:
             self.transactions = (self.transactions or LogTransactions()).after(batch, appended)
-        producer = before = self._by_id.get(batch.producer_id)
-        if producer and producer.batches and appended.first_offset < producer.batches[-1].appended.next_offset:
+        before = self._by_id.get(batch.producer_id)
+        batches = () if before is None else before.batches
+        if batches and appended.first_offset < batches[-1].appended.next_offset:
             return
-        if producer is None or producer.epoch != batch.epoch:
-            producer = self._by_id[batch.producer_id] = ProducerState(batch.epoch)
-            producer.decision = 0 if before is None else before.decision
+
+        decision = 0 if before is None else before.decision
+        if before is not None and before.epoch != batch.epoch:
+            batches = ()
         if batch.role <= _PART:
-            producer.batches.append(Remembered(batch.base_sequence, _last_sequence(batch), appended))
-            return
-        producer.decision = max(producer.decision, batch.decision)
-        last_sequence = _ANY if before is None else _NONE
-        if producer.batches:
-            last_sequence = producer.batches[-1].last_sequence
-            if producer.batches[-1].base_sequence == _NONE:
-                producer.batches.pop()
-        producer.batches.append(Remembered(_NONE, last_sequence, appended))
+            newest = Remembered(batch.base_sequence, _last_sequence(batch), appended)
+        else:
+            decision = max(decision, batch.decision)
+            last_sequence = _ANY if before is None else _NONE
+            if batches:
+                last_sequence = batches[-1].last_sequence
+                if batches[-1].base_sequence == _NONE:  # only the newest of several markers in a row is kept
+                    batches = batches[:-1]
+            newest = Remembered(_NONE, last_sequence, appended)
+        batches = (*batches, newest)[-BATCHES_REMEMBERED:]
+        self._by_id[batch.producer_id] = ProducerState(batch.epoch, batches, decision)
 
     def before(self, producer_id: int) -> Before:
         """What is known now, for `restore`."""
-        producer = self._by_id.get(producer_id)
-        copy = None if producer is None else ProducerState(producer.epoch, producer.batches.copy(), producer.decision)
-        return Before(producer_id, copy, self.transactions)
+        return Before(producer_id, self._by_id.get(producer_id), self.transactions)
 
     def restore(self, before: Before) -> None:
         """Put back what `before` returned, as the batches added since were not stored after all."""

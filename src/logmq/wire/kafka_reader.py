@@ -109,7 +109,8 @@ class KafkaReader:
     def tags(self) -> range:
         """One step for each tagged field at the end of a structure, which the caller then reads."""
         count = self.uvarint() if self.flexible else 0
-        self._add_items(count)
+        if count:
+            self._add_items(count)
         return range(count)
 
     def skip_tags(self) -> None:

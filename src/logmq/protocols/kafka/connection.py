@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from math import inf
 from types import CoroutineType
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -391,6 +391,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._process_requests()
 
     def _begin(self, frame: Frame, response: Answer) -> None:
+        """Write a request's response if it is ready and next in order; otherwise keep it until then."""
         if isinstance(response, CoroutineType):
             self._handler = response
             task = self._loop.create_task(self._run_handler())
@@ -406,7 +407,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._task = response
             response.add_done_callback(self._continue)
         else:
-            later = cast(Later, response)
+            later: Later = response  # type: ignore[assignment]  # all coroutines are of CoroutineType
             self._enqueue(frame, later)
             if later.done():
                 self._write_answers()
@@ -435,34 +436,29 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             if response is not None and not isinstance(response, _READY):
                 if not response.done():
                     return
-                response = self._result(frame, response)
-            if self._in_flight:  # a failure drops them all
-                self._in_flight.popleft()
-                self._in_flight_size -= pending.size
-                if self._results.size:
-                    self._results.hold(decoded_size(self._in_flight_size))
-                self._write(frame, pending.began, response)
-                if frame.key == PRODUCE and type(frame.data) is bytearray:
-                    self._buffers.give(frame.data)
+                try:
+                    response = response.result()
+                except (asyncio.CancelledError, Exception) as error:
+                    self._drop_answers(frame, error)
+                    return
 
-    def _result(self, frame: Frame, response: Later) -> Response | None:
-        """The finished response. A failure would leave a gap among the responses, so it ends the connection."""
-        try:
-            return response.result()
-        except (asyncio.CancelledError, BadFrame, MalformedKafkaRequest) as error:
-            refused: BaseException = error
-            unexpected = False
-        except Exception as error:
-            refused = error
-            unexpected = True
+            self._in_flight.popleft()
+            self._in_flight_size -= pending.size
+            if self._results.size:
+                self._results.hold(decoded_size(self._in_flight_size))
+            self._write(frame, pending.began, response)
+            if frame.key == PRODUCE and type(frame.data) is bytearray:
+                self._buffers.give(frame.data)
+
+    def _drop_answers(self, frame: Frame, error: BaseException) -> None:
+        """End the connection because a request has failed, which would leave a gap among the responses."""
         self._in_flight.clear()
         self._in_flight_size = 0
         self._results.release()
-        if unexpected:
-            self._fail(frame, refused)
+        if isinstance(error, asyncio.CancelledError | BadFrame | MalformedKafkaRequest):
+            self._refuse(error)
         else:
-            self._refuse(refused)
-        return None
+            self._fail(frame, error)
 
     def _write(self, frame: Frame, began: float, response: Response | None) -> None:
         if response is not None and self._is_open():

@@ -29,7 +29,7 @@ from logmq.errors import LogMQError, OutOfOrderSequence, RetriableError, Unavail
 from logmq.limits import INLINE_SIZE_MAX, SPAN_SIZE_MIN
 from logmq.model import INTERNAL_TOPICS, Format, Octets, TopicPartition
 from logmq.records.checksum import crc32c
-from logmq.runtime.clock import Clock, monotonic
+from logmq.runtime.clock import SYSTEM_CLOCK, Clock
 from logmq.storage.calls import AppendCall
 from logmq.storage.conversion import fitted
 from logmq.storage.engine import Append, Appended, AppendResult
@@ -47,31 +47,34 @@ from logmq.storage.transactions import LogTransactions
 _INLINE, _SPAN, _VOID, _PLAIN = PartKind.INLINE, PartKind.SPAN, PartKind.VOID, Format.PLAIN
 """Module constants, because looking up a member of an enumeration takes longer than the rest of a test."""
 
-_Place: TypeAlias = tuple[Append, list[AppendResult], int]
-"""An append, and the list and the index at which its result goes."""
+_Place: TypeAlias = tuple[Append, AppendCall, int]
+"""An append, its call, and its index in that call."""
 
 
 class _LogAppends(Struct):
     """What a commit appends to one log."""
 
     log: PartitionLog
-    appends: list[Append] = []
+    guarded: bool
+    """Whether some appends have guards, or the log is watched for those of later commits."""
     places: list[_Place] = []
-    size: int = 0
-    """The bytes of the appends."""
-    idempotent: bool = False
-    """Whether some were sent by idempotent producers."""
-    guarded: bool = False
-    """Whether some have guards, or the log is watched for those of later commits."""
-    refusals: dict[int, LogMQError] = {}
-    """See `AppendCall.refusals`; by their numbers in `appends`."""
-    left_out: list[_Place] = []
-    """The places of batches that were stored before, or are refused."""
+    """All appends for the log, including those that are refused or were stored before."""
+    producers_before: list[Before] = []
+    """What was known of each idempotent producer before its batch was accepted."""
+    accepted: list[tuple[AppendCall, int, Appended]] = []
+    """The call and the index of each accepted append, and its result once it is written."""
+    record_count: int = 0
+    """How many records those have."""
 
     def fail(self, error: LogMQError) -> None:
         """Give all appends this error: what was left out may repeat one that fails."""
-        for _, results, index in (*self.places, *self.left_out):
-            results[index] = error
+        for _, call, index in self.places:
+            call.results[index] = error
+
+    def restore_producers(self) -> None:
+        """Let the log forget the batches that were accepted, as they are not stored after all."""
+        while self.producers_before:
+            self.log.producers.restore(self.producers_before.pop())
 
 
 _Stored: TypeAlias = tuple[_LogAppends, PlacedAppends]
@@ -118,8 +121,6 @@ class Commits:
         """How long the last sync of the journal took."""
         self._transactions: dict[PartitionLog, LogTransactions] = {}
         """The transactions that readers of these logs do not know yet."""
-        self._producers_before: dict[PartitionLog, list[Before]] = {}
-        """The state of producers before the commit that is being written."""
         self._guards = Guards()
         self._durable = journal.commit
         """The last commit of which everything is durable, with its spans."""
@@ -137,7 +138,6 @@ class Commits:
         """
         groups, size = self._by_log(calls)
         atomic = calls[0].atomic  # an atomic call always has a commit of its own
-        self._producers_before.clear()
 
         try:
             self._reserve_journal_space(len(groups) + atomic, size)
@@ -154,18 +154,17 @@ class Commits:
         # The journal names the offsets and positions, so they are assigned before anything is written.
         placed: list[_Stored] = []
         for group in groups:
-            if group.idempotent or group.guarded or group.refusals:
-                self._leave_out_unwanted(group, timestamp_ms)
-                if not group.appends:
-                    continue
+            appends, size = self._accept(group, timestamp_ms)
+            if not appends:
+                continue
             is_table = group.log.spec.partition.topic in INTERNAL_TOPICS
             segment_size_max = self.segment_limits.table_size if is_table else self.segment_limits.topic_size
             try:
                 if group.log.tail.end.position > segment_size_max:
                     group.log.roll()
-                place = group.log.place(group.appends, group.size, timestamp_ms, self.leader_epoch)
+                place = group.log.place(appends, size, timestamp_ms, self.leader_epoch)
             except OSError as error:
-                self._restore_producers(group.log)
+                group.restore_producers()
                 group.fail(_as_refusal(error))
             else:
                 placed.append((group, place))
@@ -188,64 +187,60 @@ class Commits:
         groups: dict[PartitionLog, _LogAppends] = {}
         size = 0
         for call in calls:
-            results: list[AppendResult] = [_NOT_YET] * len(call.appends)
-            call.results = results
+            call.results = [_NOT_YET] * len(call.appends)
             for index, given in enumerate(call.appends):
                 log = self.logs.get(given.partition)
                 if log is None:
-                    results[index] = UnknownPartition(given.partition.topic, given.partition.index, 0)
+                    call.results[index] = UnknownPartition(given.partition.topic, given.partition.index, 0)
                     continue
                 append = fitted(given, log.spec.format, self._clock.now_ms)
                 if isinstance(append, LogMQError):
-                    results[index] = append
+                    call.results[index] = append
                     continue
                 group = groups.get(log)
                 if group is None:
-                    group = groups[log] = _LogAppends(log, guarded=log.spec.log_id in self._guards.watched)
-                if call.refusals is not None and (refusal := call.refusals[index]) is not None:
-                    group.refusals[len(group.appends)] = refusal
-                group.appends.append(append)
-                group.places.append((append, results, index))
-                group.size += len(append.data)
+                    group = groups[log] = _LogAppends(log, log.spec.log_id in self._guards.watched)
+                group.places.append((append, call, index))
                 size += len(append.data)
-                if append.producer is not None:
-                    group.idempotent = True
                 if append.guard is not None:
                     group.guarded = True
         return groups.values(), size
 
-    def _leave_out_unwanted(self, group: _LogAppends, timestamp_ms: int) -> None:
-        """Leave out batches that are repeated, out of order or refused, or fail their guards, and set their results."""
+    def _accept(self, group: _LogAppends, timestamp_ms: int) -> tuple[list[Append], int]:
+        """Choose the appends that are to be stored in a log, and return them with their size.
+
+        Those that are repeated, out of order or refused, or fail their guards, are left out and get their results.
+        """
         log = group.log
-        places = group.places
-        group.appends = []
-        group.places = []
         offset = log.tail.end.offset
-        for number, (append, results, index) in enumerate(places):
+        appends = []
+        size = 0
+        for append, call, index in group.places:
             batch = append.producer
             known = None if batch is None else log.producers.check(batch)
             if known is None and append.guard is not None:
                 known = self._guards.refusal(append.guard, log.spec.log_id, offset)
-            if number in group.refusals and (known is None or isinstance(known, OutOfOrderSequence)):
-                known = group.refusals[number]  # a batch is out of order if the one before it was refused too
+            # A batch is out of order if the one before it was refused too.
+            if call.refusals is not None and (known is None or isinstance(known, OutOfOrderSequence)):
+                known = call.refusals[index] or known
             if known is not None:
-                results[index] = known
-                group.left_out.append((append, results, index))
-                group.size -= len(append.data)
+                call.results[index] = known
                 continue
 
+            appended = Appended(offset, offset + append.offset_count, timestamp_ms)
             if group.guarded:
                 self._guards.note(append, log.spec.log_id, offset)
             if batch is not None:
-                self._producers_before.setdefault(log, []).append(log.producers.before(batch.producer_id))
-                log.producers.add(batch, Appended(offset, offset + append.offset_count, timestamp_ms))
-            group.appends.append(append)
-            group.places.append((append, results, index))
-            offset += append.offset_count
+                group.producers_before.append(log.producers.before(batch.producer_id))
+                log.producers.add(batch, appended)
 
-    def _restore_producers(self, log: PartitionLog) -> None:
-        for before in reversed(self._producers_before.pop(log, [])):
-            log.producers.restore(before)
+            group.accepted.append((call, index, appended))
+            appends.append(append)
+            size += len(append.data)
+            offset += append.offset_count
+            is_plain = log.spec.format is _PLAIN  # its offsets count bytes
+            group.record_count += len(append.starts) if is_plain else append.offset_count
+        return appends, size
 
     def _enter_into_journal(self, placed: Sequence[_Stored], timestamp_ms: int, *, atomic: bool) -> bool:
         """Step 1. Returns False if there is no space."""
@@ -266,7 +261,7 @@ class Commits:
         return True
 
     def _write_to_logs(self, placed: Sequence[_Stored], timestamp_ms: int, *, atomic: bool) -> None:
-        """Step 2. The journal then also says what of the commit found no space in its log."""
+        """Step 2, after which all appends have their results. The journal also learns what found no space."""
         failed: set[PartitionLog] = set()
         for group, place in placed:
             try:
@@ -277,8 +272,16 @@ class Commits:
         if failed:
             placed = self._without(failed, placed, timestamp_ms, atomic=atomic)
         for group, place in placed:
-            group.log.keep_recent(place)
-            self._count_stored(group, place, timestamp_ms)
+            log = group.log
+            log.keep_recent(place)
+            self._ends[log] = place.after
+            if group.producers_before and log.producers.transactions is not None:
+                self._transactions[log] = log.producers.transactions
+
+            for call, index, appended in group.accepted:
+                call.results[index] = appended
+            self.metrics.appends += len(group.accepted)
+            self.metrics.records += group.record_count
 
     def _without(
         self, failed: Collection[PartitionLog], placed: Sequence[_Stored], timestamp_ms: int, *, atomic: bool
@@ -301,24 +304,6 @@ class Commits:
         self.journal.append(timestamp_ms, parts, [], self._durable)
         self.journal.sync()  # in any sync mode: the answers will say that nothing was stored
         self._undo(placed)
-
-    def _count_stored(self, group: _LogAppends, placed: PlacedAppends, timestamp_ms: int) -> None:
-        """Give appends that were stored their results."""
-        self._ends[group.log] = placed.after
-        if group.idempotent and group.log.producers.transactions is not None:
-            self._transactions[group.log] = group.log.producers.transactions
-        offset = placed.before.offset
-        frame_count = 0
-        for append, results, index in group.places:
-            end = offset + append.offset_count
-            results[index] = Appended(offset, end, timestamp_ms)
-            offset = end
-            frame_count += len(append.starts)
-        self.metrics.appends += len(group.appends)
-        if group.log.spec.format is _PLAIN:  # its offsets count bytes
-            self.metrics.records += frame_count
-        else:
-            self.metrics.records += offset - placed.before.offset
 
     def _parts(self, placed: Iterable[_Stored]) -> tuple[list[bytes], list[Octets]]:
         """The journal's parts of a commit, and the bytes of those that go inline."""
@@ -348,9 +333,10 @@ class Commits:
         return parts, inline
 
     def _undo(self, placed: Iterable[_Stored]) -> None:
+        """Put logs and their producers back into their state before the commit. Raises: OSError."""
         for group, place in placed:
             group.log.undo(place)
-            self._restore_producers(group.log)
+            group.restore_producers()
 
     def trim(self, log: PartitionLog, offset: int) -> None:
         """Record in the journal that a log now begins at `offset`. Durability: none before `sync`.
@@ -441,22 +427,23 @@ class Commits:
         self._durable = running.commit
 
     def _sync_journal(self) -> None:
-        began = monotonic()
+        """Make the journal durable, and note how long that took. Raises: SyncFailed, which is final."""
+        began = SYSTEM_CLOCK.monotonic()
         self.journal.sync()
-        self._journal_s = monotonic() - began
+        self._journal_s = SYSTEM_CLOCK.monotonic() - began
 
     def _sync_spans(self, spans: Mapping[str, File], journal_s: float) -> None:
         """Sync the logs' own files. `journal_s` is how long the sync of the journal took for these commits."""
         took_s = journal_s
         if spans:
-            began = monotonic()
+            began = SYSTEM_CLOCK.monotonic()
             if self._executor is None or len(spans) < 2:
                 for file in spans.values():
                     file.sync()
             else:
                 for sync in [self._executor.submit(file.sync) for file in spans.values()]:
                     sync.result()
-            took_s += monotonic() - began
+            took_s += SYSTEM_CLOCK.monotonic() - began
         self._checkpointer.check()
         self.metrics.sync_seconds.observe(took_s)
 

@@ -27,7 +27,7 @@ from msgspec import Struct
 from logmq.config import SyncMode
 from logmq.errors import LogMQError, Unavailable
 from logmq.limits import COMMIT_SIZE_MAX, KIB, LOOP_COMMIT_CALLS_MAX, LOOP_COMMIT_SIZE_MAX
-from logmq.runtime.clock import monotonic
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.calls import PendingCall
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.files import SyncFailed
@@ -202,7 +202,7 @@ class Committer:
     def _take(self, due: float | None) -> list[Item] | None:
         """All waiting items; an empty list if `due` came first or a sync has failed; None to end the thread."""
         try:
-            items = self._queue.get(timeout=None if due is None else max(0.0, due - monotonic()))
+            items = self._queue.get(timeout=None if due is None else max(0.0, due - SYSTEM_CLOCK.monotonic()))
         except queue.Empty:
             return []
         while items is not None and not self._queue.empty():
@@ -245,11 +245,11 @@ class Committer:
 
     def _commit_overlapping(self, calls: list[PendingCall]) -> None:
         """Write a commit and start its sync."""
-        began = monotonic()
+        began = SYSTEM_CLOCK.monotonic()
 
         def synced(error: BaseException | None) -> None:
             if error is None:
-                self._observe(monotonic() - began, delay_s=0.0)
+                self._observe(SYSTEM_CLOCK.monotonic() - began, delay_s=0.0)
                 self._loop.call_soon_threadsafe(self._calls_done, calls)
                 self._syncing = []  # only now: at every moment these calls are either here or answered
             else:
@@ -261,7 +261,7 @@ class Committer:
 
     def _commit(self, calls: list[PendingCall], delay: RunQueueDelay) -> None:
         """Carry out a commit, and note how long it took. `delay` belongs to the calling thread."""
-        began = monotonic()
+        began = SYSTEM_CLOCK.monotonic()
         delay_before_s = delay.total_s() if self._watched_count else None
 
         self._commits.write(calls)
@@ -269,7 +269,7 @@ class Committer:
             self._commits.sync()
         elif self._sync.name == "never":
             self._commits.publish()
-        took_s = monotonic() - began
+        took_s = SYSTEM_CLOCK.monotonic() - began
 
         delay_s = 0.0
         if took_s >= QUICK_COMMIT_S:
@@ -289,7 +289,7 @@ class Committer:
         """Sync if it is due; returns the time of the next sync, None if there is nothing to sync."""
         if not self._commits.unsynced:
             return None
-        now = monotonic()
+        now = SYSTEM_CLOCK.monotonic()
         if due is None:
             return now + interval_s
         if now < due:

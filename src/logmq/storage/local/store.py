@@ -384,8 +384,9 @@ class LocalStore:
         self._waiters.watch(partition, watcher)
 
     def bounds(self, partition: TopicPartition) -> Bounds:
-        """See `Records.bounds`."""
-        return self._find(partition).bounds()
+        """The readable range of a partition. Raises: UnknownTopic, UnknownPartition."""
+        log = self._logs.get(partition) or self._find(partition)  # every response to a producer needs it
+        return log.bounds()
 
     def statistics(self, partition: TopicPartition) -> LogStatistics:
         """See `Records.statistics`."""

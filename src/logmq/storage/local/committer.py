@@ -5,6 +5,9 @@ on the loop if the thread is idle, the commit is small, and recent commits were 
 every client. While the thread is busy everything goes to it, which keeps the order; and while it waits for the disk,
 the loop receives what will be the next commit.
 
+A commit on the loop receives nothing meanwhile. So if several clients are appending, the loop first reads the
+requests that have already arrived, and those share the commit. The loop never waits for a request.
+
 On a busy machine, a commit also waits for a processor. That time does not count against the disk: the thread would wait
 just as long, and its two switches would add to the load.
 
@@ -31,16 +34,20 @@ from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.calls import PendingCall
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.files import SyncFailed
-from logmq.storage.local.run_queue import RunQueueDelay
+from logmq.storage.local.thread_timer import ThreadTimer
 from logmq.storage.waiters import set_outcome
 
 T = TypeVar("T")
 
 
 QUICK_COMMIT_S = 0.001
-"""If commits take longer than this on average, without their waits for a processor, they go to the thread."""
+"""If commits sleep or run for longer than this on average, they go to the thread."""
 WATCHED_COMMIT_COUNT = 200
-"""After a slow commit, the waits for a processor are measured for so many. A quiet machine saves that system call."""
+"""After a slow commit, the broker measures where the time goes for so many. A quiet machine saves the system calls."""
+GATHERING_COMMIT_COUNT = 8
+"""After a commit of several calls, so many commits first gather requests. A lone client is spared that."""
+GATHERING_TURNS_MAX = 3
+"""The further turns of the loop that a commit may wait, as long as each brings more calls."""
 OVERLAPPING_SIZE_MIN = 512 * KIB
 """From this size on, a commit's sync takes long enough to be worth another thread."""
 _WEIGHT = 0.1
@@ -84,16 +91,18 @@ class Committer:
         self._waiting: list[Item] = []
         self._joining: list[Callable[[], None]] = []
         """See `before_next_commit`."""
+        self._gathering_count = 0
+        """How many more commits first gather the requests that have arrived."""
         self._given_count = 0
         """Items that the thread was given and has not finished. Counted on the loop."""
         self._syncing: list[PendingCall] = []
         """The calls that a work thread is syncing."""
         self._average_s = 0.0
-        """How long commits take, on the loop or the thread, without their known waits for a processor."""
+        """How long commits take, on the loop or the thread, without what a busy machine is known to have added."""
         self._watched_count = 0
-        """For how many more commits those waits are measured."""
-        self._loop_delay = RunQueueDelay()
-        self._thread_delay = RunQueueDelay()
+        """For how many more commits a timer is started."""
+        self._loop_timer = ThreadTimer()
+        self._thread_timer = ThreadTimer()
         self._ended = False
         self._queue: queue.SimpleQueue[list[Item] | None] = queue.SimpleQueue()  # gevent may replace it after import
         self._thread = threading.Thread(target=self._run, name="logmq-commit", daemon=True)
@@ -105,7 +114,7 @@ class Committer:
         if at_once:
             self._hand_over()
         elif len(self._waiting) == 1:
-            self._loop.call_soon(self._hand_over)
+            self._loop.call_soon(self._gather if self._gathering_count else self._hand_over)
 
     def before_next_commit(self, callback: Callable[[], None]) -> None:
         """See `LogStore.before_next_commit`."""
@@ -122,12 +131,21 @@ class Committer:
         self._hand_over()
         self._queue.put(None)
         await self._loop.run_in_executor(None, self._thread.join)
-        self._loop_delay.close()
-        self._thread_delay.close()
+        self._loop_timer.close()
+        self._thread_timer.close()
 
     # -- on the loop -------------------------------------------------------------------------------------------------
 
+    def _gather(self, turn_count: int = 0, known_count: int = 0) -> None:
+        """Let the loop read its sockets again if more than `known_count` items wait; otherwise hand the items over."""
+        if len(self._waiting) > known_count and turn_count < GATHERING_TURNS_MAX:
+            self._loop.call_soon(self._gather, turn_count + 1, len(self._waiting))
+        else:
+            self._hand_over()
+
     def _hand_over(self) -> None:
+        """Carry out the waiting items on the loop, or give them to the thread."""
+        has_several = len(self._waiting) > 1  # those that join below come from the broker itself
         while self._joining and self._waiting:
             self._joining.pop()()
         items = self._waiting
@@ -137,8 +155,10 @@ class Committer:
         if self._ended:
             self._owner.failed(Unavailable("the broker no longer accepts messages"), items)
         elif self._may_commit_here(items):
+            self._gathering_count = GATHERING_COMMIT_COUNT if has_several else max(0, self._gathering_count - 1)
             self._commit_here(items)  # type: ignore[arg-type]
         else:
+            self._gathering_count = 0  # the thread gathers by itself, while it waits for the disk
             self._given_count += len(items)
             self._queue.put(items)
 
@@ -158,7 +178,7 @@ class Committer:
     def _commit_here(self, calls: list[PendingCall]) -> None:
         """Carry out a commit on the loop, and answer its callers."""
         try:
-            self._commit(calls, self._loop_delay)
+            self._commit(calls, self._loop_timer)
         except BaseException as error:
             self._end(error, list(calls))
         else:
@@ -240,7 +260,7 @@ class Committer:
         if size >= OVERLAPPING_SIZE_MIN and self._sync.name == "always":
             self._commit_overlapping(calls)
         else:
-            self._commit(calls, self._thread_delay)
+            self._commit(calls, self._thread_timer)
             self._loop.call_soon_threadsafe(self._calls_done, calls)
 
     def _commit_overlapping(self, calls: list[PendingCall]) -> None:
@@ -249,7 +269,8 @@ class Committer:
 
         def synced(error: BaseException | None) -> None:
             if error is None:
-                self._observe(SYSTEM_CLOCK.monotonic() - began, delay_s=0.0)
+                took_s = SYSTEM_CLOCK.monotonic() - began
+                self._observe(took_s, own_s=took_s)
                 self._loop.call_soon_threadsafe(self._calls_done, calls)
                 self._syncing = []  # only now: at every moment these calls are either here or answered
             else:
@@ -259,10 +280,12 @@ class Committer:
         self._syncing = calls
         self._commits.begin_sync(synced)
 
-    def _commit(self, calls: list[PendingCall], delay: RunQueueDelay) -> None:
-        """Carry out a commit, and note how long it took. `delay` belongs to the calling thread."""
+    def _commit(self, calls: list[PendingCall], timer: ThreadTimer) -> None:
+        """Carry out a commit, and note how long it took. `timer` belongs to the calling thread."""
         began = SYSTEM_CLOCK.monotonic()
-        delay_before_s = delay.total_s() if self._watched_count else None
+        is_watched = self._watched_count > 0
+        if is_watched:
+            timer.start()
 
         self._commits.write(calls)
         if self._sync.name == "always":
@@ -271,18 +294,20 @@ class Committer:
             self._commits.publish()
         took_s = SYSTEM_CLOCK.monotonic() - began
 
-        delay_s = 0.0
+        own_s = took_s
         if took_s >= QUICK_COMMIT_S:
             self._watched_count = WATCHED_COMMIT_COUNT
-            if delay_before_s is not None and (delay_after_s := delay.total_s()) is not None:
-                delay_s = min(delay_after_s - delay_before_s, took_s)
-        elif self._watched_count:
+            if is_watched:
+                running_s = timer.running_s()
+                asleep_s = took_s - running_s - timer.delay_s()
+                own_s = max(asleep_s, running_s)  # not their sum: a busy machine's cold caches double the running time
+        elif is_watched:
             self._watched_count -= 1
-        self._observe(took_s, delay_s)
+        self._observe(took_s, own_s)
 
-    def _observe(self, took_s: float, delay_s: float) -> None:
-        """Count a commit that took `took_s`, of which it waited `delay_s` for a processor."""
-        self._average_s += _WEIGHT * (took_s - delay_s - self._average_s)
+    def _observe(self, took_s: float, own_s: float) -> None:
+        """Count a commit that took `took_s`. Only `own_s` of that decides where the next commits run."""
+        self._average_s += _WEIGHT * (own_s - self._average_s)
         self._commits.metrics.commit_seconds.observe(took_s)
 
     def _sync_in_time(self, interval_s: float, due: float | None) -> float | None:

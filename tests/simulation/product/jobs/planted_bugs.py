@@ -26,6 +26,7 @@ from logmq.broker.queues.gate import parent_watch
 from logmq.broker.queues.gate.conditions import Conditions
 from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.lookup.originals import Original
+from logmq.broker.queues.messages import arrivals
 from logmq.broker.queues.records.job_index import JobIndex
 from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.serving.served import ServedQueue
@@ -238,6 +239,11 @@ def the_shortcut_for_a_backlog_ignores_pauses(patch: Patch) -> None:
 )
 def the_shortcut_for_a_backlog_ignores_limits(patch: Patch) -> None:
     _shortcut_without(patch, pauses=False)
+
+
+@planted("an_idle_worker_gets_a_ready_job", enqueue(1, calls()), enqueue(1, calls()))
+def messages_that_are_entered_from_memory_do_not_become_jobs(patch: Patch) -> None:
+    patch.setattr(arrivals, "pack_run", lambda *_: b"")
 
 
 @planted("a_deployment_uses_no_attempts", enqueue(1, calls(duration_s=4)), faults=[Step(2, "stop worker")])

@@ -66,12 +66,13 @@ _THEMES = {
     0: _Theme(("unique", "late workers", "restart"), without=(*_OPTIONS, *_WORKER_FAULTS, "busy broker", "prefetch")),
     3: _Theme(("stop worker",), without=_FAULTS),
     6: _Theme(("one queue", "backlog", "limits", "pause"), without=_OPTIONS),
+    8: _Theme(("one queue", "cut power", "cancel"), without=(*_OPTIONS, "backlog")),
     10: _Theme(("long jobs", "unique", "restart"), without=("backlog",)),
     12: _Theme(("long jobs", "long faults", "drop connections of worker", "freeze broker"), without=_FAULTS),
     14: _Theme(("alerts", "reject", "slow storage")),
     16: _Theme(("one queue", "one slot", "pause"), without=(*_OPTIONS, *_OPERATIONS, "prefetch")),
 }
-"""What chance would rarely combine, by the seed modulo 20. Only jobs without options take the broker's shortcuts, and
+"""What chance would rarely combine, by the seed modulo 20. Only jobs without options are sent from memory, and
 only a deployment without faults has no excuse for a lost attempt."""
 _AUTO_THEMES = {
     0: _Theme(("key order", "raise", "handlers"), without=(*_FAULTS, "priority", "limits")),

@@ -15,10 +15,17 @@ from tests.simulation.product.simulation import Simulation, on_a_cluster, on_one
 from tests.support.steps import Steps, check_budget
 
 import logmq
+from logmq.broker.queues.serving.served import Handout
 from logmq.storage.local.journal import Journal
 
 JOB_COUNT = 200
-STEPS = {End.write: "writes", Party.run: "callbacks", Party.run_timer: "callbacks", Journal.sync: "syncs"}
+STEPS = {
+    End.write: "writes",
+    Party.run: "callbacks",
+    Party.run_timer: "callbacks",
+    Journal.sync: "syncs",
+    Handout.__init__: "takes",
+}
 """A client writes once for each request. A callback is anything that the event loop runs, such as a step of a task."""
 
 BACKLOG_BUDGETS = {
@@ -150,6 +157,27 @@ async def test_a_job_from_enqueueing_to_its_result_stays_within_its_budget(simul
 
     check_budget(await steps_per_job(round_trips(JOB_COUNT)), ROUND_TRIP_BUDGET)
     await worker
+
+
+@on_one_broker
+async def test_live_jobs_need_no_takes_although_their_worker_is_often_busy(simulation: Simulation) -> None:
+    _, echo = application(simulation)
+
+    async def enqueue(numbers: range) -> None:
+        for number in numbers:
+            await echo.enqueue(number)
+
+    async def enqueue_from_four_callers() -> None:
+        await asyncio.gather(*[enqueue(range(first, JOB_COUNT, 4)) for first in range(4)])
+        await enqueue(range(JOB_COUNT, JOB_COUNT + 1))
+        await worker
+
+    worker = simulation.party("worker").start(work_until(simulation, JOB_COUNT, concurrency=3))
+    await enqueue(range(1))
+    await asyncio.sleep(1)
+
+    per_job = await steps_per_job(enqueue_from_four_callers())
+    assert per_job.get("broker: takes", 0) < 0.02
 
 
 @on_one_broker

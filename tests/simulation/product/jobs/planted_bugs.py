@@ -241,7 +241,7 @@ def the_shortcut_for_a_backlog_ignores_limits(patch: Patch) -> None:
     _shortcut_without(patch, pauses=False)
 
 
-@planted("an_idle_worker_gets_a_ready_job", enqueue(1, calls()), enqueue(1, calls()))
+@planted("an_idle_worker_gets_a_ready_job", enqueue(1, calls()), enqueue(10, calls()))
 def messages_that_are_entered_from_memory_do_not_become_jobs(patch: Patch) -> None:
     patch.setattr(arrivals, "pack_run", lambda *_: b"")
 

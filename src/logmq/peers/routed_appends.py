@@ -75,8 +75,10 @@ class RoutedAppends:
 
     def concerns(self, appends: Iterable[Append]) -> bool:
         """Whether any partition is led elsewhere, or still has appends in progress here, which must stay ahead."""
-        leads, last = self._store.leads, self._last
-        return any(append.partition in last or not leads(append.partition) for append in appends)
+        for append in appends:  # noqa: SIM110 - every append passes here, and `any` takes two more calls
+            if append.partition in self._last or not self._store.leads(append.partition):
+                return True
+        return False
 
     def backpressure(self) -> asyncio.Future[None] | None:
         """See `Records.backpressure`."""

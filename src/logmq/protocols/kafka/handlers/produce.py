@@ -7,8 +7,9 @@ failure closes the connection to alert the client, as in Kafka.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
+from operator import attrgetter
 from uuid import UUID
 
 from msgspec.structs import replace
@@ -39,6 +40,7 @@ _NO_ACKS = 0
 _ACKS = frozenset({-1, _NO_ACKS, 1})
 _TURN_ITEM_COUNT = 500
 """Requests for more topics and partitions are answered in turns with other clients."""
+_index_of = attrgetter("partition")
 
 
 def handle_frame(frame: Frame, context: KafkaContext) -> Answer:
@@ -50,8 +52,10 @@ def handle_frame(frame: Frame, context: KafkaContext) -> Answer:
         request = read_produce(frame, _TURN_ITEM_COUNT)
     except TooManyItems:
         return _append_in_turns(frame, context)
-    if not context.broker.alone and any(lacks(context.broker, *named) for named in _topics_in(request)):
-        return _append_in_turns(frame, context)
+    if not context.broker.alone:
+        for topic in request.topics:
+            if lacks(context.broker, *_highest_partition(topic)):  # another broker may have just created it
+                return _append_in_turns(frame, context)
     if frame.version >= _IDS_SINCE:
         request = replace(request, topics=[_named(topic, context) for topic in request.topics])
     for topic in request.topics:
@@ -116,10 +120,10 @@ class _SamePartition:
         return finish(frame, self._context, [(self._topic, [outcome])], True, results)
 
 
-def _topics_in(request: ProduceRequest) -> Iterator[Named]:
-    for topic in request.topics:
-        name = UUID(bytes=topic.topic_id) if topic.topic_id else topic.name
-        yield name, max([one.partition for one in topic.partitions], default=0)
+def _highest_partition(topic: TopicData) -> Named:
+    """The id or the name of a topic in a request, and the highest index among its partitions there."""
+    name = UUID(bytes=topic.topic_id) if topic.topic_id else topic.name
+    return name, max(map(_index_of, topic.partitions), default=0)
 
 
 def _named(topic: TopicData, context: KafkaContext) -> TopicData:
@@ -188,7 +192,7 @@ async def _completed(answer: _Appending | bytes | None) -> Response | None:
 async def _append_in_turns(frame: Frame, context: KafkaContext) -> Response | None:
     """Handle a request with many or unknown partitions, or slow checks, in turns with others. Later requests wait."""
     request = await asyncio.to_thread(read_produce, frame)
-    await look_up(_topics_in(request), context.broker)
+    await look_up(map(_highest_partition, request.topics), context.broker)
     if frame.version >= _IDS_SINCE:
         request = replace(request, topics=[_named(topic, context) async for topic in in_turns(request.topics)])
     admission = await _admit(frame, request, context)

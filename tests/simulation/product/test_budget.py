@@ -34,7 +34,7 @@ BACKLOG_BUDGETS = {
         "broker: writes": 1.08,
         "broker: callbacks": 4.3,
         "broker: encodings": 7.2,
-        "broker: calls": 305,
+        "broker: calls": 297,
         "worker: writes": 1.05,
         "worker: callbacks": 4.5,
         "worker: encodings": 6.1,
@@ -47,7 +47,7 @@ BACKLOG_BUDGETS = {
         "broker: writes": 0.18,
         "broker: callbacks": 0.75,
         "broker: encodings": 3.6,
-        "broker: calls": 74,
+        "broker: calls": 71,
         "worker: writes": 0.17,
         "worker: callbacks": 2.6,
         "worker: encodings": 3.5,
@@ -56,7 +56,7 @@ BACKLOG_BUDGETS = {
 }
 """By the worker's concurrency."""
 
-CLUSTER_BUDGET = {"brokers: calls": 49, "worker: encodings": 3.1, "worker: calls": 104}
+CLUSTER_BUDGET = {"brokers: calls": 48, "worker: encodings": 3.1, "worker: calls": 104}
 """With 50 slots, for a task that returns None."""
 
 ROUND_TRIP_BUDGET = {
@@ -64,7 +64,7 @@ ROUND_TRIP_BUDGET = {
     "broker: writes": 4,
     "broker: callbacks": 17.2,
     "broker: encodings": 11.2,
-    "broker: calls": 672,
+    "broker: calls": 664,
     "worker: writes": 1.01,  # with one heartbeat
     "worker: callbacks": 5.5,
     "worker: encodings": 6.1,

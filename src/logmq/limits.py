@@ -89,7 +89,10 @@ QUEUE_HISTORY_COUNT = 24 * 60
 """The intervals for which a queue keeps its numbers of done and failed attempts: 17 KB if it is always busy."""
 
 QUEUE_CACHE_SIZE = 8 * MIB
-"""Bytes of messages that all queues together keep, so that workers who take one job each do not read a chunk each."""
+"""Bytes of messages that all queues together keep: new ones until a worker has credit, and the chunks of backlogs.
+
+A small `memory_bytes` lowers it, down to a quarter. Messages that do not fit are read from the log again.
+"""
 
 QUEUE_POSITIONS_COUNT = 2_000_000
 """Records of large batches whose positions all queues together keep, at 4 bytes each. Delayed jobs become due in any

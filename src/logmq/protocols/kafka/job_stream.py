@@ -1,6 +1,6 @@
 """The broker's side of StreamJobs: a worker's demand that stays. `wire/job_messages.py` describes the exchange.
 
-New messages reach `receive` from their commit, without a task. One task takes all other jobs from the log, whenever a
+Ordinary jobs reach `receive` from memory, without a task. One task takes all other jobs from the log, whenever a
 queue wakes it. Rights are checked for each delivery. A heartbeat leads to a take only if a queue has asked for that, or
 the user's rights or quotas have changed. So an idle worker costs the same with any number of queues.
 

@@ -47,7 +47,7 @@ def in_utc(moment):
     ("make", "expected"),
     [
         (lambda: in_model(Annotated[Decimal, PlainSerializer(float)], "19.90"), Decimal("19.9")),
-        (lambda: in_model(Annotated[Decimal, PlainSerializer("{:.2f}".format)], "19.9"), Decimal("19.90")),
+        (lambda: in_model(Annotated[Decimal, PlainSerializer(lambda x: f"{x:.2f}")], "19.9"), Decimal("19.90")),
         (lambda: in_model(Decimal, "5.50", json_encoders={Decimal: float}), Decimal("5.5")),
         (lambda: in_model(Annotated[datetime, PlainSerializer(in_utc)], NOON), in_utc(NOON)),
         (lambda: in_dataclass(Decimal, 0), Decimal(0)),

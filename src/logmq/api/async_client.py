@@ -272,7 +272,11 @@ class AsyncLog:
         return task.job_of_any_task(jobs.AsyncTaskJob, self, uuid)
 
     def ajob(self, uuid: str | UUID) -> AsyncTaskJob[Any]:
-        """As `job`, for async code with any kind of client: the methods of the job are awaited."""
+        """Return the job with this uuid, with methods that are awaited. This makes no request.
+
+        On this client it equals `job`. It exists so that async code can use a blocking or an asynchronous client.
+        Raises `UnknownJob` for a string that is not a uuid.
+        """
         return self.job(uuid)
 
     @property
@@ -302,11 +306,21 @@ class AsyncLog:
         return enqueueing.enqueue_many_async(self, calls)
 
     def aenqueue_many(self, calls: Iterable[BoundTask[AsyncTaskJob[T]]]) -> Coroutine[Any, Any, list[AsyncTaskJob[T]]]:
-        """The same as `enqueue_many`, for code that may be given a `Log` instead."""
+        """Enqueue many calls in batches. Await the result for their jobs, in the same order, once all are durable.
+
+        `calls` are made with `task.bind(...)`. On this client the method equals `enqueue_many`, and exists for async
+        code that may be given a blocking `Log` instead. A wrong call raises `TypeError` or `ValueError` before anything
+        is sent. `SendError` says which calls were enqueued if only some were.
+        """
         return self.enqueue_many(calls)
 
     def enqueue_many_sync(self, calls: Iterable[BoundTask[AsyncTaskJob[T]]]) -> list[TaskJob[T]]:
-        """As `enqueue_many`, from code that cannot await. It blocks, and so do the methods of the jobs."""
+        """Enqueue many calls from code that cannot await, and return their jobs in the same order once all are durable.
+
+        `calls` are made with `task.bind(...)`. This method blocks, and so do the methods of the jobs. As with
+        `enqueue_many`, a wrong call raises `TypeError` or `ValueError` before anything is sent, and `SendError` says
+        which calls were enqueued if only some were.
+        """
         from logmq.api.task_queue import enqueueing  # noqa: PLC0415 - most programs only send and read
 
         return enqueueing.enqueue_many(self, calls)

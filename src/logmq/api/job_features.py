@@ -28,7 +28,10 @@ class NewJob(Protocol):
 
 
 def require_features(runner: SessionThread, jobs: Sequence[NewJob]) -> None:
-    """As `require_features_async`, for a blocking client."""
+    """Raise ServerError if the brokers are too old for a header of one of the jobs.
+
+    This blocks for a request, unless the brokers are already known to have the features.
+    """
     if not runner.session.admin.features.are_known(_needed_by(jobs)):
         runner.call(require_features_async(runner.session, jobs))
 

@@ -275,7 +275,11 @@ class Log(ABC):
         return task.job_of_any_task(jobs.TaskJob, self, uuid)
 
     def ajob(self, uuid: str | UUID) -> AsyncTaskJob[Any]:
-        """As `job`, for async code with any kind of client: the methods of the job are awaited."""
+        """Return the job with this uuid, with methods that are awaited. This makes no request.
+
+        It is the counterpart of `job` for async code, and works with any kind of client. Raises `UnknownJob` for a
+        string that is not a uuid.
+        """
         from logmq.api.task_queue import jobs, task  # noqa: PLC0415 - most programs only send and read
 
         return task.job_of_any_task(jobs.AsyncTaskJob, self, uuid)
@@ -307,13 +311,23 @@ class Log(ABC):
         return enqueueing.enqueue_many(self, calls)
 
     def aenqueue_many(self, calls: Iterable[BoundTask[TaskJob[T]]]) -> Coroutine[Any, Any, list[AsyncTaskJob[T]]]:
-        """As `enqueue_many`, from async code. Await the call, and the methods of its jobs."""
+        """Enqueue many calls from async code. Await the result for their jobs, in the same order, once all are durable.
+
+        `calls` are made with `task.bind(...)`. The methods of the jobs are awaited too. As with `enqueue_many`, a wrong
+        call raises `TypeError` or `ValueError` before anything is sent, and `SendError` says which calls were enqueued
+        if only some were.
+        """
         from logmq.api.task_queue import enqueueing  # noqa: PLC0415 - most programs only send and read
 
         return enqueueing.enqueue_many_async(self, calls)
 
     def enqueue_many_sync(self, calls: Iterable[BoundTask[TaskJob[T]]]) -> list[TaskJob[T]]:
-        """The same as `enqueue_many`, for code that may be given an `AsyncLog` instead."""
+        """Enqueue many calls in batches, and return their jobs in the same order once all are durable.
+
+        `calls` are made with `task.bind(...)`. On this client the method equals `enqueue_many`, and exists for blocking
+        code that may be given an `AsyncLog` instead. A wrong call raises `TypeError` or `ValueError` before anything is
+        sent. `SendError` says which calls were enqueued if only some were.
+        """
         return self.enqueue_many(calls)
 
     def schedule(

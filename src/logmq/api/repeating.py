@@ -46,7 +46,10 @@ class RepeatableSend:
         return cast("Topic[bytes]", topic)
 
     def send(self, topic: str, message: Outgoing) -> Receipt:
-        """As `SessionThread.send`. From the second call on, the first message stands for `message`."""
+        """Send a message, and return its place once it is durable.
+
+        From the second call on, the first message is sent again, and `message` is ignored.
+        """
         if self._message is None:
             self._message = message
             message.heir = self

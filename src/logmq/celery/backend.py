@@ -212,7 +212,10 @@ class Backend(KeyValueStoreBackend):
     def _watch(
         self, pending: Collection[bytes], deadline_s: float, interval_s: float, on_interval: Callable[[], None] | None
     ) -> Iterator[logmq.Record[bytes]]:
-        """As `_records`, for as long as the topic exists. Raises: _TopicMissing."""
+        """Yield the stored records of the `pending` keys and their new ones, until the caller has removed all keys.
+
+        Raises: TimeoutError at the deadline; _TopicMissing, if the topic of the results does not exist.
+        """
         unanswered = set(pending)
         look_up_at_s = min(deadline_s, time.monotonic() + RETRY_PAUSE_S)
         interval_end_s = time.monotonic() + interval_s

@@ -42,7 +42,7 @@ def matches(exchange_type: str, pattern: str, routing_key: str) -> bool:
 
 @functools.lru_cache(maxsize=1024)
 def _compiled(pattern: str) -> re.Pattern[str]:
-    """As in AMQP, `*` stands for one word and `#` for any number of words."""
+    """Compile the pattern of a binding. As in AMQP, `*` stands for one word and `#` for any number of words."""
     wildcards = {"*": r"\.[^.]*", "#": r"(?:\.[^.]*)*"}
     return re.compile("".join([wildcards.get(word) or re.escape(f".{word}") for word in pattern.split(".")]))
 

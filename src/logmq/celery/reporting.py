@@ -42,7 +42,7 @@ class RunReporter:
         self._flushing = threading.Lock()
 
     def add(self, attempt: Attempt, outcome: RunOutcome, error: str, running_s: float) -> None:
-        """See `Report`. This does not wait for the broker."""
+        """Note how a task has ended, for a background thread to report. This does not wait for the broker."""
         now_ms = _now_ms()
         receipt = JobReceipt(attempt.partition, attempt.record.offset, attempt.token)
         run = Run(

@@ -52,7 +52,7 @@ class ProjectClient(Client):
     """While Django runs tests, it uses a temporary broker instead of the configured one."""
 
     def __init__(self, setting: Mapping[str, Any]) -> None:
-        """Raises: TypeError, ValueError, RequestError."""
+        """Make the client from the setting `LOGMQ`. Raises: TypeError, ValueError, RequestError."""
         check_names(setting, _KEYS, "the setting")
         super().__init__(**{key.lower(): setting[key] for key in _CONNECTION_KEYS if key in setting})
         self._tasks = _ProjectTasks(setting)
@@ -66,7 +66,7 @@ class ProjectClient(Client):
 
     @cached_property
     def _lifespan(self) -> Lifespan | None:
-        """Raises: ImproperlyConfigured."""
+        """Import the function that `LIFESPAN` names, if any. Raises: ImproperlyConfigured."""
         try:
             return None if self._lifespan_path is None else import_string(self._lifespan_path)
         except ImportError as error:

@@ -52,7 +52,7 @@ class Declarations(declared.Declarations):
     _logger = _log
 
     def __init__(self, backend: TaskBackend) -> None:
-        """Raises: InvalidTaskBackend."""
+        """Parse and check the options that a backend declares. Raises: InvalidTaskBackend."""
         self._backend = backend
         self._store = backend._store
         self._schedules = defaultdict[str, list[Schedule]](list)
@@ -109,7 +109,7 @@ class Declarations(declared.Declarations):
 
     @property
     def table(self) -> logmq.Topic[bytes]:
-        """See `declared.Declarations.table`."""
+        """The topic with the keys that record the backend's declarations. It may not exist yet."""
         return self._store.namespace.topic(_DECLARED)
 
     def _read(self, key: bytes) -> logmq.Record[bytes] | None:

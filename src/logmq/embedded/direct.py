@@ -62,7 +62,7 @@ class Direct:
         self._broker = broker
 
     async def create(self, name: str, partitions: int | None, settings: object, *, exist_ok: bool) -> None:
-        """See `Broker.create_topic`."""
+        """Create a topic of the format `batch`. Raises: TopicExists, unless `exist_ok`."""
         checked(name, str, "a topic name")
         if partitions is not None:
             partitions = checked(partitions, int, "partitions")
@@ -93,7 +93,10 @@ class Direct:
     async def read_earliest(
         self, partition: TopicPartition, offset: int, count: int | None
     ) -> tuple[list[Message], int]:
-        """As `read`, for an offset that stands for the start of the log and moves with it."""
+        """Read the first messages of a partition, and return them with the offset at which to continue.
+
+        `offset` was the start of the log. If retention moves the start meanwhile, the read follows it.
+        """
         return await from_earliest(offset, partial(self.read, partition, count=count))
 
     async def wait(self, partition: TopicPartition, offset: int, timeout_s: float) -> None:

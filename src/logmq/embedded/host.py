@@ -67,16 +67,22 @@ class ProgramHost:
 
     @property
     def clock(self) -> Clock:
-        """See `Host.clock`."""
+        """The clock that this host was given for the broker."""
         return self._clock
 
     def fit(self, config: Config) -> Config:
-        """See `Host.fit`. Fewer connections than the default number are no reason for a warning."""
+        """Lower `connections_max` to what the broker's share of the file descriptors allows.
+
+        This logs a warning only if the program has changed that setting.
+        """
         level = logging.DEBUG if config.connections_max == Config().connections_max else logging.WARNING
         return with_connections_that_fit(config, self.descriptors_max(), level)
 
     def descriptors_max(self) -> int:
-        """See `Host.descriptors_max`. Half of them are left to the program, which may also run the clients."""
+        """Half of the process's file descriptors.
+
+        The others are left to the program, which may also run the clients.
+        """
         return descriptor_limit() // 2
 
     def listen_for_stop(self, stop: Callable[[], None], stack: AsyncExitStack) -> None:
@@ -95,7 +101,7 @@ class ProgramHost:
         """Nothing asks for it: changed certificates are noticed by themselves."""
 
     def enter(self, store: LogStore) -> LogStore:
-        """See `Host.enter`."""
+        """Make the store date appends by the broker's clock, and return the store that the broker should use."""
         store.date_appends_with(partial(date_by_arrival, self._clock))
         return self._enter(store)
 

@@ -25,11 +25,11 @@ class _OwnThreads:
         return ThreadPool(min(32, (os.cpu_count() or 1) + 4), "logmq-loop")
 
     def run_in_executor(self, executor: Executor | None, function: Callable[..., Any], *arguments: Any) -> Any:
-        """See `AbstractEventLoop.run_in_executor`."""
+        """Run a function in `executor`, or by default on the loop's own threads instead of asyncio's."""
         return super().run_in_executor(executor or self._threads, function, *arguments)  # type: ignore[misc]
 
     def close(self) -> None:
-        """See `AbstractEventLoop.close`."""
+        """Shut down the loop's own threads, and close the loop."""
         self._threads.shutdown()
         super().close()  # type: ignore[misc]
 
@@ -62,7 +62,10 @@ class _SharedThread(selectors.SelectSelector):
         asyncio.events._set_running_loop(self._others_loop)
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        """See `BaseSelector.select`."""
+        """Wait for ready sockets, hiding this loop from other greenlets meanwhile.
+
+        In a forked child it never returns.
+        """
         loop = asyncio.get_running_loop()
         self.leave()
         try:
@@ -83,7 +86,7 @@ class StandardLoop(_OwnThreads, asyncio.SelectorEventLoop):
         super().__init__(self._shared)
 
     def run_forever(self) -> None:
-        """See `AbstractEventLoop.run_forever`."""
+        """Run the loop until it is stopped. On a thread that greenlets share, the loop is hidden from the others."""
         if self._shared is None:
             super().run_forever()
             return
@@ -94,7 +97,7 @@ class StandardLoop(_OwnThreads, asyncio.SelectorEventLoop):
             self._shared.leave()
 
     def run_in_executor(self, executor: Executor | None, function: Callable[..., Any], *arguments: Any) -> Any:  # type: ignore[override]
-        """See `AbstractEventLoop.run_in_executor`. Under gevent, starting a thread lets other greenlets run."""
+        """Run a function on a thread. Under gevent, starting a thread lets other greenlets run, so hide the loop."""
         if self._shared is None or running_loop() is not self:
             return super().run_in_executor(executor, function, *arguments)
         self._shared.leave()
@@ -104,7 +107,7 @@ class StandardLoop(_OwnThreads, asyncio.SelectorEventLoop):
             self._shared.enter(self)
 
     def time(self) -> float:
-        """See `AbstractEventLoop.time`."""
+        """The loop's time in seconds, from `monotonic`."""
         return monotonic()
 
 

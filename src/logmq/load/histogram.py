@@ -42,7 +42,7 @@ class LatencyHistogram:
         self.max_ns = 0
 
     def copy(self) -> LatencyHistogram:
-        """The same counts, independent from here on."""
+        """A new histogram with the same counts, which changes independently from here on."""
         twin = LatencyHistogram()
         twin.add(self)
         return twin

@@ -68,7 +68,10 @@ def new_poller() -> Poller:
 
 
 def wait_exactly(poller: Poller, seconds: float) -> list[tuple[int, int]]:
-    """As `poll`, exact to microseconds where the system can do that: epoll itself counts in milliseconds."""
+    """Wait up to `seconds` for ready sockets, exact to microseconds where the system can do that.
+
+    epoll itself counts in milliseconds.
+    """
     if not hasattr(select, "epoll") or not isinstance(poller, select.epoll):
         return poller.poll(seconds)
     select.select([poller], [], [], seconds)

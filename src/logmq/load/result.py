@@ -85,7 +85,7 @@ class Result:
 
 
 def merge(parts: Sequence[Result]) -> Result:
-    """The same load's results from several processes as one."""
+    """Combine the results that several processes have for one load."""
     latency = LatencyHistogram()
     errors: Counter[str] = Counter()
     for part in parts:

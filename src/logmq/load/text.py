@@ -69,7 +69,7 @@ class TextConsume:
         return False
 
     def by(self, batch: int) -> TextConsume:
-        """The same, so many messages a request."""
+        """A copy of this load that asks for `batch` messages in each request."""
         return replace(self, batch=batch)
 
     def connect(self, client: int, depth: int) -> LoadExchange:
@@ -99,7 +99,7 @@ class TextFollow:
 
 @cache
 def repeated(request: bytes, count: int) -> memoryview:
-    """The same request `count` times, held once for all connections of the process."""
+    """The bytes of `count` copies of a request, held once for all connections of the process."""
     return memoryview(request * count)
 
 

@@ -105,7 +105,7 @@ def _validator(schema: Any, read: Callable[[str], bytes], prepare: Callable[[Any
 
 
 def _with_one_error(schema: Any) -> Any:
-    """The same schema in a form for which the library finds the first error in linear time and memory.
+    """Rewrite a schema into a form for which the library finds the first error in linear time and memory.
 
     To say whether a value is valid, the library visits each part of it once for each schema. To say why not, it
     collects all errors of all alternatives and follows each reference anew, which in a recursive schema doubles with

@@ -79,7 +79,7 @@ class SchemaFiles:
         return await asyncio.to_thread(self.read, encoding)
 
     def read(self, encoding: PayloadEncoding) -> Schema:
-        """Like `load`, but blocking."""
+        """Read and parse the schema in the file that the encoding names. This blocks. Raises: UndecodablePayload."""
         try:
             if encoding.name == "avro":
                 return self._avro(encoding.file)

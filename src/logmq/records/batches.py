@@ -182,7 +182,11 @@ def uncompressed_prefix(data: Octets, start: int, end: int) -> tuple[int, int]:
 
 
 def seek(data: Octets, offset_count: int) -> tuple[int, int]:
-    """See `Codec.seek`. It may pass hundreds of small batches for one read, so it makes no headers."""
+    """The relative position and offset of the first batch with a record at or after `offset_count`.
+
+    If there is none, the result is the position and offset after the last whole batch. One read may pass hundreds of
+    small batches, so this makes no header objects.
+    """
     position = 0
     offset = 0
     end = len(data)

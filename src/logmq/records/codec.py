@@ -63,7 +63,7 @@ class PlainCodec:
     """Frames, whose offsets are their positions."""
 
     def place(self, data: Octets, starts: Sequence[int], first_offset: int, leader_epoch: int = 0) -> Octets:
-        """The same bytes: a frame does not contain its offset."""
+        """Return the frames unchanged, since a frame does not contain its offset."""
         return data
 
     def walk(self, data: bytes, spacing: int = 0) -> Boundaries:

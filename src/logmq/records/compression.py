@@ -109,7 +109,10 @@ def may_have_parts(compression: int, data: Octets) -> bool:
 
 
 def has_parts(compression: int, data: bytes) -> bool:
-    """As `may_have_parts`, without its false alarms for gzip. `decompress` must have accepted the data."""
+    """Whether compressed data has several parts. `decompress` must have accepted the data.
+
+    Unlike `may_have_parts`, this decompresses gzip, and so gives no false alarms for it.
+    """
     if compression != Compression.GZIP:
         return may_have_parts(compression, data)
     member = zlib.decompressobj(wbits=31)
@@ -177,7 +180,7 @@ class _Overflow(Exception):
 
 
 def _gunzip(data: bytes, size_max: int) -> bytes:
-    """Like `gzip -d` and Java, this ignores other bytes after the last member."""
+    """Decompress all members of a gzip stream. Like `gzip -d` and Java, ignore other bytes after the last member."""
     pieces = []
     position = 0
     while position == 0 or data.startswith(_GZIP_MAGIC, position):

@@ -76,7 +76,10 @@ def walk(data: bytes, position: int = 0, count_max: int | None = None) -> tuple[
 
 
 def walk_sparsely(data: bytes, spacing: int) -> tuple[list[int], int]:
-    """As `walk`, but returns only some of the frames, about `spacing` bytes apart. Takes half the time."""
+    """Find the starts of some whole frames, about `spacing` bytes apart, and the position after the last frame.
+
+    This takes half the time of `walk`, which returns every start.
+    """
     starts: list[int] = []
     position, end, unpack, header_size = 0, len(data), _unpack, HEADER_SIZE  # locals are faster
     while position + header_size <= end:

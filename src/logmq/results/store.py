@@ -64,7 +64,10 @@ class ResultStore:
             return None
 
     def get_many(self, keys: Iterable[bytes]) -> dict[bytes, logmq.Record[bytes] | None]:
-        """As `get`, for many results. One request opens a thousand watches, and each first reports its key's record."""
+        """The newest record of each key, or None where there is no result.
+
+        One request opens a thousand watches, and each watch first reports its key's record.
+        """
         unanswered = set(keys)
         records: dict[bytes, logmq.Record[bytes] | None] = dict.fromkeys(unanswered)
         with suppress(logmq.UnknownTopic), self.watch(records) as next_states:

@@ -87,7 +87,10 @@ class ThreadPool(Executor):
         self._is_shut_down = False
 
     def submit(self, function: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
-        """See `Executor.submit`. While Python starts no threads, as 3.12 at its exit, the caller may do the work."""
+        """Run a function on a thread of the pool, and return its future. Raises: RuntimeError, after `shutdown`.
+
+        While Python starts no threads, as 3.12 at its exit, the caller may do the work.
+        """
         future: Future[T] = Future()
         work = partial(function, *arguments, **keywords)
         with self._lock:
@@ -129,7 +132,10 @@ class ThreadPool(Executor):
                 self._unfinished_count -= 1
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
-        """See `Executor.shutdown`."""
+        """Accept no more work, and let the threads end once they have done what is queued.
+
+        With `wait`, block until they have ended. With `cancel_futures`, cancel the work that has not started.
+        """
         with self._lock:
             self._is_shut_down = True
         with suppress(queue.Empty):

@@ -192,12 +192,15 @@ class Share:
             await admitted.wait()
 
     def take_for_answer(self, size_max: int) -> int | None:
-        """As `take`, for an answer with up to `size_max` bytes of records. Returns how many bytes it may have."""
+        """Take memory for an answer with up to `size_max` bytes of records, without waiting.
+
+        Returns how many bytes the answer may have, or None if the share would have to wait.
+        """
         size = min(size_max, self.line.transit.answer_size_max)
         return size if self.take(max(size, _BATCH_SIZE)) else None
 
     async def wait_for_answer(self, size_max: int) -> int:
-        """As `wait`, for an answer that is known to be large. Returns how many bytes of records it may have."""
+        """Wait for memory for an answer that is known to be large. Returns how many bytes of records it may have."""
         if (size := self.take_for_answer(size_max)) is not None:
             return size
 
@@ -239,7 +242,10 @@ class Share:
             self.release()
 
     def hold_for_client(self, size: int) -> None:
-        """As `hold`, for memory that stays in use for as long as a client takes. Nobody waits for that memory."""
+        """Count memory that stays in use for as long as a client takes, in place of what the share had.
+
+        Nobody waits for that memory, and small amounts do not count.
+        """
         if size > TRANSIT_SMALL_SIZE:
             self.line.resize(self, size, has_place=False)
         elif self.size:
@@ -396,7 +402,10 @@ class Upload(Share):
         return self._admits(received_size, expected_size=size, size_max=size)
 
     def admits_unannounced(self, received_size: int, size_max: int) -> bool:
-        """As `admits`, for a request of unknown size. Its turn gives it memory for the largest allowed size."""
+        """Whether to read on after `received_size` bytes of a request of unknown size.
+
+        When the request gets its turn, it gets memory for the largest allowed size.
+        """
         is_large = received_size > TRANSIT_SMALL_SIZE
         expected_size = min(2 * received_size, size_max) if is_large else 0
         return self._admits(received_size, expected_size, size_max)

@@ -87,7 +87,7 @@ def _drop_outcome(task: asyncio.Task[Any]) -> None:
 
 
 class Turns:
-    """Like `in_turns`, for nested loops whose items count together."""
+    """Lets the event loop serve other clients after every `count` items, counted together across nested loops."""
 
     __slots__ = ("_count", "_left")
 

@@ -34,14 +34,14 @@ def write_json(value: Any) -> str:
 
 
 def with_sorted_keys(value: Any) -> Any:
-    """The same value with the members of all objects in alphabetical order."""
+    """A copy of a JSON value with the members of all objects in alphabetical order."""
     if isinstance(value, dict):
         return {key: with_sorted_keys(value[key]) for key in sorted(value)}
     return [with_sorted_keys(each) for each in value] if isinstance(value, list) else value
 
 
 def with_doubles(value: Any, *, loose: bool) -> Any:
-    """The same value with its fractions as a client's parser reads them. With `loose`, 1.0 also becomes 1."""
+    """A copy of a JSON value with its fractions as a client's parser reads them. With `loose`, 1.0 also becomes 1."""
     if isinstance(value, dict):
         return {key: with_doubles(part, loose=loose) for key, part in value.items()}
     if isinstance(value, list):

@@ -64,7 +64,10 @@ class Access:
         """Deny everything from now on, because the session's login is no longer valid."""
 
     def require(self, operation: Operation, type: ResourceType, name: str = CLUSTER_NAME) -> None:
-        """Raises: NotAuthorized; NotAuthenticated: the session's login is no longer valid."""
+        """Check that this session may do an operation on a resource.
+
+        Raises: NotAuthorized; NotAuthenticated: the session's login is no longer valid.
+        """
         if not self.may(operation, type, name):
             self._refuse(operation, type, name)
 
@@ -78,7 +81,7 @@ class Access:
         return self.may(Operation.CREATE, ResourceType.CLUSTER) or self.may(Operation.CREATE, ResourceType.TOPIC, topic)
 
     def require_create(self, topic: str) -> None:
-        """Raises: NotAuthorized."""
+        """Check that this session may create the topic. Raises: NotAuthorized."""
         if not self.may_create(topic):
             self._refuse(Operation.CREATE, ResourceType.TOPIC, topic)
 
@@ -119,15 +122,15 @@ class NoAccess(Access):
     limited = True
 
     def may(self, operation: Operation, type: ResourceType, name: str = CLUSTER_NAME) -> bool:
-        """See `Access.may`."""
+        """False: this session may do nothing."""
         return False
 
     def may_somewhere(self, operation: Operation, type: ResourceType) -> bool:
-        """See `Access.may_somewhere`."""
+        """False: there is no resource on which this session may do anything."""
         return False
 
     async def revoked(self, operation: Operation, type: ResourceType, name: str) -> None:
-        """See `Access.revoked`."""
+        """Return at once, since the session has no right that it could lose."""
 
     def _refuse(self, operation: Operation, type: ResourceType, name: str) -> NoReturn:
         raise _ERRORS[type](str(ANONYMOUS), word_of(operation), named(type, name))
@@ -157,11 +160,11 @@ class RuledAccess(Access):
 
     @property
     def version(self) -> int:
-        """See `Access.version`."""
+        """A number that changes whenever an answer of `may` could: the version of the rules, or -1 after `end`."""
         return -1 if self._ended else self._rules.version
 
     def may(self, operation: Operation, type: ResourceType, name: str = CLUSTER_NAME) -> bool:
-        """See `Access.may`."""
+        """Whether the rules allow this session the operation now. Answers are remembered until the rules change."""
         if self._version == self._rules.version:
             allowed = self._known.get((operation, type, name))
             if allowed is not None:
@@ -178,17 +181,20 @@ class RuledAccess(Access):
         return allowed
 
     def may_somewhere(self, operation: Operation, type: ResourceType) -> bool:
-        """See `Access.may_somewhere`."""
+        """Whether the rules could allow this session the operation on some resource of this type."""
         return not self._ended and self._authorizer.allows_somewhere(self._principal, self._address, operation, type)
 
     def end(self) -> None:
-        """See `Access.end`."""
+        """Deny everything from now on, since the login is no longer valid, and wake those who wait in `revoked`."""
         self._ended = True
         self._known.clear()
         self._authorizer.announce()
 
     async def revoked(self, operation: Operation, type: ResourceType, name: str) -> None:
-        """See `Access.revoked`."""
+        """Wait until the rules no longer allow the operation, or the login has ended.
+
+        This is for long-lived requests.
+        """
         while self.may(operation, type, name):
             await self._authorizer.changed()
 

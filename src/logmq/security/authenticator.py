@@ -134,7 +134,10 @@ class Authenticator:
         return ScramConversation(mechanism, address, self)
 
     async def scram_step(self, talk: ScramConversation, message: bytes) -> bytes | None:
-        """See `ScramConversation.answer`."""
+        """Answer the client's next SCRAM message. None means that the message is wrong, which ends the conversation.
+
+        Raises: TooManyLogins.
+        """
         server = talk.server
         if not server.user:
             await self._refresh()
@@ -173,7 +176,7 @@ class Authenticator:
         await self._pause(self._rest(began))
 
     async def _refuse(self, began: float, reason: str) -> NoReturn:
-        """Raises: TooManyLogins."""
+        """Count a refused login, pause, and raise TooManyLogins with this reason."""
         self._metrics.refused += 1
         await self._pause(self._rest(began))
         raise TooManyLogins(reason)

@@ -61,7 +61,7 @@ class Bucket:
         return self._credit.wait_s(0)
 
     def delay_ms(self) -> int:
-        """The same in whole milliseconds, rounded up, as sent to Kafka clients: at most 2^31 - 1."""
+        """The milliseconds until the debt is paid off, rounded up, as sent to Kafka clients: at most 2^31 - 1."""
         return min(_INT32_MAX, math.ceil(self.delay() * 1000))
 
     async def paid(self, is_over: Callable[[], bool] = bool) -> None:

@@ -77,7 +77,7 @@ class ScramServer:
         return hmac.compare_digest(hashlib.new(hash, client_key).digest(), credential.stored_key)
 
     def _take_final(self, text: str) -> None:
-        """Raises: ScramException."""
+        """Pass the client's final message, which has its proof, to the SCRAM library. Raises: ScramException."""
         server = self._server
         # librdkafka before 2.6.1, as in Debian's kcat, repeats its own random before both. The server's is included all
         # the same, and the proof is about what was said, so this proves as much. Kafka accepts it, too.

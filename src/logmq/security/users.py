@@ -46,7 +46,7 @@ class User(Struct, frozen=True):
         return self.created_ms, self.change_count
 
     def with_credentials(self, credentials: Mapping[Mechanism, Credential]) -> User:
-        """The same user with these credentials instead of its own."""
+        """A copy of the user with these credentials. Those that they replace are remembered in `previous`."""
         replaced = {mechanism: old for mechanism, old in self.credentials.items() if credentials.get(mechanism) != old}
         previous = {**self.previous, **replaced}
         previous = {mechanism: old for mechanism, old in previous.items() if mechanism in credentials}

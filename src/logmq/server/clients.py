@@ -75,11 +75,14 @@ class Clients:
             each.close()
 
     async def drain(self, timeout_s: float, give_up: Callable[[], None]) -> None:
-        """See `Connections.drain`."""
+        """Let every connection finish its current requests, if any client has been served.
+
+        After `timeout_s`, `give_up` must let the appends that still wait fail. Remaining connections are dropped.
+        """
         if self._reception is not None:
             await self._reception.connections.drain(timeout_s, give_up)
 
     def abort(self) -> None:
-        """See `Connections.abort`."""
+        """Close all connections of clients at once, whatever is under way."""
         if self._reception is not None:
             self._reception.connections.abort()

@@ -122,7 +122,7 @@ class Fallback:
             visitor.pause()
 
     def _answer_probe(self, probe: re.Match[bytes]) -> bytes:
-        """As from a broker that serves, only a request for a known host name gets the reason."""
+        """The HTTP response to a health probe. As on a broker that serves, only a known host name gets the reason."""
         from logmq.protocols.http.access.guard import KnownHosts  # noqa: PLC0415 - see `load_protocols`
 
         host = _HOST.search(probe.string)

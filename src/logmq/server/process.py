@@ -57,7 +57,10 @@ class OwnProcess:
     expects_clients = True
 
     def fit(self, config: Config) -> Config:
-        """See `Host.fit`. Raises the limit on descriptors as far as the system allows."""
+        """Tune the interpreter and the heap, and raise the limit on descriptors as far as the system allows.
+
+        Returns the settings with `connections_max` lowered to what that limit allows.
+        """
         sys.setswitchinterval(_SWITCH_INTERVAL_S)
         own_the_collector()
         if _is_memory_scarce(config):
@@ -66,7 +69,7 @@ class OwnProcess:
         return with_connections_that_fit(config, raise_descriptor_limit())
 
     def descriptors_max(self) -> int:
-        """See `Host.descriptors_max`."""
+        """How many file descriptors the broker may use: all that the process may open."""
         return descriptor_limit()
 
     def listen_for_stop(self, stop: Callable[[], None], stack: AsyncExitStack) -> None:
@@ -81,7 +84,7 @@ class OwnProcess:
         stack.callback(loop.remove_signal_handler, signal.SIGHUP)
 
     def enter(self, store: LogStore) -> LogStore:
-        """See `Host.enter`."""
+        """Return the store unchanged, since this host does not wrap it."""
         return store
 
     def announce(self, started: Started, stack: AsyncExitStack) -> None:

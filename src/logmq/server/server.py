@@ -256,7 +256,7 @@ class Server:
 
 
 def _open_tls(config: Config) -> TlsContext | None:
-    """See `tls.open_tls`, which is loaded if a setting mentions TLS."""
+    """Set up TLS as configured; None if it is off. The code for TLS is imported only if a setting mentions TLS."""
     if (config.tls, config.tls_cert, config.tls_key, config.tls_client_ca) == ("auto", None, None, None):
         return None
     from logmq.server.tls import open_tls  # noqa: PLC0415

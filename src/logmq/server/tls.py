@@ -155,7 +155,7 @@ class TlsContext:
         self._note_expiry()
 
     def client_context(self) -> ssl.SSLContext:
-        """See `TlsFiles.client_context`."""
+        """A context for connections to other brokers, which presents this broker's certificate. Raises: OSError."""
         return self._files.client_context()
 
     def reload_if_changed(self) -> None:

@@ -59,7 +59,10 @@ class Tunnels:
     async def open(
         self, wanted: str, headers: list[tuple[bytes, bytes]], transport: asyncio.Transport, accept: Accept
     ) -> None:
-        """See `OpenTunnel`. Raises: RetriableError, Unavailable."""
+        """Serve a client's tunnel here, or relay it to the member at the address `wanted`. Empty means any broker.
+
+        Raises: RetriableError, Unavailable.
+        """
         if (peer := transport.get_extra_info("peername")) is None:  # it has gone
             return
         certificate = transport.get_extra_info("peercert") or {}

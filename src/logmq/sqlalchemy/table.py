@@ -96,7 +96,10 @@ class OutboxTable:
         self.adopt([], [])
 
     def adopt(self, foreign: Sequence[ForeignRows] | None, declined: Sequence[ForeignRows]) -> None:
-        """See `Table.adopt`."""
+        """From now on, treat the `foreign` rows of other applications as the relay's own, and skip the `declined` rows.
+
+        If `foreign` is None, because the broker cannot decide, all rows count as its own.
+        """
         table, columns = self._table, self._table.c
         self._is_own: sa.ColumnElement[bool] = sa.true()
         undecided_owner: sa.ColumnElement[Any] = sa.null()

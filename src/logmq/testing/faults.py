@@ -42,7 +42,10 @@ class FaultyStore:
         return getattr(self._store, name)
 
     def append(self, appends: Sequence[Append], *, atomic: bool = False, at_once: bool = False) -> Appending:
-        """See `Records.append`."""
+        """Append to the wrapped store, unless the test refuses the appends.
+
+        A delay that the test has set holds up the result.
+        """
         call = PendingCall(appends, 0, atomic=atomic)
         refusal = self._faults.refusal_of(appends)
         if refusal is not None:
@@ -58,13 +61,13 @@ class FaultyStore:
     def read_nowait(
         self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False
     ) -> Chunk | None:
-        """See `Records.read_nowait`."""
+        """Read from the wrapped store without waiting. Returns None while the test has set a delay."""
         if self._faults.delay_s:
             return None
         return self._store.read_nowait(partition, offset, size_max, uncommitted=uncommitted)
 
     async def read(self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False) -> Chunk:
-        """See `Records.read`."""
+        """Read from the wrapped store, after the delay that the test has set."""
         if self._faults.delay_s:
             await asyncio.sleep(self._faults.delay_s)
         return await self._store.read(partition, offset, size_max, uncommitted=uncommitted)

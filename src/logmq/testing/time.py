@@ -13,11 +13,11 @@ class MovedClock:
         self.moved_s = 0.0
 
     def now_ms(self) -> int:
-        """See `Clock.now_ms`."""
+        """The system's date in milliseconds since the epoch, plus the time that the test has skipped."""
         return SYSTEM_CLOCK.now_ms() + int(self.moved_s * 1000)
 
     def monotonic(self) -> float:
-        """See `Clock.monotonic`."""
+        """The system's monotonic time in seconds, plus the time that the test has skipped."""
         return SYSTEM_CLOCK.monotonic() + self.moved_s
 
 
@@ -29,7 +29,7 @@ class MovedLoop(StandardLoop):
         super().__init__()
 
     def time(self) -> float:
-        """See `AbstractEventLoop.time`."""
+        """The loop's time in seconds, from the moved clock, so that timers fire when the test skips time."""
         return self._clock.monotonic()
 
     def move(self, seconds: float) -> None:

@@ -17,12 +17,12 @@ def visible_text(text: str) -> str:
 
 
 def visible_line(text: str) -> str:
-    """The same, but newlines are escaped too."""
+    """Escape control characters, including newlines but not tabs, so that the text stays on one line."""
     return visible_text(text).replace("\n", "\\n")
 
 
 def visible_entry(text: str) -> str:
-    """As `visible_text`, with a mark before each line but the first, so that none passes for an entry of its own."""
+    """Escape control characters, and mark each line but the first, so that none passes for a log entry of its own."""
     return visible_text(text).replace("\n", f"\n{_CONTINUATION}")
 
 

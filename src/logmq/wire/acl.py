@@ -132,7 +132,7 @@ class Rule(Struct, frozen=True):
         force_setattr(self, "text", f"{' '.join(words)} {self.host}")
 
     def __str__(self) -> str:
-        """See `text`."""
+        """The rule as text, which is its property `text`."""
         return self.text
 
     @property
@@ -185,22 +185,22 @@ def parse_resource(word: str) -> tuple[ResourceType, str, Pattern]:
 
 
 def parse_permission(word: str) -> Permission:
-    """Raises: InvalidRule."""
+    """The permission that a word names: allow or deny. Raises: InvalidRule."""
     return _member(Permission, word, "neither allow nor deny")
 
 
 def parse_operation(word: str) -> Operation:
-    """Raises: InvalidRule."""
+    """The operation that a word names. Raises: InvalidRule."""
     return _member(Operation, word, "not an operation")
 
 
 def parse_type(word: str) -> ResourceType:
-    """Raises: InvalidRule."""
+    """The type of resource that a word names. Raises: InvalidRule."""
     return _member(ResourceType, word, "not a resource type")
 
 
 def parse_pattern(word: str) -> Pattern:
-    """Raises: InvalidRule."""
+    """The type of pattern that a word names. Raises: InvalidRule."""
     return _member(Pattern, word, "not a pattern type")
 
 

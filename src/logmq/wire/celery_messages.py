@@ -74,7 +74,7 @@ def call_in(headers: _Headers) -> tuple[str, object] | None:
 
 
 def arguments_in(headers: _Headers) -> list[str] | None:
-    """Likewise, the text of each argument, such as `7` or `copy=True`."""
+    """The text of each argument of a Celery task, such as `7` or `copy=True`; None for any other message."""
     if (envelope := _envelope_in(headers, _ARGUMENTS_DECODER)) is None:
         return None
     arguments = envelope.headers

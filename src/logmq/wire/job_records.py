@@ -106,7 +106,7 @@ def identity_of(message: BatchRecord | None) -> JobIdentity:
 
 
 def identity_in(value: bytes | None, headers: _Headers = ()) -> JobIdentity:
-    """The same, from the parts of a message."""
+    """The task and the uuid of a job of LogMQ, Django or Celery, from the value and the headers of its message."""
     if (call := (call_in(headers) if headers else None) or _json_call(value)) is None:
         return _NO_IDENTITY
     task, id = call

@@ -246,7 +246,7 @@ def check_take(request: TakeRequest) -> TakeRequest:
 
 
 def _are_workers(names: list[str]) -> bool:
-    """As `check_worker`, for many names at once."""
+    """Whether all these names are valid for workers: printable, not empty and not too long."""
     return all(names) and max(map(len, names)) <= WORKER_NAME_SIZE_MAX and "".join(names).isprintable()
 
 

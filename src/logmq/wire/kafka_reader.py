@@ -125,7 +125,7 @@ class KafkaReader:
             self.skip(self.uvarint())
 
     def tagged(self, tag: int) -> bytes | None:
-        """As `skip_tags`, but returns the field with this tag, if there is one."""
+        """Pass over the tagged fields at the end of a structure, and return the one with this tag, if any."""
         if not self.flexible:
             return None
         if self.position < len(self.data) and not self.data[self.position]:

@@ -318,7 +318,10 @@ class QueueAdmin:
         return False
 
     async def _brief_last_look(self, watch: JobWatch) -> str:
-        """As `_last_look`, after the caller's deadline. A silent broker must not hold the caller up for long."""
+        """Take a last look at a watched job after the caller's deadline, and say why the job has not ended.
+
+        The look is limited to `OVERTIME_S`, so that a silent broker does not hold the caller up for long.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(OVERTIME_S):
                 return await self._last_look(watch)

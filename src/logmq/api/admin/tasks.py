@@ -160,7 +160,7 @@ class TaskAdmin:
         return changed.count
 
     def _filters(self, given: JobFilters) -> dict[str, Any]:
-        """As the fields of a request."""
+        """Check the filters of a search for jobs, and return them as the fields of a request."""
         if (retrying := given.get("retrying")) is not None:
             checked(retrying, bool, "retrying")
         times = {f"{name}_ms": self._time_ms(given.get(name), name) for name in ("since", "until")}

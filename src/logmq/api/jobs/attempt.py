@@ -54,7 +54,10 @@ WAITING, RUNNING, SUBMITTED, CONCLUDED = State
 
 
 class Attempt(Struct, eq=False):
-    """See the module's docstring. The first attempt at a job has the `number` 1."""
+    """One attempt at a job: what the broker has delivered, how far the run has got, and its outcome.
+
+    The first attempt at a job has the `number` 1. The module's docstring draws the states.
+    """
 
     # What the broker has delivered; see `Taken`.
     topic: str

@@ -52,7 +52,10 @@ class ThreadHandle(WorkerHandle):
         run_now(self.direct.acknowledge(attempt))
 
     def save(self, attempt: Attempt, ack: Ack) -> None:
-        """See `JobHandle.save`. `work` takes no jobs on direct links, so those keep no locks."""
+        """Store a bookmark, on the caller's thread if possible, and block until it is durable.
+
+        `work` takes no jobs on direct links, so in such a worker those links keep no locks.
+        """
         if not self.worker.bookmarks.save_directly(ack, keeps_locks=self.host is None):
             self.runner.call(self.worker.bookmarks.save(ack))
 

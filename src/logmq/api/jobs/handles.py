@@ -113,7 +113,10 @@ def _json_codec() -> ValueCodec:
 
 
 def _json_of(value: object, what: str, size_max: int) -> bytes:
-    """Raises: TypeError, MessageTooLarge."""
+    """Encode a value as JSON of at most `size_max` bytes. `what` names the value in errors.
+
+    Raises: TypeError, MessageTooLarge.
+    """
     try:
         encoded = bytes(value) if isinstance(value, msgspec.Raw) else _json_codec().encode(value)
         if isinstance(value, msgspec.Raw) and len(encoded) <= size_max:
@@ -191,7 +194,7 @@ class JobHandle(ABC):
         raise NotImplementedError  # not every kind of worker has bookmarks
 
     async def save_async(self, attempt: Attempt, ack: Ack) -> None:
-        """The same for an asynchronous job. It may block if the job has its event loop to itself."""
+        """Store a bookmark for an asynchronous job. This may block if the job has its event loop to itself."""
         self.save(attempt, ack)
 
     def job(self, kind: type[J], attempt: Attempt, codec: ValueCodec) -> J | None:
@@ -241,17 +244,20 @@ class WorkerHandle(JobHandle):
         return self.worker.is_ctrl_c()
 
     def is_stopping(self, attempt: Attempt) -> bool:
-        """See `JobHandle.is_stopping`."""
+        """Whether the worker has been stopped, and so takes no more jobs."""
         return self.worker.state.is_stopped
 
     def save(self, attempt: Attempt, ack: Ack) -> None:
-        """See `JobHandle.save`. This is for a thread to which an asynchronous job has passed a call."""
+        """Store a bookmark by way of the worker's event loop, and block until it is durable.
+
+        This is for a thread to which an asynchronous job has passed a call. Raises: ClientClosed.
+        """
         if self.worker.loop.is_closed():
             raise ClientClosed
         asyncio.run_coroutine_threadsafe(self.worker.bookmarks.save(ack), self.worker.loop).result()
 
     async def save_async(self, attempt: Attempt, ack: Ack) -> None:
-        """See `JobHandle.save_async`. The job may be on another event loop than its worker."""
+        """Store a bookmark, and wait until it is durable. The job may be on another event loop than its worker."""
         loop = self.worker.loop
         if loop.is_closed():
             raise ClientClosed
@@ -412,7 +418,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         return ack
 
     def _stop_if_due(self, is_cancelled: bool) -> None:
-        """Raises: StoppedAtBookmark."""
+        """End the run at a bookmark if the job was cancelled or its worker is stopping. Raises: StoppedAtBookmark."""
         attempt: Attempt = self._attempt
         stop: StoppedAtBookmark
         if is_cancelled or (attempt.is_resumable and not attempt.counts_progress and self.is_cancelled):
@@ -429,7 +435,10 @@ class HeldJob(Record[T_co], eq=False, gc=True):
             raise too_old(action)
 
     def _snooze(self, delay: Duration, wait: bool) -> bool:
-        """As `_decide`. An older broker would ignore the delay."""
+        """Give the job back to run again after `delay`, and return `wait`. The outcome is sent in the background.
+
+        An older broker would ignore the delay, so the broker is checked first.
+        """
         duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
         self._check_broker("snooze a job")
         if self.is_stopping:
@@ -535,7 +544,10 @@ def log_rejection(attempt: Attempt, reason: str) -> None:
 
 
 def _log_failed_batch(attempt: Attempt, reason: str, error: BaseException | None) -> bool:
-    """As `log_failure`. It is only a warning, since the job that has caused it is reported once it is alone."""
+    """Log that a batch has failed. Returns False instead if a similar failure has lately been reported.
+
+    The entry is only a warning, since the job that has caused the failure is reported once it runs alone.
+    """
     if not (count := attempt.batch_reports.admit((attempt.group, attempt.topic, type(error).__qualname__))):
         return False
     if error is not None:

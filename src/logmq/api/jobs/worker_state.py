@@ -145,7 +145,7 @@ class WorkerState:
     # -- requests ----------------------------------------------------------------------------------------------------
 
     def next_outcomes(self, start: int = 0) -> list[Attempt]:
-        """As many of the pending outcomes from `start` on as fit into a request."""
+        """The attempts with pending outcomes from index `start` on, as many as fit into one request."""
         attempts = self.pending[start : start + ACKS_MAX]
         size = 0
         for number, attempt in enumerate(attempts):

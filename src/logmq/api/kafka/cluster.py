@@ -222,7 +222,10 @@ class ClusterClient:
             raise ConnectionLost(f"{failure}; {hint}; {tunnel_hint(address)}") from None
 
     async def _answers_http(self, address: Address) -> bool:
-        """Raises: ServerError: the broker refuses this client for good."""
+        """Whether a broker at this address answers an HTTP request, or has lately done so.
+
+        Raises: ServerError: the broker refuses this client for good.
+        """
         if monotonic() < self._answered_http_s.get(address, -inf) + _EXPLANATION_S:
             return True
         try:
@@ -322,7 +325,10 @@ class LayoutWatch:
         self._version: TopicVersion | None = None
 
     async def layout(self, timeout_s: float, *, create: bool = False) -> Layout:
-        """As `ClusterClient.layout`. It returns the same object if it knows that nothing has changed."""
+        """The topic's partitions and their leaders. Returns the same object as before if nothing is known to differ.
+
+        With `create`, the broker creates a missing topic if it may. Raises: UnknownTopic.
+        """
         version = None
         if self._layout is not None and len(self._layout.leaders) >= FETCH_SESSION_PARTITIONS_MIN:
             version = await self._cluster.version(self._topic, timeout_s)

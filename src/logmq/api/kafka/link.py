@@ -332,7 +332,7 @@ class Links:
         return link if link is not None and link.is_open and not link.is_stale else None
 
     def any_open(self) -> KafkaLink | None:
-        """The same for any broker that has answered on such a connection."""
+        """An open connection to any broker that has answered on it, or None. For any thread."""
         for address in list(self._open):
             if (link := self.open(address)) is not None and link.has_answered:
                 return link

@@ -45,7 +45,7 @@ class StatementWatch:
     """Watches the slow statements of one relay, on an event loop."""
 
     def __init__(self, driver_connection: Callable[[], object], probe: Callable[[], object]) -> None:
-        """See the methods of `Table` with these names."""
+        """`driver_connection` returns the relay's connection, and `probe` reads the table on a new connection."""
         self._driver_connection = driver_connection
         self._threads = ThreadPool(_PROBES_MAX, "logmq-outbox-probe")
         self._watchdog = Watchdog(lambda _: asyncio.wrap_future(self._threads.submit(probe)))

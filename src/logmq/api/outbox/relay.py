@@ -96,7 +96,7 @@ class RelayClient(Protocol):
     """What a relay needs of a blocking client."""
 
     def topic(self, name: str) -> Topic[bytes]:
-        """See `Log.topic`."""
+        """The handle of the topic with this name, whose values are bytes."""
 
     def _runner(self) -> SessionThread:
         """The runner of the current process. Raises: ClientClosed."""

@@ -73,7 +73,7 @@ class FollowedKeyFeed(RecordFeed):
         super().__init__(cluster, plan, opening, open_feeds)
 
     def close_soon(self) -> asyncio.Task[None]:
-        """See `RecordFeed.close_soon`. The reader may still have the cursor of an earlier partition."""
+        """Stop the feed without waiting for it, and also the reader's cursor, which may be of an earlier partition."""
         if self.current is not None:
             self.current.is_stopped = True
         return super().close_soon()

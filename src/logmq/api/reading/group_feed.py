@@ -70,7 +70,7 @@ class GroupFeed(RecordFeed):
         """By partition, for the cursors that read it again."""
 
     async def take(self, filling: Filling = NO_FILLING) -> PartitionCursor | None:
-        """See `RecordFeed.take`."""
+        """Resume the group's member, and wait for a cursor with records. None at the end. Raises: LogMQError."""
         self._member.resume()
         self._has_raised = False
         try:

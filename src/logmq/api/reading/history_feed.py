@@ -49,7 +49,10 @@ class HistoryFeed(RecordFeed):
         super().__init__(cluster, plan, opening, open_feeds)
 
     async def take(self, filling: Filling = NO_FILLING) -> PartitionCursor | None:
-        """See `RecordFeed.take`. A history has its end, so there is nothing to wait for."""
+        """A cursor with the key's next records in one partition, or None at the end of the history.
+
+        A history has an end, so this never waits for new messages.
+        """
         if not self._has_begun:
             await self.opened()
             self._has_begun = True
@@ -125,7 +128,7 @@ class HistoryFeed(RecordFeed):
         return partitions
 
     async def _resolve(self, extent: ReadRange, position: Parsed, *, exact: bool) -> dict[int, int]:
-        """As `resolve`, but a negative number counts the key's messages."""
+        """The offset of a position in each partition. A negative number counts back over the key's messages only."""
         if not isinstance(position, int) or position >= 0:
             return await resolve(self._cluster, extent, position, exact=exact)
 

@@ -164,7 +164,7 @@ class ConditionalSender:
 
 
 def _stored(outcome: AppendOutcome) -> Stored:
-    """Raises: Conflict, ServerError."""
+    """The place at which a conditional append was stored. Raises: Conflict or ServerError, if it was refused."""
     if outcome.stored is not None:
         return outcome.stored
     assert outcome.error is not None

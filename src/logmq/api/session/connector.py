@@ -27,7 +27,7 @@ class Connector:
     """Makes the sessions of one client."""
 
     def __init__(self, arguments: ClientArguments) -> None:
-        """Raises: TypeError, ValueError, OSError."""
+        """Check and keep the arguments of the client. Raises: TypeError, ValueError, OSError."""
         self.is_in_use = False
         """Whether it has made a session since the client was opened."""
         self._adopt(arguments)

@@ -36,7 +36,7 @@ class Flag(NamedTuple):
 
     @property
     def name(self) -> str:
-        """As it is typed."""
+        """The flag as it is typed on the command line."""
         return flag_name(self.argument)
 
 
@@ -112,7 +112,7 @@ def run_command(
 
 
 def _logging_its_life(client: WorkerClient, work: worker.Work, setup: LogSetup) -> worker.Work:
-    """The same worker, which says where it is connected, and whose children log as it does."""
+    """A copy of `work` that logs its brokers and queues once it is ready, and whose children log as it does."""
     options = work.options
 
     def on_ready() -> None:

@@ -51,7 +51,7 @@ foreign_job: ContextVar[AnyJob] = ContextVar("logmq.foreign_job")
 
 
 def current_context() -> TaskContext:
-    """Raises: RuntimeError."""
+    """The context of the task that is running this code. Raises: RuntimeError, outside a task."""
     if (context := task_context.get(None)) is None:
         raise RuntimeError(
             "there is no current job: this code is not part of a task that a worker runs;"

@@ -101,15 +101,15 @@ class Confirmation(Coroutine[Any, Any, None]):
         return self._coroutine.__await__()
 
     def send(self, value: Any) -> Any:
-        """See `Coroutine.send`."""
+        """Resume the wrapped coroutine with a value, as `await` and asyncio's tasks do."""
         return self._coroutine.send(value)
 
     def throw(self, *error: Any) -> Any:
-        """See `Coroutine.throw`."""
+        """Raise an exception inside the wrapped coroutine."""
         return self._coroutine.throw(*error)
 
     def close(self) -> None:
-        """See `Coroutine.close`."""
+        """Close the wrapped coroutine."""
         self._coroutine.close()
 
 

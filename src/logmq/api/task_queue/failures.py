@@ -99,7 +99,7 @@ def report(task: Definition, call: TaskCall, error: BaseException) -> None:
 
 
 async def report_async(task: Definition, call: TaskCall, error: BaseException) -> None:
-    """The same for an async task."""
+    """Await `afailed` of each middleware, the innermost first. Their errors are logged."""
     for middleware in reversed(task.client.registry.middleware):
         with _logging_errors(middleware, call):
             await middleware.afailed(call, error)
@@ -125,12 +125,12 @@ class LostAttempts:
         self._threads: set[threading.Thread] = set()
 
     def on_interrupted(self, attempt: Attempt, error: Exception) -> None:
-        """See `WorkOptions.on_interrupted`."""
+        """Remember the error with which a running job is about to be failed, as at its time limit."""
         if attempt.ack is None and attempt not in self._awaited:
             self._errors[attempt] = error
 
     def on_killed(self, job: HeldJob[Any], error: Exception) -> None:
-        """See `WorkOptions.on_killed`."""
+        """Remember the error of a job whose process has crashed or had to be killed."""
         self._errors[job._attempt] = error
 
     def on_ended(self, attempt: Attempt) -> None:

@@ -63,7 +63,7 @@ class EventHandler(Definition):
         batch_size: int | None,
         batch_wait: Duration,
     ) -> None:
-        """Raises: TypeError, ValueError, RequestError."""
+        """Check the function and the options of a handler. Raises: TypeError, ValueError, RequestError."""
         _check_function(function)
         if group_name(group) in {DEFAULT_GROUP, client.registry.group}:
             raise ValueError(f"the group {group!r} runs the tasks; give the handler a group of its own")
@@ -177,7 +177,7 @@ class _EventParameters:
         self._signature = signature_of(function)
 
     def by_name(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Mapping[str, Any]:
-        """See `Parameters.by_name`."""
+        """The arguments of a handler's call by name, including defaults, without those that the worker provides."""
         bound = self._signature.bind(*args, **kwargs)
         bound.apply_defaults()
         return MappingProxyType({name: value for name, value in bound.arguments.items() if name not in self.provided})
@@ -192,7 +192,10 @@ def _without_last_attempt(arguments: TaskArguments) -> TaskArguments:
 
 
 def _chosen_types(given: object, codec: ValueCodec) -> tuple[type, ...]:
-    """Raises: TypeError, ValueError."""
+    """The classes that a handler's option `types` names, which must belong to the topic's type.
+
+    Raises: TypeError, ValueError.
+    """
     listed = given if isinstance(given, list | tuple) else [given]
     chosen = tuple(member for one in listed for member in members_of(one))
     if not chosen:

@@ -274,7 +274,7 @@ class _JobOfTask(Generic[R_co]):
         return await merged_into(job, self._uuid or job.uuid, find, is_unique=is_unique or also_by_dedup_id)
 
     def _handle_of(self, original: Original[JobInfo[bytes]]) -> _JobOfTask[R_co]:
-        """Raises: UnknownJob."""
+        """A handle for the original job that does the work of this duplicate. Raises: UnknownJob."""
         handle = _JobOfTask[R_co](self._task, original.job.id, original.job.uuid)
         handle._place = original.topic, original.job.id
         handle._check(original.job)
@@ -346,7 +346,7 @@ class _JobOfTask(Generic[R_co]):
         return QueueAdmin(admin, group_of(topic), topic, decodes_results=False)
 
     async def _find(self, admin: Admin) -> JobInfo[bytes]:
-        """Raises: UnknownJob."""
+        """Describe the job, whether it is in its queue or still in an outbox. Raises: UnknownJob."""
         found = await self._locate(admin)
         if isinstance(found, JobInfo):
             return found
@@ -402,7 +402,11 @@ class _JobOfTask(Generic[R_co]):
     async def _find_in_queue(
         self, admin: Admin, wait_s: float, *, cancels_refused: bool = False
     ) -> JobInfo[bytes] | None:
-        """As `_find`, but wait while the job is in an outbox. None if it has cancelled it. Raises: also TimedOut."""
+        """Describe the job in its queue, waiting up to `wait_s` while it is still in an outbox.
+
+        With `cancels_refused`, a row that the broker has refused is cancelled, and the result is None. Raises:
+        UnknownJob, TimedOut.
+        """
         began_s = monotonic()
         pause_s = _RELAY_POLL_MIN_S
         has_warned = False
@@ -445,7 +449,7 @@ class _JobOfTask(Generic[R_co]):
     async def _wait_in(
         self, admin: Admin, wait_s: float | None, uuids: list[str], spent_s: float = 0.0, *, is_in_task: bool
     ) -> JobInfo[bytes]:
-        """As `_wait`, with a warning if the caller keeps a worker busy meanwhile."""
+        """Wait for the job to end. If the caller is a task, and so keeps a worker busy, a long wait logs a warning."""
         if not is_in_task:
             return await self._wait(admin, wait_s, uuids, spent_s)
         warning = asyncio.get_running_loop().call_later(_SUBTASK_WAIT_S, _warn_once_of_deadlock, self._task.name)

@@ -202,7 +202,7 @@ def _text(text: str, value: object) -> object:
 
 
 def _with_variants(plain: Any, usual: Any) -> Any:
-    """The same built-in values, in which each text that differs from that of `usual` is a variant of it."""
+    """A copy of the built-in values `plain`, in which each text that differs from that in `usual` is a `_Variant`."""
     if isinstance(plain, dict) and isinstance(usual, dict):
         return {name: _with_variants(part, usual.get(name)) for name, part in plain.items()}
     if isinstance(plain, list) and isinstance(usual, list) and len(plain) == len(usual):

@@ -180,7 +180,7 @@ class Middleware:
 
 
 def checked_middleware(given: Iterable[Middleware]) -> tuple[Middleware, ...]:
-    """Raises: TypeError."""
+    """Check that the argument is a list of `Middleware` objects, and return them. Raises: TypeError."""
     if not isinstance(given, Iterable):
         raise TypeError(f"middleware must be a list, not {type(given).__name__}")
     middleware = tuple(given)

@@ -46,7 +46,10 @@ async def _fetch(context: TaskContext, admin: Admin) -> None:
 
 
 def _jobs_of(kind: type[J], task: TaskDefinition, parents: list[FoundParent]) -> list[J]:
-    """Raises: UnknownJob, rather than leave out a parent that may be of this task."""
+    """The handles of those parents that are jobs of this task.
+
+    Raises: UnknownJob, rather than leave out a parent that may be of this task.
+    """
     jobs = []
     for uuid, found in parents:
         if found is None or (found.task is None and found.ended is None):

@@ -48,7 +48,7 @@ class DefaultOutbox(Protocol):
         """Store jobs in that transaction."""
 
     async def add_async(self, messages: Sequence[TaskMessage]) -> None:
-        """The same, for async code."""
+        """Store jobs in the application's current transaction, from async code."""
 
 
 T = TypeVar("T", bound=RegisteredTask)
@@ -60,7 +60,7 @@ class Registry(Generic[T]):
     middleware: tuple[Middleware, ...] = ()
 
     def __init__(self, application: str | None = None, defaults: Mapping[str, Any] | None = None) -> None:
-        """Raises: TypeError, ValueError, RequestError."""
+        """Check the application's name and the defaults of its tasks. Raises: TypeError, ValueError, RequestError."""
         self.group = group_of_application(application)
         self.defaults = checked_defaults(defaults)
         self.by_name: dict[str, T] = {}
@@ -122,7 +122,10 @@ class Registry(Generic[T]):
                     asyncio.run(relay.flush())
 
     def prepare(self, client: SessionClient, topic: str, *, to_send: bool = False) -> None:
-        """As `prepare_async`, for a blocking client."""
+        """Create a topic and its queue once, so that retention keeps the jobs until a worker has started.
+
+        This blocks.
+        """
         runner = client._runner()
         if topic not in self._prepared.get(runner.session, ()):
             runner.call(self.prepare_async(runner.session, topic, to_send=to_send))

@@ -69,7 +69,10 @@ class ScheduledCalls:
         return sorted(wanted, key=attrgetter("name"))
 
     async def delete(self, name: str) -> None:
-        """Raises: UnknownSchedule, or NotAuthorized if it may be in a queue that the user cannot change."""
+        """Delete the schedule with this name from all queues of the application.
+
+        Raises: UnknownSchedule, or NotAuthorized if it may be in a queue that the user cannot change.
+        """
         _check_name(name)
         error: Exception = UnknownSchedule(f"{self._topic_prefix}*", name)
         is_deleted = False

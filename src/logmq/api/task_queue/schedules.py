@@ -106,7 +106,7 @@ class QueueDeclarations(Declarations):
 
     @property
     def table(self) -> Topic[bytes]:
-        """See `Declarations.table`."""
+        """The topic with the keys that record the declared schedules. It may not exist yet."""
         return self._keys.table
 
     def _read(self, key: bytes) -> Record[bytes] | None:

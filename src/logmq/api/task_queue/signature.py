@@ -64,7 +64,10 @@ class TaskSignature:
     """The parameters and the return type of a task. Whatever has no annotation is plain JSON. Thread-safe."""
 
     def __init__(self, function: Callable[..., object], options: SignatureOptions) -> None:
-        """Raises: TypeError: an annotation cannot be resolved, or its type cannot be stored as JSON."""
+        """Resolve the annotations of a function, and prepare the conversion of each parameter.
+
+        Raises: TypeError: an annotation cannot be resolved, or its type cannot be stored as JSON.
+        """
         self._function = function
         self._name = options.name
         self._is_strict = options.is_strict
@@ -160,7 +163,10 @@ class TaskSignature:
         return bound.arguments
 
     def key_input(self, args: Sequence[object], kwargs: Mapping[str, object], call: Call) -> dict[str, Any]:
-        """As `by_name`, with values whose keys are the same if the task gets equal arguments. `call` has their JSON."""
+        """The arguments of a call by name, in the form from which its unique and exclusive keys are made.
+
+        Two calls have the same keys if the task gets equal arguments. `call` has the JSON of the arguments.
+        """
         return self.by_name(*self._convert(self._key_input, *_with_json(args, kwargs, call)))
 
     def _key_input(self, parameter: str, argument: tuple[object, Raw]) -> object:

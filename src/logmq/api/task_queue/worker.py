@@ -294,7 +294,9 @@ def run(client: WorkerClient, work: Work) -> bool:
 
 
 async def run_async(twin: WorkerClient, work: Work, check_open: Callable[[], object]) -> bool:
-    """As `run`, on the program's event loop. The set-up blocks, and so happens on another thread.
+    """Work on the program's event loop until there is a reason to stop. Returns whether that was a signal.
+
+    The set-up blocks, and so happens on another thread.
 
     `twin` has the settings of the program's asynchronous client, and `check_open` raises once that client is closed.
     """

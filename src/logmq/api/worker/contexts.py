@@ -69,7 +69,10 @@ def living(lifespan: Lifespan) -> Iterator[Variables]:
 
 @asynccontextmanager
 async def living_async(lifespan: Lifespan) -> AsyncIterator[Variables]:
-    """As `living`, for an asynchronous worker, whose `lifespan` may be of either kind."""
+    """Run a block within an async worker's `lifespan`, which may be a blocking or an async context manager.
+
+    Yields the context variables that the lifespan has set. Raises: TypeError.
+    """
     before = copy_context()
     manager = lifespan()
     if isinstance(manager, AbstractAsyncContextManager):

@@ -166,7 +166,7 @@ class Driver(Generic[S]):
             self._call_soon(partial(self.on_timed, attempt, is_timed=True))
 
     def is_in_transaction(self) -> bool:
-        """See `SaveHost.is_in_transaction`."""
+        """Whether the calling job is known to have an open transaction in its own database."""
         return databases.is_in_transaction()
 
     def restart_time_limit(self, attempt: Attempt) -> None:

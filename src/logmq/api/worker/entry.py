@@ -69,7 +69,9 @@ def _check_no_running_loop() -> None:
 async def work_beside_loop(
     handler: Handler, options: WorkOptions, client: ClientThread, check_open: Callable[[], object]
 ) -> bool:
-    """As `work`, for a coroutine. The driver is on the client's thread, so a job that blocks this loop loses no locks.
+    """Run a worker for a coroutine until the worker stops. Returns whether a signal has stopped it.
+
+    The driver is on the client's thread, so a job that blocks this loop loses no locks.
 
     Cancelling aborts the worker, and so does ClientClosed from `check_open`.
     """
@@ -88,7 +90,10 @@ async def work_beside_loop(
 async def work_on_loop(
     handler: Callable[[Any], Awaitable[object]], options: WorkOptions, session: Callable[[], ClientSession]
 ) -> None:
-    """`AsyncTopic.work`. Without processes, the driver shares the running event loop with the jobs."""
+    """Run the worker of `AsyncTopic.work` until it stops.
+
+    Without processes, the driver shares the running event loop with the jobs.
+    """
     check_handler(handler, is_async_wanted=True)
     handler = job_handler(handler, options)
     if options.processes is not None:

@@ -24,7 +24,10 @@ def is_from_signal_handler(error: BaseException) -> bool:
 
 
 def run_despite_exits(main: Coroutine[Any, Any, T], calling_job: ContextVar[object]) -> T:
-    """As `asyncio.run`, which ends if any task raises SystemExit. If a job has started it, only that task fails."""
+    """Run a coroutine on a new event loop, which survives SystemExit in any asyncio task that a job has started.
+
+    `asyncio.run` would end then. Here only that task fails.
+    """
     tasks_of_jobs: set[asyncio.Task[Any]] = set()
 
     def new_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:

@@ -42,7 +42,10 @@ def run_under_init() -> None:
 
 
 def run_under_init_if_safe() -> None:
-    """As `run_under_init`, unless the application has started children already, which a fork would lose."""
+    """In process 1, leave an init process behind and return in its child.
+
+    This does nothing if the application has already started children or threads, which a fork would lose.
+    """
     if os.getpid() == 1 and not _has_children():
         run_under_init()
 

@@ -87,7 +87,7 @@ _NO_RULES = JobRules()
 
 
 class Phase(Enum):
-    """See the module's docstring."""
+    """How far a worker is on its way from working to having stopped. The module's docstring draws the transitions."""
 
     WORKING = auto()
     DRAINING = auto()

@@ -246,7 +246,7 @@ class AutoPrefetch(FixedPrefetch):
         return self._pace.wait_max_s
 
     def note_round_trip(self, duration_s: float) -> None:
-        """See `Pace`."""
+        """Note how long the broker has taken to confirm an outcome."""
         self._pace.note_round_trip(duration_s)
 
 

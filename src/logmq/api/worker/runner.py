@@ -55,7 +55,7 @@ class InterruptHooks(Protocol):
     """How to interrupt a blocking handler that has more to stop, or to store, than its slot knows of."""
 
     def take_held_up_s(self) -> float:
-        """See `SlotStatus.take_held_up_s`."""
+        """For how long other jobs have held this job up since the last call. That does not count against its limit."""
 
     def cancel(self) -> None:
         """For a job on a thread: it was cancelled or abandoned. This must not block."""
@@ -140,7 +140,10 @@ class Runner:
         handler: Callable[[AsyncJob[Any]], Awaitable[object]],
         is_worker_cancelled: Callable[[], object],
     ) -> None:
-        """As `run`. Raises: CancelledError, if `asyncio.run` has cancelled the job together with its worker."""
+        """Await the handler of an async job, and give the attempt an outcome.
+
+        Raises: CancelledError, if `asyncio.run` has cancelled the job together with its worker.
+        """
         with observing.job_scope(attempt):
             is_in_job.set(True)
             try:

@@ -95,7 +95,7 @@ class Target:
 
 
 class TopicOrPartition(click.ParamType):
-    """`orders`, or `orders/2` for a partition."""
+    """An argument that names a topic, such as `orders`, or one of its partitions, such as `orders/2`."""
 
     name = "topic"
 

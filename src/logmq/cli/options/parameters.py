@@ -67,7 +67,7 @@ _ESCAPES = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"\\": b"\\"}
 
 
 def argument(*names: str, **attributes: Any) -> Callable[[F], F]:
-    """`click.argument`, which leaves out `help` for the releases of click that cannot show it."""
+    """Declare a command's argument, leaving out `help` for the releases of click that cannot show it."""
     if "help" not in signature(click.Argument).parameters:
         attributes.pop("help", None)
     return click.argument(*names, **attributes)

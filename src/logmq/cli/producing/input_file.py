@@ -259,7 +259,7 @@ class InputFile:
 
     @contextmanager
     def rereadable(self) -> Iterator[InputFile]:
-        """The same input as a file. A pipe is read to its end first, into a temporary file."""
+        """Yield the input as a file that can be read again. A pipe is read to its end first, into a temporary file."""
         if self._start is not None:
             yield self
             return

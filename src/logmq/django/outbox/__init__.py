@@ -38,5 +38,9 @@ def send(topic: TopicHandle[T], value: T | None, /, **options: Unpack[SendArgume
 
 
 async def asend(topic: TopicHandle[T], value: T | None, /, **options: Unpack[SendArguments]) -> None:
-    """As `send`, from async code."""
+    """Add a message for a topic of `mq` to the outbox, from async code. A worker stores it there after the commit.
+
+    The options are `key`, `headers`, `delay`, `due`, `dedup_id` and `priority`, as in `Topic.send`. Raises `TypeError`
+    for a value of the wrong type, and `ImproperlyConfigured` if the setting `LOGMQ` has no `OUTBOX`.
+    """
     await sync_to_async(send)(topic, value, **options)

@@ -19,7 +19,7 @@ class BackendOutbox:
     """Adds and finds calls, on any thread."""
 
     def __init__(self, backend_alias: str, database: str, store: TaskStore) -> None:
-        """Raises: as `OutboxRows`."""
+        """Use the outbox table in `database`. Raises: ValueError: the project's settings do not allow this outbox."""
         self._rows = OutboxRows(backend_alias, database)
         self._name = outbox_name(database, backend_alias)
         self._store = store

@@ -42,7 +42,7 @@ class ClientOutbox:
             raise ImproperlyConfigured(f"LOGMQ: {error}") from None
 
     def check(self) -> None:
-        """Raises: ImproperlyConfigured."""
+        """Check that the project's settings allow this outbox. Raises: ImproperlyConfigured."""
         self._rows  # noqa: B018 - this checks the option
 
     def add(self, messages: Sequence[TaskMessage]) -> None:
@@ -50,7 +50,7 @@ class ClientOutbox:
         self._insert([job_row(self._client, message) for message in messages])
 
     async def add_async(self, messages: Sequence[TaskMessage]) -> None:
-        """The same, on the thread that Django uses for the queries of async code."""
+        """Insert jobs into the outbox table, on the thread that Django uses for the queries of async code."""
         await sync_to_async(self.add)(messages)
 
     def send(self, topic: TopicHandle[Any], value: object, **options: Unpack[SendArguments]) -> None:

@@ -36,7 +36,10 @@ class OutboxRows:
     """The rows of one owner, which is a backend or an application. Thread-safe."""
 
     def __init__(self, owner: str, database: str) -> None:
-        """Raises: ValueError: the project's settings do not allow this outbox."""
+        """Use the rows of `owner` in `database`.
+
+        Raises: ValueError: the project's settings do not allow this outbox.
+        """
         if database not in settings.DATABASES:
             raise ValueError(f"OUTBOX must be a name in DATABASES, not {database!r}")
         if not apps.is_installed(_APP):
@@ -69,7 +72,10 @@ class OutboxRows:
             return self._job_of(id)
 
     def find_from_other_thread(self, id: str) -> Unrelayed | None:
-        """The same on a thread of a pool, while the caller waits. Only in a test does it see uncommitted rows."""
+        """Find the job with this id on a thread of a pool, while the caller waits.
+
+        Only in a test does that thread see the caller's uncommitted rows.
+        """
         with self._on_other_thread():
             return self._job_of(id)
 
@@ -90,7 +96,7 @@ class OutboxRows:
             return not row.is_being_tried and self.for_relay("").delete([row.id], row.claimed_until_ms) > 0
 
     def for_relay(self, name: str, group: str | None = None) -> Table:
-        """The same rows for a new relay, which reports them under `name`.
+        """These rows as a table for a new relay, which reports them under `name`.
 
         With a `group`, the rows for the queues of other groups are foreign.
         """

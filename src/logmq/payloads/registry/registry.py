@@ -37,14 +37,14 @@ class Registry:
         self._failure: tuple[str, float] | None = None
 
     async def schema(self, place: str, *, serialized: bool) -> SchemaAnswer:
-        """See `SchemaSource.schema`."""
+        """Ask the registry for the schema at `ids/12` or `guids/...`. Raises: UndecodablePayload."""
         try:
             return await self._ask(f"/schemas/{place}" + f"?{_SERIALIZED}" * serialized)
         except NotThere:
             raise UndecodablePayload(f"{self._site.name} has no schema {place.partition('/')[2]}") from None
 
     async def referenced(self, reference: Reference, *, serialized: bool) -> SchemaAnswer:
-        """See `SchemaSource.referenced`."""
+        """Ask the registry for the schema that a reference names, even if it was softly deleted."""
         path = f"/subjects/{quote(reference.subject, safe='')}/versions/{reference.version}"
         return await self._ask(f"{path}?deleted=true" + f"&{_SERIALIZED}" * serialized)
 

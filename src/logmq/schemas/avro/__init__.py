@@ -29,7 +29,7 @@ class ParsedAvro:
         return Forms(text_of(self._types, normalize=False), text_of(self._types, normalize=True))
 
     def comparable_texts(self, *, loose: bool) -> list[str]:
-        """See `Parsed.comparable_texts`."""
+        """The schema's text without differences in spelling. With `loose`, it is normalized too."""
         return [comparable_text(self._types, loose=loose)]
 
     def field_names(self) -> list[str]:

@@ -38,7 +38,10 @@ def comparable_text(types: Types, *, loose: bool) -> str:
 
 
 def check_repeated(types: Types) -> None:
-    """As in Java, the definitions of one type may differ only in documentation and aliases. Raises: InvalidSchema."""
+    """Check that all definitions of one type agree. Raises: InvalidSchema.
+
+    As in Java, they may differ only in documentation and aliases.
+    """
     writer = _ComparableWriter(types, True, set(types.definitions))
 
     def essentials(name: str, schema: dict[str, Any]) -> Any:

@@ -30,7 +30,7 @@ class ParsedJsonSchema:
         return Forms(write_json(self._value), write_json(with_sorted_keys(self._value)))
 
     def comparable_texts(self, *, loose: bool) -> list[str]:
-        """See `Parsed.comparable_texts`."""
+        """The schema's JSON without differences in spelling. With `loose`, keys are sorted and 1.0 becomes 1."""
         value = with_doubles(self._value, loose=loose)
         return [write_json(with_sorted_keys(value) if loose else value)]
 

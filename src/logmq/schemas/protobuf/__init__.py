@@ -66,7 +66,10 @@ class ParsedProtobuf:
         return Forms(text_of(self._written), text_of(self._file))
 
     def comparable_texts(self, *, loose: bool) -> list[str]:
-        """See `Parsed.comparable_texts`. A client that fetches the descriptor sends it back without custom options."""
+        """The schema's text without differences in spelling, and with `loose` also the text that clients may send back.
+
+        A client that fetches the descriptor sends it back without custom options.
+        """
         if not loose:
             return [text_of(self._written)]
         fetched = ParsedProtobuf(Source("PROTOBUF", self.serialized(), self._references))

@@ -27,7 +27,7 @@ class HttpRequest(Struct, Generic[A], frozen=True):
     answer: type[A] | None
 
     def with_answer(self, kind: type[B]) -> HttpRequest[B]:
-        """The same request, with its response decoded as another type, such as `dict` to keep all that was sent."""
+        """A copy of the request whose response is decoded as another type, such as `dict` to keep all that was sent."""
         return HttpRequest(self.method, self.target, self.body, kind)
 
 

@@ -135,7 +135,7 @@ class JobQuery(DecodingQuery, frozen=True):
 
 
 class FindJobQuery(JobQuery, frozen=True):
-    """The same, and where to look for the job first."""
+    """How to show the message of a job, how long to wait for its end, and where to look for the job first."""
 
     topic: Annotated[str | None, Meta(description="the topic whose queue is searched first")] = None
     check_elsewhere: Annotated[

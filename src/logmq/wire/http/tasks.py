@@ -381,7 +381,11 @@ def offered_states(accepted: object) -> list[str]:
 
 
 def found_state(group: str, job: DescribedJob) -> FoundState:
-    """As `task_state`, for any application. Those in other groups keep their results elsewhere."""
+    """The state of a job in the words of tasks, for the application with this group.
+
+    Applications in other groups than the default keep their results elsewhere, so a job is `done` if its record says
+    so.
+    """
     state = task_state(job)
     recorded = None if state != "finished" or job.ended is None else job.ended.outcome
     if recorded == "acknowledged":

@@ -34,7 +34,7 @@ class Adapter:
     """pydantic's `TypeAdapter` for one annotation, with the corrections. Thread-safe."""
 
     def __init__(self, kind: Any) -> None:
-        """Raises: ImportError; TypeError: pydantic does not know one of the types."""
+        """Build pydantic's adapter for a type. Raises: ImportError; TypeError: pydantic does not know a part of it."""
         from pydantic import PydanticUserError, TypeAdapter  # noqa: PLC0415 - it is optional
 
         try:

@@ -130,7 +130,10 @@ def annotations_in(kind: Any, *, enters_models: bool = True) -> Iterator[Any]:
 
 
 def paths_in(kind: Any, *, enters_models: bool = True) -> Iterator[tuple[str, Any]]:
-    """The same, each after the fields that lead to it, as in `.address.city`."""
+    """Yield an annotation with its arguments and the annotations of its fields, at any depth.
+
+    Each comes after the path of fields that leads to it, such as `.address.city`.
+    """
     pending = [("", kind)]
     entered = set()
     while pending:

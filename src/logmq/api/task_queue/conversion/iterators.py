@@ -129,7 +129,7 @@ def _is_from_pydantic(value: object) -> bool:
 
 
 class _Failure(Iterator[Any]):
-    """Raises an error in place of each item."""
+    """An iterator that raises a given error in place of each item."""
 
     def __init__(self, error: Exception) -> None:
         self._error = error

@@ -157,7 +157,7 @@ class Msgspec:
     """msgspec, which passes the models within a value on to pydantic."""
 
     def __init__(self, kind: Any, name: str) -> None:
-        """Raises: TypeError."""
+        """Build the decoder and the checks for an annotation. Raises: TypeError: msgspec cannot convert the type."""
         self._kind = kind
         kind = with_enum_choices(kind)
         self.load = json_decoder(kind, name, pydantic_decoder)
@@ -165,7 +165,7 @@ class Msgspec:
 
     @cached_property
     def formats(self) -> list[Format]:
-        """See `Library`."""
+        """The ways for msgspec to write a value, in the order in which to try them."""
         schemas = []
         for model in filter(is_model, annotations_in(self._kind, enters_models=False)):
             with suppress(Exception):  # it refers to an undefined class, which matters only if a value has the model
@@ -180,11 +180,11 @@ class Msgspec:
         return formats
 
     def accepted(self, value: object) -> object:
-        """See `Library`."""
+        """Check that a value has the type, and return what msgspec should encode."""
         return self._checks.accepted(value)
 
     def refuse_loss(self, value: object, valid: object, stored: bytes, decode: Decoder) -> None:
-        """See `Library`."""
+        """Raise unless the value can be read back from the JSON in `stored`."""
         self._checks.refuse_loss(value, stored, decode)
 
 
@@ -199,7 +199,7 @@ class Pydantic:
 
     @cached_property
     def formats(self) -> list[Format]:
-        """See `Library`."""
+        """The ways for pydantic to write a value, in the order in which to try them."""
         schema = self._adapter.schema
         formats = _formats(lambda **options: partial(self._dump, **options), *_in_order([schema]))
         return formats + _with_short_texts(formats) if has_node(schema, "json") else formats
@@ -210,11 +210,11 @@ class Pydantic:
         return self._adapter.dump(value, round_trip=True, warnings=False, **options)
 
     def accepted(self, value: object) -> object:
-        """See `Library`."""
+        """Let pydantic check that a value has the type, and return what to encode."""
         return self._adapter.accepted(value)
 
     def refuse_loss(self, value: object, valid: object, stored: bytes, decode: Decoder) -> None:
-        """See `Library`."""
+        """Decode `stored`, and raise ValueError if a part of `valid` or one of its secrets has been lost."""
         arrived = decode(stored)
         if (loss := find_loss(valid, arrived, as_json)) is not None:
             raise ValueError(f"{loss}; convert it yourself, or declare a type that can hold it")

@@ -85,7 +85,7 @@ def reason(error: Exception) -> str:
 
 
 def reason_without_secrets(error: Exception) -> str:
-    """The same for a value with secrets, which the text of any error may quote."""
+    """Why a value with secrets was refused, in one line. It leaves out the error's text, which may quote a secret."""
     cause = validation_error_in(error)
     summary = type(error).__name__ if cause is None else _problems_of(cause, "type")
     return f"{summary} (the details are left out, since they may quote a secret)"

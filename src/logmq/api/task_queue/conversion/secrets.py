@@ -40,7 +40,11 @@ def declares_secrets(kind: object) -> bool:
 
 
 def may_have_secrets(kind: object) -> bool:
-    """The same, or whether it leaves a part of its values open, or has a class whose parts it does not name."""
+    """Whether a value of this type could contain a secret.
+
+    That is so if the annotation declares a secret, leaves a part of its values open, or has a class whose parts it does
+    not name.
+    """
     return declares_secrets(kind) or any(
         is_foreign(one) or _keeps_other_keys(class_of(one)) or not is_declared_in_full(one)
         for one in annotations_in(kind)
@@ -103,7 +107,10 @@ def revealed_json(value: object, encoded: bytes) -> bytes:
 
 
 def revealed(value: object, tree: Any) -> Any:
-    """The same for decoded JSON. What a model's own serializer has made of a secret is kept."""
+    """Put the secrets of `value` in place of their masks in `tree`, which is its decoded JSON.
+
+    What a model's own serializer has made of a secret is kept.
+    """
     if is_secret(secret := without_root(value)):
         return _content_of(secret) if tree in (MASK, str(secret)) else tree
 

@@ -158,7 +158,7 @@ def _may_have_models(value: object, whole: bytes) -> bool:
 
 
 def _revealing(one: Format) -> Format:
-    """The same format, with secrets in place of their masks."""
+    """A copy of a format that writes secrets in place of their masks."""
     return one._replace(whole=partial(_revealed, one.whole), only_set=partial(_revealed, one.only_set))
 
 

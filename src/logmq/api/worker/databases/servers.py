@@ -115,7 +115,10 @@ class MySQL:
 
 
 class AsyncMySQL(MySQL):
-    """The same with an async driver under SQLAlchemy. When their task is cancelled, those only disconnect."""
+    """Cancels a MySQL query of an async driver under SQLAlchemy.
+
+    When its task is cancelled, such a driver only disconnects.
+    """
 
     def cancel(self) -> None:
         """The second connection has an event loop of its own."""

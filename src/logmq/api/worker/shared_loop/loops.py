@@ -320,7 +320,10 @@ class _WaitingThread(Executor):
         return self._ended
 
     def run_one(self) -> None:
-        """Raises: what the call raises. The event loop does not see that, since SystemExit would end it."""
+        """Wait for the next call, and run it on this thread.
+
+        Raises: what the call raises. The event loop does not see that, since SystemExit would end it.
+        """
         try:
             self._calls.get()()
         finally:

@@ -116,7 +116,10 @@ class MixedSlots(ThreadSlots):
         return attempt not in self._async_attempts
 
     def interrupt(self, attempt: Attempt, interruption: Interruption) -> None:
-        """As in the slots of the job's kind."""
+        """Interrupt a job that runs on a thread.
+
+        An async job is abandoned if it was cancelled, and otherwise left alone.
+        """
         if attempt not in self._async_attempts:
             super().interrupt(attempt, interruption)
         elif interruption is JOB_CANCELLED:

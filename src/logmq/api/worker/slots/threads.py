@@ -33,7 +33,7 @@ from logmq.client.errors import ClientClosed
 
 
 class ThreadSlots(SupervisedSlots):
-    """As many threads as there are running and abandoned jobs. The driver is on the event loop of `client`."""
+    """Runs jobs on threads, one for each running or abandoned job. The driver is on the event loop of `client`."""
 
     def __init__(
         self, handler: Callable[[Job[Any]], object], options: WorkOptions, client: SessionThread, owner: SlotOwner

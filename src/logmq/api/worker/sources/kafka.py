@@ -28,7 +28,7 @@ class KafkaSource:
     """A `Source`. It leaves locks, and the outcomes that no stream sends, to a `JobWorker`. Not thread-safe."""
 
     def __init__(self, handle: WorkerHandle, on_reconnect: Callable[[], Awaitable[None]] | None = None) -> None:
-        """See `WorkerTopics.on_reconnect`."""
+        """Make a source for the worker behind `handle`. `on_reconnect` is the hook of `WorkerTopics.on_reconnect`."""
         self.group = handle.group
         self.handle: JobHandle = handle
         self.call_soon = handle.call_soon
@@ -104,7 +104,10 @@ class KafkaSource:
             resolve(self._poll)
 
     async def supply(self, *, outlasts_outages: bool) -> None:
-        """Raises: TimedOut, unless it `outlasts_outages` and has reached the broker before; final errors."""
+        """Get jobs from the broker for the worker, until the worker is interrupted.
+
+        Raises: TimedOut, unless it `outlasts_outages` and has reached the broker before; final errors.
+        """
         await self.worker.until_interrupted(partial(self._supply, outlasts_outages))
 
     def end_supply(self) -> None:

@@ -119,7 +119,7 @@ class JobStream:
 
     @property
     def delivery_lag_s(self) -> float:
-        """See `SourceStatus.delivery_lag_s`."""
+        """How long after the broker's answer to an outcome the job that takes its place may still arrive."""
         return _DELIVERY_LAG_S if self._sends_early or self._prefetch_limit else 0
 
     async def run(self, stop: asyncio.Future[None]) -> JobsResponse:

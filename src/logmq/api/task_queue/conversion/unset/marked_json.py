@@ -76,7 +76,7 @@ def mark_count(stored: bytes) -> int:
 
 
 def without_marks(stored: bytes) -> bytes:
-    """The same JSON without the white space of its marks."""
+    """Remove the white space that marks unset fields from stored JSON."""
     return stored.replace(b"\t: ", b":").replace(b"\t ", b"").translate(None, b"\t")
 
 

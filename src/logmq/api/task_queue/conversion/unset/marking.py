@@ -157,7 +157,10 @@ def with_inexact_marks(marking: Marking, decode: Callable[[bytes], Any]) -> byte
 
 
 def as_inexact(stored: bytes) -> bytes:
-    """The same JSON for a model that does not accept its own defaults as input. Decoding it runs their factories."""
+    """Turn the marks of unset fields into inexact ones, so that decoding runs the factories of those fields.
+
+    This is for a model that does not accept its own defaults as input.
+    """
     return stored.replace(bytes(Mark.OWN.value), bytes(Mark.INEXACT.value))
 
 

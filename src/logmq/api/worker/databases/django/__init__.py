@@ -83,13 +83,19 @@ def end_thread() -> None:
 
 
 def lent_by_test(*, to_jobs: bool) -> AbstractContextManager[object]:
-    """See `lending.lent_by_test`."""
+    """A block in which relays borrow this thread's Django connections, and with `to_jobs` so may jobs.
+
+    The block does nothing unless Django is set up.
+    """
     block: AbstractContextManager[object] = _connections().lending.lent_by_test(to_jobs) if is_set_up() else _NO_BLOCK
     return block
 
 
 def lent_by_writers() -> AbstractContextManager[object]:
-    """See `lending.lent_by_writers`."""
+    """A block in which relays borrow the Django connections that have last added to an outbox in a test.
+
+    It is for any thread for which the test is waiting, and does nothing unless Django is set up.
+    """
     block: AbstractContextManager[object] = _connections().lending.lent_by_writers() if is_set_up() else _NO_BLOCK
     return block
 

@@ -368,7 +368,7 @@ class Child(JobHandle):
         self.interrupts.react = lambda _: hooks.react()
 
     def raised_interruption(self) -> BaseException | None:
-        """See `Host.raised_interruption`."""
+        """If an exception was raised in the running job: its failure, or JobInterrupted if it is to be released."""
         return None if self.interrupts.received is None else self.interrupts.failure()
 
     def is_cancelled(self, attempt: Attempt) -> bool:
@@ -414,7 +414,7 @@ class Child(JobHandle):
             self.restart_time_limit(attempt)
 
     def is_in_transaction(self) -> bool:
-        """See `SaveHost.is_in_transaction`."""
+        """Whether the running job is known to have an open transaction in its own database."""
         return databases.is_in_transaction()
 
     def restart_time_limit(self, attempt: Attempt) -> None:

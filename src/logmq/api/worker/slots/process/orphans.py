@@ -46,7 +46,7 @@ class Family(NamedTuple):
     """When the job began, by `current_tick`, if the group is older than that."""
 
     def encode(self) -> str:
-        """As the guard reads it."""
+        """The family as the text that the guard reads."""
         return f"{self.group_id} {self.began_tick} {self.mark}"
 
     @classmethod

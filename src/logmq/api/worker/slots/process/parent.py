@@ -286,7 +286,7 @@ class ProcessSlots(SupervisedSlots):
             self._client.call_soon(partial(self._expect_end, child, _CHECK_S))
 
     def _check_wait(self, start: Start) -> None:
-        """The same for a child that does not exist yet. Raises: TimeoutError."""
+        """Raise TimeoutError if the worker should no longer wait for a child that does not exist yet."""
         if self._owner.is_stopping() and start.elapsed_s >= _EXIT_S:
             raise TimeoutError("the worker is stopping")
         self._retries.check(start, "a worker process")

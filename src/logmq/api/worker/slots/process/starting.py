@@ -253,7 +253,7 @@ def _start_on_thread(process: BaseProcess, check_wait: Callable[[], None]) -> No
 
 
 def _start(process: BaseProcess) -> None:
-    """Raises: OSError; TypeError: its arguments cannot be pickled."""
+    """Start a child process. Raises: OSError; TypeError: its arguments cannot be pickled."""
     try:
         process.start()
     except (EOFError, ConnectionError):  # since Python 3.14.1, a fork server loads the program

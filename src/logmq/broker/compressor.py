@@ -88,7 +88,11 @@ class Compressor:
         await self._tasks.wait()
 
     def append(self, appends: Sequence[Append], *, atomic: bool = False, at_once: bool = False) -> Appending:
-        """See `RecordStore.append`. Results may also be CannotDecompress and MalformedRecord."""
+        """Compress the appends whose topics ask for it, and pass all of them on to the store, in order per partition.
+
+        Arguments and results are those of `RecordStore.append`. A result may also be CannotDecompress or
+        MalformedRecord.
+        """
         for append in appends:  # every message passes here, so this makes no Python calls
             topic = self._topics.by_name.get(append.partition.topic)
             if self._last_held or (topic is not None and topic.settings.compression_type != "producer"):
@@ -115,7 +119,10 @@ class Compressor:
         return call
 
     def backpressure(self) -> asyncio.Future[None] | None:
-        """See `RecordStore.backpressure`."""
+        """None while more appends are welcome; otherwise a future that completes when they are again.
+
+        Too many bytes may be waiting for compression here, or for a commit in the store.
+        """
         if self._held_size < self._size_max:
             return self._store.backpressure()
         if self._capacity is None:

@@ -45,7 +45,7 @@ class KnownTopics(Protocol):
         ...
 
     async def find(self, name: str) -> TopicMetadata:
-        """As `get`, even if another broker created the topic a moment ago."""
+        """The topic with this name, even if another broker created it a moment ago."""
         ...
 
     async def refresh(self) -> None:

@@ -157,7 +157,10 @@ class KeyLayouts:
     # -- changing ------------------------------------------------------------------------------------------------------
 
     async def add_partitions(self, name: str, partition_count: int) -> TopicMetadata:
-        """See `KeyMover.add_partitions`. Raises: as `change`."""
+        """Grow a topic to `partition_count` partitions, and change its key layout if that moves keys.
+
+        Raises: as `change`.
+        """
         store = partial(self._topics.add_partitions, name, partition_count)
         while True:
             topic = await self.resumed(name)
@@ -169,7 +172,10 @@ class KeyLayouts:
                 return topic
 
     async def store_settings(self, name: str, values: Mapping[str, SettingValue], reset: list[str]) -> TopicMetadata:
-        """See `KeyMover.store_settings`. Raises: as `change`."""
+        """Set some of a topic's settings and reset others. If they change how keys are placed, change the layout too.
+
+        Raises: as `change`.
+        """
         store = partial(self._topics.store_settings, name, values, reset)
         await self.refresh()  # another broker may just have changed the hash
         while True:

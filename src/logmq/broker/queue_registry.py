@@ -88,7 +88,7 @@ class QueueRegistry:
         return all(one.kafka_only for one in self.of_group(group).values())
 
     def is_limited(self, group: str, topic: str) -> bool:
-        """See `Registration.is_limited`."""
+        """Whether only readers of its topic have used a queue, so that its holds on retention are limited."""
         entry = self.of_group(group).get(topic)
         return entry is not None and entry.is_limited
 

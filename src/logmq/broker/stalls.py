@@ -43,11 +43,11 @@ class ServingClock:
         self._timer: asyncio.TimerHandle | None = None
 
     def now_ms(self) -> int:
-        """See `Clock.now_ms`. The date does not stop."""
+        """The date in milliseconds since the epoch, which goes on during a stall."""
         return self._clock.now_ms()
 
     def monotonic(self) -> float:
-        """See `Clock.monotonic`."""
+        """Monotonic seconds that leave out the broker's stalls, including one that is still going on."""
         now_s = self._clock.monotonic() - self._stalled_s
         stall_s = SYSTEM_CLOCK.monotonic() - self._runs_until_s
         return now_s - stall_s if stall_s > 0 else now_s

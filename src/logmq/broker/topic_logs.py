@@ -203,7 +203,10 @@ class TopicLogs:
 
 
 def _largest_timestamp(data: bytes, offset: int, largest: tuple[int, int]) -> tuple[int, int]:
-    """As `find_largest_timestamp`, in some batches from `offset` on. `largest` is the result for those before them."""
+    """Offset and timestamp of the first record with the largest timestamp, in some batches from `offset` on.
+
+    `largest` is the result for the batches before these.
+    """
     for position, header in batches.headers(data):
         if header.max_timestamp_ms <= largest[1] and header.is_dated:
             continue
@@ -215,7 +218,10 @@ def _largest_timestamp(data: bytes, offset: int, largest: tuple[int, int]) -> tu
 
 
 def _first_record_at(data: bytes, offset: int, timestamp_ms: int) -> tuple[int, int] | None:
-    """As `find_timestamp`, in some batches from `offset` on. One that cannot be read has the time in its header."""
+    """Offset and timestamp of the first record at or after `timestamp_ms`, in some batches from `offset` on.
+
+    A batch that cannot be read counts with the time in its header. Returns None if no record is that late.
+    """
     for position, header in batches.headers(data):
         if header.max_timestamp_ms < timestamp_ms and header.is_dated:
             continue

@@ -196,13 +196,19 @@ class Topics:
         return self.get(name)
 
     async def find_partition(self, partition: TopicPartition) -> TopicMetadata:
-        """As `check_partition`, even if another broker added the partition a moment ago. Raises also Unavailable."""
+        """The topic of a partition that exists, even if another broker added the partition a moment ago.
+
+        Raises: InvalidTopicName, UnknownTopic, UnknownPartition, Unavailable.
+        """
         if partition.index >= (await self.find(partition.topic)).partition_count:
             await self._await_changes()
         return self.check_partition(partition)
 
     async def _await_changes(self) -> None:
-        """As `refresh`, which reads all topics. A single broker only has to wait for a change of its own."""
+        """Learn of all changes of topics that were made before this call.
+
+        In a cluster, that reads all topics. A single broker only has to wait for a change of its own.
+        """
         if self._alone:
             async with self.changing:
                 return
@@ -385,7 +391,10 @@ class Topics:
         return topic
 
     async def revise_layout(self, name: str, revise: ReviseLayout) -> TopicMetadata:
-        """See `Meta.revise_layout`. Raises: UnknownTopic, DiskFull, Unavailable."""
+        """Replace a topic's key layout by what `revise` makes of it, with no other change in between.
+
+        Raises: UnknownTopic, DiskFull, Unavailable.
+        """
         async with self.changing:
             topic = await self._meta.revise_layout(name, revise)
             if self._alone:

@@ -26,7 +26,10 @@ from logmq.storage.read_checks import wrong_read
 async def read(
     logs: TopicLogs, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False
 ) -> Chunk:
-    """See `RecordStore.read`. It does not wait if the data is in the page cache."""
+    """Read a chunk from `offset` on, and check that the store has skipped no record.
+
+    This does not wait if the data is in the page cache. Arguments and errors are those of `RecordStore.read`.
+    """
     records = logs.records
     chunk = await _read(records, partition, offset, size_max, uncommitted=uncommitted)
 

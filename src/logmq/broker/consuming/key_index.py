@@ -64,7 +64,7 @@ class KeyIndex:
         return found or self._unindexed(partition, start)
 
     async def find_lasts(self, partition: TopicPartition, keys: list[bytes]) -> list[Found]:
-        """As `find`, for the last entry of each key, with one call to the leader for many keys."""
+        """Find the last entry of each key, with one call to the partition's leader for many keys."""
         results: list[Found] = []
         for start in range(0, len(keys), PLACED_KEYS_MAX):
             some = keys[start : start + PLACED_KEYS_MAX]
@@ -87,7 +87,10 @@ class KeyIndex:
             await self._indexes.led(partition).catch_up()
 
     def recent_offset(self, partition: TopicPartition, key: bytes, end: int) -> int | None:
-        """See `PartitionIndex.recent_offset`. Raises: NotLeader."""
+        """The offset of a key's last record, if the memtable has that record and all later ones before `end`.
+
+        Raises: NotLeader.
+        """
         return self._indexes.led(partition).recent_offset(key, end)
 
     @asynccontextmanager
@@ -164,7 +167,10 @@ class KeyIndexes:
 
     @served("keys.find")
     async def find_here(self, partition: TopicPartition, key: bytes, start: int, count: int | None) -> Found | None:
-        """As `KeyIndex.find`, on the leader. None if the index cannot be used at the moment."""
+        """On the leader, find a key's first `count` entries from `start` on, or its last entry if `count` is None.
+
+        Returns None if the index cannot be used at the moment.
+        """
         if self._logs.topics.get(partition.topic).format is Format.PLAIN:  # the caller has heard of a conversion first
             return None
         try:
@@ -174,7 +180,7 @@ class KeyIndexes:
 
     @served("keys.find_lasts")
     async def find_lasts_here(self, partition: TopicPartition, keys: list[bytes]) -> list[Found] | None:
-        """As `find_here`, for the last entry of each key."""
+        """On the leader, find the last entry of each key. Returns None if the index cannot be used at the moment."""
         if len(keys) > SEARCHED_KEYS_MAX and self._logs.topics.get(partition.topic).format is not Format.PLAIN:
             with suppress(KeyStorageFailed):
                 await self._build(self.led(partition))
@@ -195,7 +201,7 @@ class KeyIndexes:
 
     @served("keys.fetch")
     async def fetch_here(self, partition: TopicPartition, key: bytes, hits: list[Hit]) -> Fetched:
-        """As `KeyIndex.fetch`, on the leader."""
+        """On the leader, read the records of a key's first hits."""
         return await fetch(self._logs, partition, key, hits, self.led(partition).position_of)
 
     # -- upkeep ------------------------------------------------------------------------------------------------------
@@ -207,7 +213,10 @@ class KeyIndexes:
         self._schedule_upkeep()
 
     def on_led(self, _led: set[TopicPartition], lost: set[TopicPartition]) -> None:
-        """See `Led`. The next leader changes the files, so nothing that is known of them may be used again."""
+        """Close the indexes of the partitions that this broker no longer leads, and survey those that it leads.
+
+        The next leader changes the files, so nothing that is known of them may be used again.
+        """
         for log_id, upkeep in list(self._led.items()):
             if upkeep.index.partition in lost:
                 self._led.pop(log_id).index.close()

@@ -72,7 +72,10 @@ class KeyPath:
         return await _page_of(self._in_order(start, count_left + 1), count_left, size_left)
 
     async def page_after(self, last: LastIs, count: int, size: int) -> OrderedPage:
-        """As `page`, after a record that a client has seen. Raises also Conflict, if that was lost or overtaken."""
+        """The key's records after one that a client has seen: at most `count`, and about `size` bytes.
+
+        Raises: Conflict, if that record was lost or overtaken; and as `page`.
+        """
         # Begin at that record itself: the next offset may belong to a much later part of the history.
         page = await self.page(None, Place(last.partition, last.offset), count + 1, size)
         await self.check_seen(last)
@@ -90,7 +93,10 @@ class KeyPath:
         return page
 
     async def unseen(self, seen: Mapping[int, LastIs], count: int, size: int) -> UnseenPage:
-        """As `page_after`, given the last record that a client has seen in each partition."""
+        """The key's records that a client has not seen, given the last record that it has seen in each partition.
+
+        The page has at most `count` records, and about `size` bytes. Raises: Conflict, if a seen record was lost.
+        """
         async for last in in_turns(seen.values()):
             if await self._has_lost(last):
                 raise lost_message(self._topic.name, last.partition, last.offset)

@@ -67,7 +67,7 @@ async def find_newest(
 async def look_up_for_client(
     logs: TopicLogs, indexes: KeyIndexes, share: Share, topic: TopicMetadata, key: bytes, index: int | None = None
 ) -> KeyLookup:
-    """As `look_up`, but a large record waits until `share` has memory for it."""
+    """Search for the newest record of a key. If that record is large, wait until `share` has memory for it."""
     return await share.load(
         lambda _: look_up(logs, indexes, topic, key, index),
         lambda lookup: 0 if lookup.newest is None else size_of(lookup.newest[1]),
@@ -78,7 +78,11 @@ async def look_up_for_client(
 async def look_up(
     logs: TopicLogs, indexes: KeyIndexes, topic: TopicMetadata, key: bytes, index: int | None
 ) -> KeyLookup:
-    """As `find_newest`, but return the finished search."""
+    """Search a topic, or only the partition `index`, for the newest record of a key. Returns the finished search.
+
+    The partitions in which a known hash places the key are searched first. If the key is there, other partitions that
+    cannot be read do not matter.
+    """
     lookup = KeyLookup(logs, key, indexes.of(topic) or indexes.existing(topic))
     if index is not None:
         await lookup.search([TopicPartition(topic.name, index)])
@@ -199,7 +203,10 @@ class KeyLookup:
         return None
 
     async def _scan_forwards(self, partition: TopicPartition, offset: int, end: int, size_max: int) -> int | None:
-        """Raises: Damaged, UnreadableBatch: records after the last one with the key cannot be read."""
+        """The offset of the key's last record in `[offset, end)`, found by reading that whole range; None without one.
+
+        Raises: Damaged, UnreadableBatch: records after the last one with the key cannot be read.
+        """
         last: int | Damaged | UnreadableBatch | None = None
         while offset < end:
             try:

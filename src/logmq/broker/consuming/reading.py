@@ -65,7 +65,7 @@ async def find_records(
 
 
 async def _records_in(topic: TopicMetadata, chunk: Chunk, offset: int, count_max: int, size_max: int) -> RecordPage:
-    """`records_in`, in a thread if it would block the event loop for long."""
+    """Decode the records of a chunk from `offset` on, on a thread if that would block the event loop for long."""
     if count_max <= _FEW and (chunk.is_plain(topic) or is_small(chunk.data, _SMALL_SIZE)):
         return records_in(topic, chunk, offset, count_max=count_max, size_max=size_max)
     return await asyncio.to_thread(records_in, topic, chunk, offset, count_max=count_max, size_max=size_max)

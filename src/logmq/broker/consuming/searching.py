@@ -136,7 +136,7 @@ def _frames(chunk: Chunk, offset: int, text: Text) -> Iterator[tuple[list[BatchR
 
 
 def _batches(chunk: Chunk, offset: int, text: Text) -> Iterator[tuple[list[BatchRecord], int, int]]:
-    """As `_frames`, batch by batch."""
+    """For each batch, yield the records that may match, how many were scanned, and the offset after them."""
     size = 0
     for position, header in batches.headers(chunk.data):
         if header.next_offset <= offset:

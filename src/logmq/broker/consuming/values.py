@@ -59,7 +59,10 @@ class PlainMessages:
         """The position after the last frame that was found."""
 
     def find(self, offset: int, count: int) -> int:
-        """See `ChunkMessages.find`."""
+        """The index in `offsets` of the first message at or after `offset`, or `len(offsets)` if there is none.
+
+        This walks over frames until up to `count` messages from there on are known.
+        """
         if not self.offsets:
             self._walk(count)
         while self.offsets[-1] < offset and self._walk(len(self.offsets) + count):
@@ -71,7 +74,7 @@ class PlainMessages:
         return index
 
     def payloads(self, start: int, stop: int) -> list[bytes]:
-        """See `ChunkMessages.payloads`."""
+        """Cut the payloads of the messages with the indices `[start, stop)` out of their frames."""
         first = self.first_offset
         if stop == start + 1:
             position = self.offsets[start] - first + frames.HEADER_SIZE
@@ -133,7 +136,10 @@ class BatchMessages:
         """The records of the next batch if it is large, or why it has none."""
 
     def find(self, offset: int, count: int) -> int:
-        """See `ChunkMessages.find`. Raises: UnreadableBatch, LargeBatch."""
+        """The index in `offsets` of the first message at or after `offset`, or `len(offsets)` if there is none.
+
+        This decodes batches until up to `count` messages from there on are known. Raises: UnreadableBatch, LargeBatch.
+        """
         while not self.offsets or self.offsets[-1] < offset:
             if not self._take_batch(offset):
                 return len(self.offsets)
@@ -143,7 +149,7 @@ class BatchMessages:
         return index
 
     def payloads(self, start: int, stop: int) -> list[bytes]:
-        """See `ChunkMessages.payloads`."""
+        """The payloads of the messages with the indices `[start, stop)`, which `find` has decoded."""
         return self._payloads[start:stop]
 
     @property

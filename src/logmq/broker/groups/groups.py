@@ -151,7 +151,7 @@ class Groups:
         return self.coordinators.of(check_group_name(name)).coordinator
 
     async def find(self, name: str) -> GroupCoordinator:
-        """As `of`. For an unknown group it first looks for queues that another broker may have just created."""
+        """The coordinator of a group. For an unknown group, first look for queues that another broker has just made."""
         if not self.of(name).exists(name):
             await self.refresh_queues()
         return self.of(name)

@@ -56,7 +56,10 @@ class Surveys:
         """By the name of the topic."""
 
     async def find(self, partition: TopicPartition, pause: Pause) -> MovedKeys:
-        """See `FindMovedKeys`."""
+        """Tell compaction which keys of a partition have moved, surveying the topic again if the last survey is old.
+
+        Work on threads calls `pause`. This raises only what `pause` raises.
+        """
         topics = self._logs.topics.by_name
         topic = topics.get(partition.topic)
         if topic is None or topic.partition_count == 1 or topic.internal:
@@ -92,7 +95,7 @@ class Surveys:
         return _Known(_version_of(topic), findings, now_s, now_s + _REST * (now_s - began_s))
 
     async def _survey(self, topic: TopicMetadata, before: _Findings | None, pause: Pause) -> _Findings:
-        """Raises: LogMQError."""
+        """Find the moved keys of all partitions of a topic, unless `before` still holds. Raises: LogMQError."""
         generations = Generations(topic, self._logs.epochs)
         survey = Survey(self._logs, generations, pause)
         if not generations.may_split_keys and await survey.are_keys_at_home():

@@ -215,7 +215,11 @@ class ConditionalAppends:
 
     @served("conditions.append")
     async def append_here(self, request: ConditionalAppend, index: int, version: int = 0) -> Stored:
-        """As `append`, in a partition that this broker leads. `version` is that of the layout that chose it, if any."""
+        """Store records in the partition `index`, which this broker leads, if their condition holds.
+
+        `version` is that of the key layout that chose the partition, if any. Durability and errors are those of
+        `append`.
+        """
         partition = TopicPartition(request.topic, index)
         topic = await self._logs.topics.find_partition(partition)
         if version > topic.layout_version:
@@ -384,7 +388,10 @@ class ConditionalAppends:
         return KeyLookup(self._logs, key, self._indexes.ensure(topic))
 
     async def _find(self, lookup: KeyLookup, partitions: list[TopicPartition], *, is_final: bool) -> Lasts:
-        """Raises: Undecided, if a transaction may hide that a partition has the key, or with `is_final` any record."""
+        """The last record of a key in each of these partitions that has one.
+
+        Raises: Undecided, if a transaction may hide that a partition has the key, or with `is_final` any record.
+        """
         await self._logs.refresh_bounds(partitions)
         lasts = {}
         async for partition in in_turns(partitions):

@@ -64,7 +64,7 @@ class Fences:
         return TokensResponse(tokens, topic.partition_count)
 
     def append(self, appends: Sequence[Append], tokens: Container[bytes]) -> asyncio.Task[list[AppendResult]]:
-        """As `RecordStore.append`, but the result is TokenRevoked unless a partition's token is among `tokens`.
+        """Append to the store. The result for a partition is TokenRevoked unless its token is among `tokens`.
 
         A batch that has been stored before gets its offsets as usual, whatever its token.
         Ordering: none between calls, so a producer must have only one batch in flight for each partition.

@@ -118,7 +118,10 @@ class KeyPlacement:
         return await layouts.resumed(name)
 
     async def hold(self, name: str) -> ExitStack:
-        """`settle`, and keep the layout until the result is closed. Do so once the placed records are stored."""
+        """Wait until keys can be placed in a topic, and keep its layout from changing until the result is closed.
+
+        Close the result once the placed records are stored.
+        """
         await self.settle(name)
         return self._logs.key_layouts.hold(name)
 

@@ -68,7 +68,7 @@ async def _matches(data: bytes, wanted: set[bytes]) -> AsyncIterator[Keys]:
 
 
 def _joined(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-    """The same offsets in order, without overlaps."""
+    """Sort ranges of offsets, and join those that overlap or touch."""
     joined: list[tuple[int, int]] = []
     for start, end in sorted(ranges):
         if joined and start <= joined[-1][1]:

@@ -123,7 +123,10 @@ class Checks:
         return msgspec.structs.replace(content, text=forms.normalized, references=tuple(references))
 
     async def imported(self, table: RegistryTable, content: Content) -> Content:
-        """As `canonical`, but what cannot be parsed is kept as it is: records may have been written with it."""
+        """The content of an imported schema as it is stored and compared.
+
+        What cannot be parsed is kept as it is, since records may have been written with it.
+        """
         try:
             content = pinned(table, content, deleted=True)
             return await self.canonical(table, content, normalize=False)

@@ -77,7 +77,7 @@ class Content(Struct, frozen=True, gc=False, omit_defaults=True):
         return _VERSION_PROPERTY in self.properties
 
     def naming_version(self, version: int) -> Content:
-        """The same, tied to a version by its metadata."""
+        """A copy of the content whose metadata ties it to this version."""
         return msgspec.structs.replace(self, metadata=merged(self.metadata, _naming(version)))
 
     def matcher(self) -> Callable[[Content, int], bool]:

@@ -13,7 +13,10 @@ from logmq.wire.http.registry import ErrorCode, Reference, SchemaAnswer
 
 
 class DecodingSource:
-    """Implements `BuiltInRegistry` and `SchemaSource` of `logmq.payloads`."""
+    """Gives the broker's decoders the schemas of its built-in registry.
+
+    It implements `BuiltInRegistry` and `SchemaSource` of `logmq.payloads`.
+    """
 
     def __init__(self, registry: Registry) -> None:
         self._registry = registry

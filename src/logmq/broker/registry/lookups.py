@@ -48,7 +48,7 @@ def version_or_none(table: RegistryTable, subject: str, number: int, *, deleted:
 
 
 def version_of(table: RegistryTable, subject: str, number: int, *, deleted: bool = False) -> Version:
-    """As `version_or_none`. Raises: RegistryError."""
+    """The version of a subject with this number, or its newest for `LATEST`. Raises: RegistryError, without one."""
     version = version_or_none(table, subject, number, deleted=deleted)
     if version is None:
         check_subject(table, subject, deleted=deleted)

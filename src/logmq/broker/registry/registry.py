@@ -80,7 +80,7 @@ class Registry:
         return SCHEMAS_TOPIC in self._logs.topics.names()
 
     async def exists(self) -> bool:
-        """As `is_used`, even if another broker created the table a moment ago."""
+        """Whether the registry's table exists, even if another broker created it a moment ago."""
         try:
             await self._logs.topics.find(SCHEMAS_TOPIC)
         except UnknownTopic:
@@ -122,7 +122,7 @@ class Registry:
         return Used(await self._checks.serialized(table, used.schema), used.versions) if serialized else used
 
     async def recent_schema(self, key: int | str, serialized: bool) -> Used:
-        """As `schema`, but a broker that would have to ask another may repeat an answer from the last seconds."""
+        """The schema with an id or a GUID. A broker that would have to ask another may repeat an answer for seconds."""
         if self.coordinators.router is None or self.coordinators.all():
             return await self.schema(key, serialized)
         if (now_s := self._clock.monotonic()) >= self._cache_end_s or self._cache_size > REGISTRY_CACHE_SIZE:
@@ -135,7 +135,7 @@ class Registry:
 
     @routed("registry.resolved", key=_only_partition)
     async def resolved(self, schema_id: int) -> Resolved:
-        """See `Checks.resolved`."""
+        """The Avro schema with this id, with the types of its references written into it."""
         table = (await self._coordinator()).table
         with _doubting_refusals(table):
             return await self._checks.resolved(table, lookups.used(table, schema_id).schema.content)
@@ -155,14 +155,14 @@ class Registry:
 
     @routed("registry.subjects", key=_only_partition)
     async def subjects(self, prefix: str, live: bool, deleted: bool) -> list[str]:
-        """See `lookups.subject_names`."""
+        """The sorted subjects with a prefix: with `live` those that have a version, with `deleted` the others."""
         return await lookups.subject_names(await self._table(), prefix, live=live, deleted=deleted)
 
     @routed("registry.page", key=_only_partition)
     async def page(
         self, subjects: list[str], offset: int, limit: int, deleted: bool, latest_only: bool, rule_type: str = ""
     ) -> list[Found]:
-        """See `lookups.page`."""
+        """Up to `limit` of the versions of these subjects, from the one at `offset` on. Raises: RegistryError."""
         table = await self._table()
         return await lookups.page(
             table, subjects, offset, limit, deleted=deleted, latest_only=latest_only, rule_type=rule_type
@@ -205,7 +205,10 @@ class Registry:
 
     @routed("registry.look_up", key=_only_partition)
     async def look_up(self, submission: Submission, deleted: bool, serialized: bool) -> Found:
-        """See `Registrar.look_up`."""
+        """The version of the subject that has the submitted schema.
+
+        With `deleted`, softly deleted versions count too.
+        """
         coordinator = await self._coordinator()
         with _doubting_refusals(coordinator.table):
             found = await Registrar(coordinator, self._checks, submission).look_up(deleted=deleted)
@@ -213,14 +216,14 @@ class Registry:
 
     @routed("registry.problems", key=_only_partition)
     async def problems(self, submission: Submission, number: int | None) -> list[str]:
-        """See `Registrar.problems`."""
+        """Why a schema is incompatible with the version `number`, or without a number why it cannot be registered."""
         coordinator = await self._coordinator()
         coordinator.table.check_complete()
         return await Registrar(coordinator, self._checks, submission).problems(number)
 
     @routed("registry.register", key=_only_partition)
     async def register(self, submission: Submission, author: Author, force: bool, serialized: bool) -> Outcome:
-        """See `Registrar.register`."""
+        """Add a schema as a version of its subject, unless it is one. `force` skips the check of its compatibility."""
         coordinator = await self._coordinator()
         with _doubting_refusals(coordinator.table):
             outcome = await Registrar(coordinator, self._checks, submission).register(author, force=force)
@@ -250,7 +253,7 @@ class Registry:
 
     @routed("registry.alias_target", key=_only_partition)
     async def alias_target(self, subject: str) -> str:
-        """See `settings.alias_target`."""
+        """The subject for which this subject is an alias, or an empty string."""
         return settings.alias_target((await self._coordinator()).table, subject)
 
     @routed("registry.aliases", key=_only_partition)

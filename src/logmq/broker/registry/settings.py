@@ -76,7 +76,7 @@ def config_of(table: RegistryTable, subject: str) -> SubjectConfig:
 
 
 def check_writable(table: RegistryTable, subject: str) -> None:
-    """Raises: RegistryError."""
+    """Raise RegistryError if the mode that applies to a subject is read-only."""
     if in_effect(table, "mode", subject) in {READONLY, _OVERRIDE}:
         raise RegistryError(ErrorCode.OPERATION_NOT_PERMITTED, f"{named(subject)} is in read-only mode")
 

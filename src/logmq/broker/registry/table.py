@@ -132,7 +132,10 @@ class RegistryTable(Table[Row]):
         self._names: list[str] | None = None
 
     async def load(self) -> None:
-        """See `Table.load`. A crash may have left a schema without its version, and damage the reverse."""
+        """Apply all rows of the log, and retire the schemas that no version uses.
+
+        A crash may have left a schema without its version, and damage the reverse.
+        """
         await super().load()
         async for schema_id in in_turns(self.schemas.keys() - self.uses.keys()):
             self._retire(schema_id)
@@ -166,7 +169,7 @@ class RegistryTable(Table[Row]):
         return row
 
     def key(self, row: Row) -> str:
-        """The same for all rows."""
+        """One key for all rows, so that changes are stored one at a time."""
         return WRITING
 
     def apply(self, row: Row) -> None:

@@ -263,7 +263,10 @@ class Scheduler:
         return ticks
 
     def _tick_of(self, entry: Entry, now_ms: int) -> _Tick:
-        """Raises: Throttled, InvalidSchedule, MessageTooLarge, KeyMissing."""
+        """The tick of a schedule that is due at `now_ms`, with its checked message and the time of the next tick.
+
+        Raises: Throttled, InvalidSchedule, MessageTooLarge, KeyMissing.
+        """
         definition, timing = entry.definition, entry.definition.timing
         if definition.owner.principal in self._throttled_until_s:
             raise Throttled(f"its owner {definition.owner.principal} has exceeded the produce quota")
@@ -292,7 +295,10 @@ class Scheduler:
         self.plan([tick.entry for tick in ticks])
 
     async def _store(self, topic: TopicMetadata, partition: TopicPartition, ticks: Sequence[_Tick]) -> None:
-        """Durability: when it returns, the messages are in their partition or in the outbox. Raises: LogMQError."""
+        """Store the messages of some ticks, together with the row that records those ticks.
+
+        Durability: when it returns, the messages are in their partition or in the outbox. Raises: LogMQError.
+        """
         await wait_for_capacity(self.table.store)
         if self._logs.topics.with_id(topic.id) is None:  # deleted during one of the waits
             raise UnknownTopic(topic.name)

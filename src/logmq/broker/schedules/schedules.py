@@ -255,7 +255,10 @@ class Schedules:
 
     @routed("schedules.version")
     async def version(self, partition: int) -> int:
-        """See `ScheduleTable.version`. Raises: RetriableError, Unavailable; RequestError from an older broker."""
+        """A number that changes when a schedule is set or deleted, or the table is loaded again, but not with a tick.
+
+        Raises: RetriableError, Unavailable; RequestError from an older broker.
+        """
         return (await self.coordinators.wait_for(partition)).table.version
 
     async def topics(self) -> list[str]:

@@ -182,7 +182,7 @@ class ScheduleTable(Table[Row]):
                 self.outbox.pop(TopicPartition(topic, partition), None)
 
     def rows_lost(self) -> None:
-        """See `Table.rows_lost`."""
+        """Mark all schedules loaded so far, since the damaged rows that follow may have changed them."""
         for entry in self:
             entry.precedes_gap = True
 

@@ -50,7 +50,7 @@ class StreamTable(Table[Row | ProducerRow]):
         return self._streams.get(name)
 
     def rows_lost(self) -> None:
-        """See `Table.rows_lost`."""
+        """Mark all streams loaded so far as doubtful, since the damaged rows that follow may have changed them."""
         self._doubtful = {stream.row.log_id for stream in self._streams.values()}
 
     def check_certain(self, stream: DurableStream) -> None:

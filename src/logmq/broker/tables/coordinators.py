@@ -55,7 +55,7 @@ class RowLog(Protocol):
     """A `Table`, or the log of queues."""
 
     def delete_old_rows(self, size_max: float) -> None:
-        """See `Table.delete_old_rows`."""
+        """Start a snapshot, if the log has old rows and the table is no larger than `size_max`."""
         ...
 
 
@@ -108,7 +108,10 @@ class Coordinators(Generic[C]):
         """Whether `open` has nothing left to do."""
 
     async def start(self) -> None:
-        """As `open`, but without creating the topic: it may never be needed. Raises: DiskFull, Unavailable."""
+        """Load the partitions that this broker leads, now and later on, if the topic exists.
+
+        Unlike `open`, this does not create the topic, which may never be needed. Raises: DiskFull, Unavailable.
+        """
         self._follow_leaders()
         with suppress(UnknownTopic):
             self._topics.get(self.topic)

@@ -119,7 +119,10 @@ class AtomicWriter:
     async def _store_as(
         self, id: str, producer: ProducerIdentity, appends: Sequence[Append], offsets: Offsets
     ) -> list[Appended]:
-        """Raises: as `store`; ProducerError, InvalidTransactionState: it was not committed and never will be."""
+        """Store records and offsets in one transaction with this id and producer, and commit it.
+
+        Raises: as `store`; ProducerError, InvalidTransactionState: it was not committed and never will be.
+        """
         self._running.ids.add(id)
         try:
             try:

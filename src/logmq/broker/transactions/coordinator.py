@@ -119,7 +119,9 @@ class TransactionCoordinator:
         self._sweeps.cancel_nowait()
 
     def _state_of(self, id: str) -> TransactionState | None:
-        """Raises: TableIncomplete: an unreadable row may be a decision that only some partitions know.
+        """The state of a transactional id, or None if the id is unknown.
+
+        Raises: TableIncomplete: an unreadable row may be a decision that only some partitions know.
 
         A single broker stores a decision together with its markers, and checks them when it starts (hanging.py).
         """

@@ -110,7 +110,10 @@ class HangingTransactions:
         return part.start == row.decision if isinstance(part.place, str) else await self._epoch_of(part) == row.epoch
 
     async def _settle(self, part: Participant, outcome: _Outcome | None) -> None:
-        """Raises: LogMQError."""
+        """End a hanging transaction in one place, by its known outcome or else by aborting it. Raises: LogMQError.
+
+        If the outcome is unknown and the log is damaged, the abort is put off, so that the log can be restored.
+        """
         is_damaged = isinstance(part.place, TopicPartition) and await self._has_damage(part.place, part.start)
         if outcome is not None and (outcome.is_exact or is_damaged):
             await self._end(part, commit=outcome.commit)

@@ -60,7 +60,7 @@ async def open_transactions(
 
 
 async def _undecided(records: RecordStore, partition: TopicPartition) -> Mapping[int, int]:
-    """As `RecordStore.undecided`, whichever broker leads the partition."""
+    """The first offset of each undecided transaction by producer id, whichever broker leads the partition."""
     with suppress(UnknownTopic, UnknownPartition):  # it was just dropped
         try:
             return records.undecided(partition)

@@ -104,7 +104,7 @@ class TransactionTable(Table[TransactionState | Forgotten]):
         await self.write([Forgotten("", forgotten=True, expired=block.number) for block in expired])
 
     def rows_lost(self) -> None:
-        """See `Table.rows_lost`."""
+        """Forget which ids are certain, since the damaged rows that follow may have changed any of them."""
         self._certain.clear()
 
     def check_certain(self, id: str) -> None:

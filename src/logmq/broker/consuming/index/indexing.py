@@ -62,7 +62,10 @@ async def read_portions(
 
 
 def portions_nowait(logs: TopicLogs, partition: TopicPartition, offset: int, position: int) -> list[Portion]:
-    """As `read_portions`, if that needs no waiting and little work; otherwise none. Raises: as `RecordStore.read`."""
+    """The portions of one read from `offset`, if that needs no waiting and little work; otherwise an empty list.
+
+    Raises: as `RecordStore.read`.
+    """
     chunk = logs.led.read_nowait(partition, offset, _NOWAIT_SIZE)
     if chunk is None or not has_few_records(chunk.data) or not _is_whole(chunk, offset):
         return []

@@ -156,7 +156,7 @@ class PartitionIndex:
         return not any(self._shared.reader.may_have(run, search) for run in self.runs)
 
     def position_of(self, offset: int) -> int | None:
-        """See `PositionOf`."""
+        """The position of the extent that begins at this offset, if a run or the memtable knows it."""
         number = bisect_right(self.runs, offset, key=_end_of)
         holder = self.runs[number] if number < len(self.runs) else self.memtable
         return holder.coverage.positions.get(offset)

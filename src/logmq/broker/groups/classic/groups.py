@@ -73,7 +73,7 @@ def check_join(request: JoinRequest) -> GroupRefusal | None:
 
 
 class ClassicGroups(GroupType[ClassicGroup]):
-    """Implements `ClassicProtocol`."""
+    """One coordinator's groups of the classic protocol, whose members join, sync, send heartbeats and leave."""
 
     name = CLASSIC
 
@@ -86,7 +86,10 @@ class ClassicGroups(GroupType[ClassicGroup]):
     # -- members -----------------------------------------------------------------------------------------------------
 
     async def join(self, name: str, request: JoinRequest) -> JoinResult:
-        """See `ClassicProtocol.join`."""
+        """Add a member to a group, which is created if necessary. Returns when the group's generation begins.
+
+        Raises: GroupInUse.
+        """
         self.coordinator.check_not_share(name)
         refusal = check_join(request) or self._check_limits(name, request)
         if refusal is not None:
@@ -121,7 +124,10 @@ class ClassicGroups(GroupType[ClassicGroup]):
         protocol_type: str | None = None,
         protocol_name: str | None = None,
     ) -> SyncResult:
-        """See `ClassicProtocol.sync`."""
+        """Wait for a member's assignment in this generation.
+
+        The group's leader supplies the assignments of all members.
+        """
         group = self.groups.get(name)
         if group is None:
             return SyncResult(GroupRefusal.UNKNOWN_MEMBER)
@@ -134,13 +140,13 @@ class ClassicGroups(GroupType[ClassicGroup]):
         return await self._answer(name, ticket)
 
     def heartbeat(self, name: str, caller: Caller, generation: int) -> GroupRefusal | None:
-        """See `ClassicProtocol.heartbeat`."""
+        """Extend a member's session. Returns the refusal to send to the member, if there is one."""
         group = self.groups.get(name)
         # The deadline only becomes later, so the timer can stay: if it fires too early, it is set again.
         return GroupRefusal.UNKNOWN_MEMBER if group is None else group.heartbeat(caller, generation, self._now_ms())
 
     def leave(self, name: str, callers: Iterable[Caller]) -> list[GroupRefusal | None]:
-        """See `ClassicProtocol.leave`."""
+        """Remove members from a group. Returns a refusal or None for each."""
         group = self.groups.get(name)
         if group is None:
             return [GroupRefusal.UNKNOWN_MEMBER for _ in callers]

@@ -126,7 +126,7 @@ class ConsumerGroups(GroupType[ConsumerGroup]):
         return group if group is not None and group.has_classic_members else None
 
     async def join(self, name: str, request: JoinRequest) -> JoinResult:
-        """See `ClassicProtocol.join`."""
+        """Let a member that speaks the classic protocol join a consumer group."""
         group = self.groups[name]
         is_full = request.member_id not in group.members and not self._has_capacity(request.size)
         refusal = check_join(request) or (GroupRefusal.GROUP_FULL if is_full else None)
@@ -148,7 +148,7 @@ class ConsumerGroups(GroupType[ConsumerGroup]):
         protocol_type: str | None = None,
         protocol_name: str | None = None,
     ) -> SyncResult:
-        """See `ClassicProtocol.sync`. The broker assigns the partitions, so no member supplies any."""
+        """The assignment of a classic member. The broker assigns the partitions, so `assignments` is ignored."""
         group = self._mixed(name)
         return (
             SyncResult(GroupRefusal.UNKNOWN_MEMBER)
@@ -157,7 +157,7 @@ class ConsumerGroups(GroupType[ConsumerGroup]):
         )
 
     def heartbeat(self, name: str, caller: Caller, generation: int) -> GroupRefusal | None:
-        """See `ClassicProtocol.heartbeat`."""
+        """Extend the session of a classic member. Returns the refusal to send to the member, if there is one."""
         group = self._mixed(name)
         if group is None:
             return GroupRefusal.UNKNOWN_MEMBER
@@ -169,7 +169,7 @@ class ConsumerGroups(GroupType[ConsumerGroup]):
         return refusal
 
     def leave(self, name: str, callers: Iterable[Caller]) -> list[GroupRefusal | None]:
-        """See `ClassicProtocol.leave`."""
+        """Remove classic members from a consumer group. Returns a refusal or None for each."""
         group = self._mixed(name)
         if group is None:
             return [GroupRefusal.UNKNOWN_MEMBER for _ in callers]
@@ -241,7 +241,7 @@ class ConsumerGroups(GroupType[ConsumerGroup]):
         self._tick_by(group, group.deadline_ms)
 
     def _after_heartbeat(self, group: ConsumerGroup, beat: ConsumerHeartbeat) -> None:
-        """Do the same as `_after_change`, but only for what a heartbeat can have changed."""
+        """Update the group's size and its timer, as far as a heartbeat can have changed them."""
         if beat.topics is not None or beat.pattern is not None or beat.member_id not in group.members:
             self._count(group)
         member = group.members.get(beat.member_id)

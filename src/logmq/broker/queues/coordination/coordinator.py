@@ -217,7 +217,10 @@ class QueueCoordinator:
         return await uninterrupted(self._open(group, topic, is_kafka))
 
     async def find_or_create(self, group: str, topic: str, *, is_kafka: bool = False) -> ServedQueue:
-        """As `open`, for an administrator: a queue that exists keeps its defaults."""
+        """The queue of a group for a topic, created if necessary, for an administrator.
+
+        Unlike with `open`, a queue that exists keeps its defaults.
+        """
         return await self.open(group, topic, is_kafka=is_kafka or topic in self._registry.of_group(group))
 
     async def _open(self, group: str, name: str, is_kafka: bool) -> ServedQueue:
@@ -267,13 +270,13 @@ class QueueCoordinator:
         return served
 
     async def lift_limit(self, group: str, topic: str) -> None:
-        """See `Queues.lift_limit`."""
+        """Let a queue hold back the retention of its topic for as long as it needs. Durability: when it returns."""
         async with self._changing:
             if self._registry.is_limited(group, topic):
                 await self._registry.update(group, topic, is_limited=False)
 
     async def set_paused(self, group: str, topic: str, is_paused: bool) -> None:
-        """See `Queues.set_paused`."""
+        """Stop handing out a queue's jobs, or start again. Durability: when it returns."""
         served = self.find(group, topic)
         async with self._changing:
             served.queue.topic()
@@ -353,7 +356,7 @@ class QueueCoordinator:
             self._gates.pop(state.group)
 
     def _check_idle(self, served: ServedQueue) -> None:
-        """Raises: GroupHasMembers."""
+        """Raise GroupHasMembers if workers are asking a queue for jobs or running them, unless the queue is stale."""
         queue = served.queue
         queue.advance()
         is_asked = queue.take_count or any(served in poll.queues for poll in self._polls)
@@ -408,7 +411,7 @@ class QueueCoordinator:
             await self._register(state, kafka_only=self._registry.of_group(group)[name].kafka_only)
 
     async def tidy(self, topic: str | None) -> None:
-        """See `Queues.tidy`. To be called every second or so."""
+        """Do the periodic work of all queues here, or of those that use `topic`. Call it every second or so."""
         keys = [key for key, served in self._queues.items() if topic is None or served.queue.state.uses(topic)]
         tidied_keeper = cache(self._tidy_parent_keeper)  # once for each group, since it looks at all its queues
         async for key in in_turns(keys):
@@ -516,7 +519,10 @@ class QueueCoordinator:
         other_topics: Collection[str] = (),
         is_fresh: bool = False,
     ) -> int:
-        """See `Queues.retry`."""
+        """Make dead or delayed jobs ready now, and return how many there were.
+
+        The id of a duplicate stands for its original. `Queues.retry` explains the arguments.
+        """
         served = self.find(group, topic)
 
         async def change() -> int:
@@ -555,7 +561,11 @@ class QueueCoordinator:
         *,
         skips_others: bool = False,
     ) -> int:
-        """See `Queues.cancel`."""
+        """Drop jobs, and return how many there were. A missing queue is created.
+
+        If running jobs may be among them, the workers that wait for cancellations are woken. `Queues.cancel` explains
+        the arguments.
+        """
         served = await self.find_or_create(group, topic)
         try:
             return await self._once(served, request_id, partial(changing.cancel, served, ids, states, skips_others))
@@ -567,7 +577,10 @@ class QueueCoordinator:
                 self._cancellation_waiters.wake([group])
 
     async def cancellations(self, group: str, worker: str, version: int, wait_ms: int) -> Cancellations:
-        """See `WorkerOperations.cancellations`."""
+        """The cancelled jobs that a worker holds, as soon as their list has another `version`, or after `wait_ms`.
+
+        Durability: when it returns.
+        """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + wait_ms / 1000
         while (found := self._cancellations(group, worker)).version == version:
@@ -580,7 +593,7 @@ class QueueCoordinator:
         return found
 
     def _cancellations(self, group: str, worker: str) -> Cancellations:
-        """Raises: NotCoordinator."""
+        """The cancelled jobs that a worker holds now, with a checksum as their version. Raises: NotCoordinator."""
         if self.log.is_closed:
             raise NotCoordinator(group)
         jobs = [job for served in self.of_group(group) for job in served.queue.cancelled.held_by(worker)]
@@ -657,7 +670,7 @@ class QueueCoordinator:
             poll.wake_others()
 
     async def wait_for_jobs(self, group: str, demand: Demand) -> None:
-        """See `WorkerOperations.wait_for_jobs`."""
+        """Register a worker's demand with its queues, and let it receive new jobs until it is woken."""
         queues = [self.find(group, topic) for topic in demand.request.topics]
         for served in queues:
             served.queue.take_count += 1
@@ -751,7 +764,10 @@ class QueueCoordinator:
     def apply(
         self, group: str, worker: str, acks: Sequence[Ack], failing: list[ServedQueue]
     ) -> list[LogMQError | None]:
-        """The same in memory only. The queues in which they make dead letters are added to `failing`."""
+        """Apply acknowledgements in memory, without waiting until they are stored. Returns the error of each, or None.
+
+        The queues in which they make dead letters are added to `failing`.
+        """
         if len(acks) == 1:
             return [self._apply(group, worker, acks[0], failing)]
         errors: list[LogMQError | None] = []
@@ -789,7 +805,7 @@ class QueueCoordinator:
         return False
 
     def may_prefetch(self, group: str, topics: Collection[str]) -> bool:
-        """The same for a worker that also takes jobs which wait for their keys."""
+        """Whether any of these queues may have jobs for a worker that also takes jobs which wait for their keys."""
         if self.has_backlog(group, topics):
             return True
         states = [self._queues[group, topic].queue.state for topic in topics]

@@ -107,7 +107,7 @@ class KeyOrder:
         return self._hashes.key_of(offset)
 
     def hashes_of(self, offsets: list[int]) -> dict[int, int]:
-        """The same for those of these jobs that are in chains, by offset. The offsets must ascend."""
+        """By offset, the hashes of the keys of those jobs that are in chains. The offsets must ascend."""
         chained = self._hashes.get_many(offsets)
         return dict(zip(chained.offsets, chained.values, strict=True))
 

@@ -719,7 +719,7 @@ class Queue:
         )
 
     def _batch_ceiling(self, request: TakeRequest) -> str:
-        """See `Taken.batch_ceiling`."""
+        """In words, which setting of the queue keeps batches below the size that the worker wants, if any."""
         count, setting = ceiling_of(self.settings)
         return f"{setting} allows {count}" if count < request.batching[self.state.topic].size else ""
 

@@ -62,7 +62,7 @@ class Recorder:
         return self._records(lock.partition, suffix, self._ends_of(lock, offsets, outcome, error))
 
     def of_cancelled(self, index: int, offsets: list[int]) -> list[JobResult]:
-        """The same for jobs that are cancelled while they do not run. They may be thousands, so they share one."""
+        """The records of jobs that are cancelled while they do not run. They may be thousands, so they share one."""
         if not (offsets and self.is_on):
             return []
         jobs = self._state.partitions[index]
@@ -72,7 +72,7 @@ class Recorder:
         return self._records(index, b"!", [end])
 
     def of_unstarted(self, end: JobEnd) -> list[JobResult]:
-        """The same for a single job that the broker ends before its first attempt."""
+        """The records for a single job that the broker ends before its first attempt; none if the queue keeps none."""
         if not self.is_on:
             return []
         jobs = self._state.partitions[end.partition]
@@ -80,7 +80,7 @@ class Recorder:
         return self._records(end.partition, b"!", [_with_returns(end, jobs) if jobs.returns.count else end])
 
     def of_duplicates(self, index: int, originals: Mapping[int, JobId | None]) -> list[JobResult]:
-        """The same for messages that do not become jobs, each with the job that does its work."""
+        """The records of messages that do not become jobs, each naming the original job that does its work."""
         if not self.is_on:
             return []
         ends = [JobEnd(index, [offset], "duplicate", original=one) for offset, one in originals.items()]

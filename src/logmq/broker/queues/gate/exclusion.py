@@ -238,7 +238,10 @@ class Exclusion:
         self._unlendable.clear()
 
     def reclaim_keys(self, queue: Queue) -> Iterator[None]:
-        """See `Gate.reclaim_keys`. It yields after each small step."""
+        """Take exclusive keys from a queue's jobs that key order blocks, if other jobs can use those keys.
+
+        This yields after each small step.
+        """
         for key in [key for key in self._contended if key not in self._unlendable]:
             yield
             blocked = self._blocked_holders(key)

@@ -61,7 +61,7 @@ class Gate(QueueGate):
         return [jobs for served in self.queues() for jobs in served.queue.state.partitions.values()]
 
     def restart(self) -> None:
-        """See `QueueGate.restart`. Also call it once all queues of the group have been loaded."""
+        """Start again from the states of the group's queues, after one was closed or all have been loaded."""
         self.stop()
         if any(jobs.conditional.count for jobs in self._partitions()):
             self._in_use()
@@ -114,7 +114,10 @@ class Gate(QueueGate):
 
     @contextmanager
     def gathering(self, queue: Queue) -> Iterator[None]:
-        """See `QueueGate.gathering`."""
+        """Look at the jobs that are gated within the block only at its end.
+
+        This needs the lock of the queue's intake.
+        """
         self._gathered[queue] = []
         try:
             yield
@@ -124,7 +127,7 @@ class Gate(QueueGate):
                     self._examine(source, offsets)
 
     def describe(self, queue: Queue, index: int, messages: list[Message]) -> None:
-        """See `QueueGate.describe`."""
+        """Take over what the intake has decoded of the jobs that it has just entered in the partition `index`."""
         self._in_use().describe(Source(queue, index), messages)
 
     def _note_requeued(self, queue: Queue, change: Requeued) -> None:
@@ -191,11 +194,14 @@ class Gate(QueueGate):
 
     @property
     def has_unexamined_jobs(self) -> bool:
-        """See `QueueGate.has_unexamined_jobs`."""
+        """Whether the gate has yet to read the conditions of some jobs."""
         return self._conditions is not None and self._conditions.has_unexamined_jobs
 
     async def settle(self, queue: Queue, until: Callable[[], object] = bool) -> None:
-        """See `QueueGate.settle`."""
+        """Wait until the gate has acted on all that has happened, or `until()` is true.
+
+        The wait lasts `QUEUE_CATCH_UP_S` at most.
+        """
         if self._conditions is None or not any(jobs.gated.count for jobs in queue.state.partitions.values()):
             return
         if self._conditions.due_ms() <= self._clock.now_ms():
@@ -211,7 +217,7 @@ class Gate(QueueGate):
                     await self._has_stepped.wait()
 
     async def catch_up(self, queue: Queue) -> None:
-        """See `QueueGate.catch_up`."""
+        """Bring a queue's gated jobs up to date for a tool, and look whether missing parents have arrived."""
         if self._conditions is not None and self._conditions.dependencies.watch.missing:
             read_count = sum([jobs.cursor for jobs in self._partitions()])
             if read_count != self._read_count:
@@ -221,7 +227,7 @@ class Gate(QueueGate):
         await self.settle(queue)
 
     def waits_for(self, queue: Queue, id: JobId) -> str:
-        """See `QueueGate.waits_for`."""
+        """In words, the parents or the holder of an exclusive key for which a gated job waits, if any."""
         source = Source(queue, id.partition)
         unknown = "the broker to look at its conditions"
         if self._conditions is None:
@@ -233,7 +239,10 @@ class Gate(QueueGate):
         return _same_key(JobId(holder[0].partition, holder[1]))
 
     async def explain(self, queue: Queue, id: JobId) -> str:
-        """See `QueueGate.explain`."""
+        """Name the job that holds a gated job's exclusive key by its uuid, which takes a read.
+
+        Empty without such a job.
+        """
         if (conditions := self._conditions) is None:
             return ""
         if (holder := conditions.exclusion.holder_before(Source(queue, id.partition), id.offset)) is None:
@@ -242,7 +251,7 @@ class Gate(QueueGate):
         return _same_key(jobs[0].uuid) if jobs and jobs[0].uuid else ""
 
     def early_jobs(self, queue: Queue) -> list[DueList]:
-        """See `QueueGate.early_jobs`."""
+        """The gated jobs of a queue that wait only for their due times."""
         early = {} if self._conditions is None else self._conditions.exclusion.early
         return [jobs for source, jobs in early.items() if source.queue is queue]
 

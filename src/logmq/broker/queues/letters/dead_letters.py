@@ -336,7 +336,10 @@ class DeadLetters:
                 yield pair
 
     async def each_read(self, index: int, offsets: list[int]) -> AsyncIterator[dict[int, BatchRecord | None]]:
-        """The same, with all messages of a read at once."""
+        """Yield the messages of these jobs by offset, one read's worth at a time.
+
+        Each turn of the loop makes one read.
+        """
         while offsets and (messages := await self.messages(index, offsets)):
             yield messages
             if offsets := offsets[len(messages) :]:

@@ -36,7 +36,7 @@ async def find_job(served: ServedQueue, id: JobId, *, with_history: bool = False
 
 
 async def find_done_job(served: ServedQueue, id: JobId, message: BatchRecord | None) -> JobReport:
-    """As `find_job`, for a job with an unmoved result. `message` saves a read if the caller has it."""
+    """The report on a finished job whose result has not been moved yet. `message` saves a read if the caller has it."""
     if message is None:
         message = await message_of(served, id)
     end = await last_end(served, id, message)
@@ -97,7 +97,10 @@ def _with_letter(job: JobReport, letter: BatchRecord | None) -> JobReport:
 async def _end_of(
     served: ServedQueue, id: JobId, state: JobState | None, message: BatchRecord | None
 ) -> StoredEnd | None:
-    """Raises: Unavailable; Damaged, unless the queue itself knows how the job has ended."""
+    """The stored end of a job in this state, or None if the job has not ended or has no record.
+
+    Raises: Unavailable; Damaged, unless the queue itself knows how the job has ended.
+    """
     queue = served.queue
     if state not in ENDED_STATES or (state is JobState.DEAD and not queue.settings.keeps_records):
         return None

@@ -30,7 +30,10 @@ async def last_end(served: ServedQueue, id: JobId, message: BatchRecord | None) 
 async def stored_ends(
     served: ServedQueue, uuids: Collection[str], damage: list[Damaged], *, with_results: bool
 ) -> dict[str, StoredEnd]:
-    """As `Results.last_ends`. For a single job, it stops at the first block if that has a final record."""
+    """By uuid, the newest record that the results topic has for each of these jobs, even if it has expired.
+
+    For a single job, the search stops at the first block if that has a final record.
+    """
     if len(uuids) == 1 and (index := served.results.index()) is not None:
         (uuid,) = uuids
         with suppress(Damaged):  # the full search reports it

@@ -109,7 +109,7 @@ class Message(NamedTuple):
     """The identity of a job with a key and no parents, unless it is a tick. It saves the gate another read."""
 
     def arrived_at(self, arrived_ms: int) -> Message:
-        """The same message, with durations that count from this time and not from the producer's timestamp."""
+        """A copy of the message whose durations count from `arrived_ms`, and not from the producer's timestamp."""
         message = _message(BatchRecord(self.first_offset, arrived_ms, self.key, None, self.relative_headers))
         return message._replace(identity=self.identity)
 
@@ -135,7 +135,7 @@ async def scan(window: Window, unread: Range, *, needs_keys: bool) -> AsyncItera
 
 
 def _step(items: Iterator[Found]) -> tuple[list[Found], bool]:
-    """As many items as can be entered in some milliseconds, and whether they are the last."""
+    """Take as many items as can be entered in some milliseconds. Returns them, and whether they are the last."""
     found = []
     weight = 0
     for item in items:

@@ -253,7 +253,10 @@ class Split:
 
 
 def _positions(body: bytes, count: int) -> array[int]:
-    """As `record_positions`. If a record reaches beyond the body, only those of the records before it."""
+    """Where each of the `count` records in an uncompressed body starts, and where the last one ends.
+
+    If a record reaches beyond the body, the result covers only the records before it.
+    """
     try:
         return record_positions(body, count)
     except MalformedRecord:

@@ -106,7 +106,7 @@ class _Preview(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> _Preview:
-        """Raises: InvalidJobRequest."""
+        """Parse the `preview` that a dry run has returned. Raises: InvalidJobRequest."""
         if (match := _PREVIEW.fullmatch(text)) is None:
             raise InvalidJobRequest("the preview is not valid; pass the `preview` that a dry run has returned")
         return cls(int(match[1]), int(match[2]), match[3])
@@ -416,7 +416,7 @@ def _cursor_of(logs: Collection[SearchedLog]) -> str:
 
 
 def _places_in(cursor: str) -> dict[int, Place]:
-    """Raises: InvalidJobRequest."""
+    """Decode a search's cursor into the place at which each of its logs continues. Raises: InvalidJobRequest."""
     with suppress(ValueError, struct.error):
         numbers = groupby(_PLACE.iter_unpack(urlsafe_b64decode(cursor)), itemgetter(0))
         if places := {key: tuple(map(itemgetter(1), pairs)) for key, pairs in numbers}:

@@ -180,7 +180,10 @@ class WorkerOperations:
     def acknowledge_here(
         self, group: str, acks: Sequence[Ack], topics: Collection[str], then: Acknowledged, *, is_urgent: bool
     ) -> None:
-        """As `acknowledge`, without a task, for a worker of these topics. `then` gets the result or the error.
+        """Apply the acknowledgements of a worker of these topics, and call `then` once they are stored.
+
+        `then` gets the error of each acknowledgement, or the failure to store them. Unlike `acknowledge`, this needs no
+        asyncio task.
 
         If no job waits for the worker, the acknowledgements wait a moment for a commit to share, unless `is_urgent`.
         Raises: InvalidJobRequest; NotCoordinator, unless this broker has the group's queues.

@@ -135,7 +135,10 @@ class Activity:
         return self._merged(cells)
 
     def add_earlier(self, cells: Cells) -> Cells:
-        """The same for attempts that had ended before the queue was loaded."""
+        """Count attempts that had ended before the queue was loaded.
+
+        Returns the new values for the summary, which the caller must apply at once.
+        """
         for _, slot, cell in cells:
             self._add_before_load(slot.task, cell)
         return self._merged(cells)
@@ -200,7 +203,7 @@ class Activity:
         return {task: self._counters(self._since_load.get(task, Cell()), recent.get(task, [])) for task in tasks}
 
     async def totals(self) -> dict[str, TaskCounters]:
-        """The same, including the day before the queue was loaded."""
+        """By task, the recent rates, and the counts including the day before the queue was loaded."""
         recent = self._recent()
         report = {}
         async for task in in_turns(dict.fromkeys([*self._before_load, *self._since_load]), _TASKS_PER_TURN):

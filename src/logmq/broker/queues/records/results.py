@@ -160,7 +160,10 @@ class Results:
         return None if last is None or last.has_next_attempt else last
 
     async def find_duplicate(self, id: JobId, message: BatchRecord | None) -> StoredEnd | None:
-        """The same for a job that has ended as a duplicate, even if its record has expired. Raises: as `find`."""
+        """The record of a job that has ended as a duplicate, even if that has expired; None for any other job.
+
+        Raises: Damaged, Unavailable.
+        """
         ends = list((await self.unmoved_ends([id])).values())
         if not ends and (index := self.index()) is not None:
             async with aclosing(index.messages_of(id)) as blocks:
@@ -217,7 +220,7 @@ class Results:
     async def _last_stored(
         self, uuids: Collection[str], damage: list[Damaged], *, with_results: bool
     ) -> dict[str, tuple[int, StoredEnd]]:
-        """The same, each with its offset."""
+        """By uuid, the newest record that the results topic has for each of these jobs, with its offset."""
         try:
             index = self._index_of(await self._logs.topics.find(self._name))
         except UnknownTopic:
@@ -351,7 +354,10 @@ class Results:
         return min(_HOLD_STEP_MAX_MS, self._queue.settings.result_retention_ms // RETAINED_SEGMENTS)
 
     async def whole_hold(self) -> dict[str, dict[int, int]]:
-        """`hold`, extended to the records of duplicates, even those that have yet to be moved. Raises: Unavailable."""
+        """The offsets from which retention must keep the results topic: `hold`, extended to the records of duplicates.
+
+        Duplicates whose records have yet to be moved count too. Raises: Unavailable.
+        """
         self.duplicates.note_first_end(await self.summaries.find_end())
         unmoved = self._state.unmoved_results.values()
         if self.duplicates.is_empty and not any(one.end and one.end.outcome == "duplicate" for one in unmoved):
@@ -511,7 +517,7 @@ class Results:
         return Range(places[0].first_offset, places[-1].first_offset + len(batches[-1]))
 
     def _oldest(self) -> list[JobResult]:
-        """As many as one move takes."""
+        """The oldest results that have not been moved, as many as one move takes."""
         chosen = []
         size = count = 0
         for result in self._state.unmoved_results.values():

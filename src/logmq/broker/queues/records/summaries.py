@@ -229,5 +229,5 @@ def messages_with(marker: bytes, header: BatchHeader, batch: bytes) -> list[Batc
 
 
 def _identity(id: Place, time_ms: int, key: bytes) -> int:
-    """The same for a record before its move, and for each of its copies in the topic."""
+    """A hash that is equal for a record before its move and for each of its copies in the topic."""
     return hash((id, time_ms, key.partition(b"@")[2]))

@@ -53,7 +53,7 @@ class Poll(Demand):
             self.wake()
 
     def wake(self) -> None:
-        """See `Demand.wake`."""
+        """End the poll's wait. If its worker is between two polls, wake other workers in its place."""
         super().wake()
         if self.is_between_polls:
             self.is_between_polls = False

@@ -231,7 +231,7 @@ class ServedQueue:
         return True
 
     def remove_demand(self, demand: Demand) -> None:
-        """See `DemandQueue.remove_demand`."""
+        """Take a worker's demand out of the line of those that wait for this queue's jobs, if it is there."""
         self.queue.waiters.pop(demand, None)
 
     async def take(self, handout: Handout) -> None:
@@ -469,7 +469,10 @@ class ServedQueue:
         return bool(selection.found) and not unsuited
 
     async def _read_batch(self, topic: TopicMetadata, lock: Lock, handout: Handout, *, needs_one: bool) -> Selection:
-        """As `_read`. If other jobs have left too little room for the batch, all of it waits for the next handout."""
+        """Read the messages of a newly locked batch of jobs.
+
+        If other jobs have left too little room for the batch, all of it waits for the next handout.
+        """
         locked_count = len(lock.attempts)
         selection = await self._read(topic, lock, handout, needs_one=needs_one)
         if selection.is_full and not needs_one:

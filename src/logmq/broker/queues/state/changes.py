@@ -99,7 +99,7 @@ class Finished(_Change, frozen=True, tag=7):
         return cls(queue, partition, offsets, None, ends, outcome)
 
     def rows(self) -> list[Finished]:
-        """As it is stored: each result gets a row of its own, which also ends its job."""
+        """The rows in which this change is stored: each result gets a row of its own, which also ends its job."""
         if not self.records or self.records[0].value is None:
             return [self]
         return [

@@ -83,7 +83,7 @@ class BatchLimit(NamedTuple):
     """How many workers it has lost. Earlier releases store 0."""
 
     def entry(self, offset: int) -> Entry:
-        """As it is kept and stored."""
+        """Pack the fields into an entry of a `JobList`, for the job at this offset."""
         return offset, self.size, min(self.losses, 0xFFFF)
 
 

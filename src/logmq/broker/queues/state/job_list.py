@@ -307,7 +307,7 @@ class JobList:
         self.add(jobs)
 
     def update_packed(self, packed: bytes) -> None:
-        """The same for jobs as they are stored."""
+        """Add jobs that are packed as they are stored, or replace those that the list has."""
         self.update(Columns.unpack(packed))
 
     def put(self, offset: int, value: int, attempts: int) -> None:

@@ -60,7 +60,7 @@ class RankedList:
         return offsets
 
     def offsets_before(self, end: int, count_max: int) -> list[int]:
-        """See `JobList.offsets_before`."""
+        """The last offsets before `end` in all priorities, in descending order, and at most `count_max`."""
         offsets = [offset for jobs in self.levels().values() for offset in jobs.offsets_before(end, count_max)]
         return sorted(offsets, reverse=True)[:count_max]
 
@@ -74,12 +74,12 @@ class RankedList:
         return None if level is None else level.get(offset)
 
     def attempts_of(self, offset: int) -> int | None:
-        """See `JobList.attempts_of`."""
+        """The attempts of the job with this offset, if the list of its priority has the job."""
         level = self._levels.get(self._priorities.priority_of(offset))
         return None if level is None else level.attempts_of(offset)
 
     def packed(self) -> Iterator[bytes]:
-        """See `JobList.packed`."""
+        """The jobs of all priorities, packed in pieces to be stored. `JobList.packed` says how long they are valid."""
         return chain(*[level.packed() for level in self._levels.values()])
 
     # -- changing ----------------------------------------------------------------------------------------------------

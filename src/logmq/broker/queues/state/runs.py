@@ -41,7 +41,7 @@ class Returns(NamedTuple):
         return cls(value & _COUNT_MAX, value >> _COUNT_BITS & _COUNT_MAX, bool(value >> 2 * _COUNT_BITS), no_progress)
 
     def entry(self, offset: int) -> Entry:
-        """As it is kept and stored."""
+        """Pack the fields into an entry of a `JobList`, for the job at this offset."""
         value = self.was_stopped << _COUNT_BITS | min(self.interruptions, _COUNT_MAX)
         value = value << _COUNT_BITS | min(self.snoozes, _COUNT_MAX)
         return offset, value, min(self.no_progress, _NO_PROGRESS_MAX)
@@ -72,7 +72,7 @@ class Setbacks(NamedTuple):
         return cls(value & 0xFFFF, overcome, value >> 16 & 0xFFFF, value >> 32)
 
     def entry(self, offset: int) -> Entry:
-        """As it is kept and stored."""
+        """Pack the fields into an entry of a `JobList`, for the job at this offset."""
         return offset, self.forgiven << 32 | self.harmless << 16 | min(self.crashes, 0xFFFF), self.overcome
 
 

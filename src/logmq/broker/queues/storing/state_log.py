@@ -233,7 +233,7 @@ class StateLog:
         await future
 
     async def flush_end(self, queue: int, id: JobId) -> None:
-        """As `flush`, but only for the changes that have ended a job of the queue with this number."""
+        """Wait until the changes that have ended one job are stored. `queue` is the number of the job's queue."""
         is_writing_slowly = self._writer is not None and not self._writer.done()
         if self.is_closed or self._needs_snapshot or is_writing_slowly or self._pending_ends.includes(queue, id):
             await self.flush()
@@ -243,7 +243,10 @@ class StateLog:
             await future
 
     def when_stored(self, stored: Stored, *, may_wait: bool = False) -> None:
-        """As `flush`, with a callback."""
+        """Call `stored` once all changes so far are durable: with None, or with the error if they could not be stored.
+
+        With `may_wait`, the changes wait a moment for a commit that is made anyway.
+        """
         if self.is_closed:
             stored(_not_stored(_CLOSED))
             return

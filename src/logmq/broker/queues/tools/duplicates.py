@@ -77,7 +77,7 @@ def _finished(served: ServedQueue, ids: list[JobId]) -> list[JobId]:
 
 
 async def _duplicate(queues: Sequence[ServedQueue], served: ServedQueue, id: JobId) -> _Duplicate:
-    """Raises: JobFinished, unless this finished job is the duplicate of one that is known."""
+    """Find the original of a finished job. Raises: JobFinished, unless the job is the duplicate of a known one."""
     job = f"job {id} of topic {served.queue.state.topic}"
     message = await message_of(served, id)
     end = await served.results.find_duplicate(id, message)

@@ -85,7 +85,7 @@ class Needle(NamedTuple):
         return folded is not lowered and self.text in folded
 
     def is_in_message(self, message: BatchRecord) -> bool:
-        """The same for the value and the headers of a message."""
+        """Whether the value or the headers of a message may contain the needle, in any spelling."""
         return self.is_in(b" ".join([message.value or b"", *[value or b"" for _, value in message.headers]]))
 
 

@@ -170,7 +170,7 @@ class Unfinished(SearchedLog):
     """The ready, delayed, running and dead jobs of one partition, including those that the queue has not read."""
 
     async def open(self, place: Place | None) -> None:
-        """See `SearchedLog.open`."""
+        """Find the range of the partition to search, backwards from `place` or from its end."""
         partition = TopicPartition(self.served.queue.state.topic, self.number)
         await self._logs.refresh_bounds([partition])
         bounds = self._logs.records.bounds(partition)

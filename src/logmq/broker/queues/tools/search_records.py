@@ -67,16 +67,16 @@ class Ended(SearchedLog):
 
     @property
     def is_exhausted(self) -> bool:
-        """See `SearchedLog.is_exhausted`."""
+        """Whether neither the unmoved records nor the results topic have anything more for a page."""
         return not self._unmoved and super().is_exhausted
 
     @property
     def place(self) -> Place:
-        """See `SearchedLog.place`."""
+        """Where a later page continues: at an unmoved record, or in the results topic."""
         return (*self._unmoved[-1], self._end) if self._unmoved and not self.found else super().place
 
     async def open(self, place: Place | None) -> None:
-        """See `SearchedLog.open`."""
+        """Prepare to search from `place` on, or all records. The record at that place may have been moved meanwhile."""
         if place is not None and len(place) <= len(_Unmoved._fields):
             await self._open_topic(place[-1])
             return

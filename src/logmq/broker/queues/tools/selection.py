@@ -31,7 +31,7 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
 
     @classmethod
     def of(cls, wanted: JobFilter) -> JobSelection:
-        """The same jobs."""
+        """A selection that finds the same jobs as this filter."""
         return cls(*astuple(wanted))
 
     @property
@@ -57,14 +57,17 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         return self.release is not None or self.failures is not None
 
     def job_states(self) -> set[JobState]:
-        """See `JobFilter.job_states`."""
+        """The states in which queues hold the jobs that this selection finds."""
         states = super().job_states()
         if self.retrying:
             return states - {JobState.DEAD}
         return states & {JobState.DEAD} if self._needs_end else states
 
     def outcomes(self) -> set[str]:
-        """See `JobFilter.outcomes`. A dead job that was enqueued before `since_ms` is found by its record."""
+        """The outcomes of the records that this selection finds.
+
+        A dead job that was enqueued before `since_ms` is found by its record.
+        """
         if self.retrying:
             return set()
         if self.skips_records:

@@ -110,7 +110,7 @@ class AppendResponse(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ReadRequest(msgspec.Struct, frozen=True, array_like=True):
-    """See `Records.read`."""
+    """Asks a partition's leader for about `size_max` bytes of records from `offset` on."""
 
     partition: TopicPartition
     offset: int
@@ -130,7 +130,7 @@ class ReadResponse(msgspec.Struct, frozen=True, array_like=True):
 
 
 class WaitRequest(msgspec.Struct, frozen=True, array_like=True):
-    """See `Records.wait_any`."""
+    """Asks a leader to answer once one of these partitions has grown beyond its offset, or after `timeout_s`."""
 
     offsets: list[tuple[TopicPartition, int]]
     timeout_s: float
@@ -149,14 +149,14 @@ class BoundsResponse(msgspec.Struct, frozen=True, array_like=True):
 
 
 class TimestampRequest(msgspec.Struct, frozen=True, array_like=True):
-    """See `Records.find_timestamp`."""
+    """Asks a partition's leader for the offset of the first record with this time or a later one."""
 
     partition: TopicPartition
     timestamp_ms: int
 
 
 class TrimRequest(msgspec.Struct, frozen=True, array_like=True):
-    """See `Records.trim`."""
+    """Asks a partition's leader to delete the records before `offset`."""
 
     partition: TopicPartition
     offset: int
@@ -170,7 +170,7 @@ class OffsetResponse(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ProducersRequest(msgspec.Struct, frozen=True, array_like=True):
-    """See `Records.producers`."""
+    """Asks a partition's leader for the idempotent producers that the partition remembers."""
 
     partition: TopicPartition
 

@@ -128,7 +128,10 @@ def _refuse(writer: asyncio.StreamWriter, reason: str) -> None:
 
 
 def _send(writer: asyncio.StreamWriter, data: bytes) -> None:
-    """Raises: ConnectionError if the connection has ended, for which uvloop would raise RuntimeError."""
+    """Write a message of the handshake.
+
+    Raises: ConnectionError if the connection has ended, for which uvloop would raise RuntimeError.
+    """
     if writer.is_closing():
         raise ConnectionError("the connection has ended")
     writer.write(data)

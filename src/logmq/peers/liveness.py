@@ -19,11 +19,14 @@ class Connections(Protocol):
     """The part of `Peers` that is needed here."""
 
     def wait_for_disconnect(self, node: Node) -> Awaitable[None]:
-        """See `Peers.wait_for_disconnect`."""
+        """Connect to a broker if necessary, and return when the connection has ended.
+
+        Raises: PeerUnreachable, Unavailable.
+        """
         ...
 
     def disconnect(self, node: Node) -> None:
-        """See `Peers.disconnect`."""
+        """End all calls to a broker that has left the cluster, and forget that broker."""
         ...
 
 

@@ -33,7 +33,10 @@ class PeerClient(Protocol):
     """The interface for calls to other brokers; tests implement it with brokers in the same process."""
 
     async def post(self, node: Node, call: Procedure[Q, A], request: Q, body: Iterable[Octets] = ()) -> Posted[A]:
-        """See `Peers.post`."""
+        """Send a request to a broker without waiting for its answer.
+
+        Ordering: a broker begins requests in the order of these calls. Raises: PeerUnreachable: nothing was sent.
+        """
         ...
 
     async def ask(
@@ -44,11 +47,17 @@ class PeerClient(Protocol):
         body: Iterable[Octets] = (),
         timeout_s: float = PEER_CALL_TIME_MAX_S,
     ) -> PeerResponse[A]:
-        """See `Peers.ask`."""
+        """Send a request to a broker, and wait for its answer.
+
+        Raises: PeerUnreachable: nothing was sent. Unavailable: no answer came. What the other broker raised.
+        """
         ...
 
     async def forward(self, node: Node, client: TunnelClient) -> asyncio.StreamWriter:
-        """See `Peers.forward`."""
+        """Open a connection on which another broker serves this client's tunnel.
+
+        Raises: PeerUnreachable, Unavailable.
+        """
         ...
 
 
@@ -207,7 +216,10 @@ class Peers:
 
 
 async def _ask_for_tunnel(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, client: TunnelClient) -> None:
-    """Raises: BadPeer, EOFError, OSError."""
+    """Ask the broker on this connection to serve a client's tunnel, and wait until it has agreed.
+
+    Raises: BadPeer, EOFError, OSError.
+    """
     if not writer.is_closing():
         writer.writelines(frame_of(1, TUNNEL, client))
     answer = await read_frame(reader)

@@ -36,7 +36,10 @@ class RemoteWaits:
     async def wait_any(
         self, offsets: Mapping[TopicPartition, int], timeout_s: float | None, *, uncommitted: bool = False
     ) -> bool:
-        """See `Records.wait_any`. Raises: NotLeader: a leader has changed or is missing, so look it up again."""
+        """Wait until a partition that another broker leads has grown beyond its offset.
+
+        Returns False after the timeout. Raises: NotLeader: a leader has changed or is missing, so look it up again.
+        """
         for partition in offsets:
             node = self._routes.leader(partition)
             if node is None or node == self._routes.here:

@@ -81,7 +81,7 @@ class RoutedAppends:
         return False
 
     def backpressure(self) -> asyncio.Future[None] | None:
-        """See `Records.backpressure`."""
+        """None while few bytes are waiting for other brokers; otherwise a future that completes when there is room."""
         if self._size < self._queue_size_max:
             return None
         if self._capacity is None:
@@ -89,7 +89,10 @@ class RoutedAppends:
         return self._capacity
 
     def append(self, appends: Sequence[Append], *, atomic: bool) -> PendingCall:
-        """See `Records.append`. Appends to several leaders are separate commits; with `atomic` they are refused."""
+        """Start to send appends to the leaders of their partitions. The returned call gets a result for each append.
+
+        Appends to several leaders are separate commits, so with `atomic` they are refused.
+        """
         call = PendingCall(appends, sum([len(append.data) for append in appends]), atomic=atomic)
         parts = self._divide(list(range(len(appends))), appends, atomic=atomic)
         if atomic and len(parts) > 1:

@@ -92,14 +92,17 @@ class RoutedStore:
     # -- without waiting -----------------------------------------------------------------------------------------------
 
     def bounds(self, partition: TopicPartition) -> Bounds:
-        """See `Records.bounds`; the last known ones if another broker leads. Raises: NotLeader: none are known."""
+        """A partition's start and end; the last known ones if another broker leads.
+
+        Raises: NotLeader: none are known.
+        """
         try:
             return self._store.bounds(partition)
         except NotLeader:
             return self._last_known(partition).bounds
 
     def statistics(self, partition: TopicPartition) -> LogStatistics:
-        """See `Records.statistics`; the last known ones if another broker leads, as for `bounds`."""
+        """A partition's size; the last known one if another broker leads. Raises: NotLeader: none is known."""
         try:
             return self._store.statistics(partition)
         except NotLeader:
@@ -158,7 +161,7 @@ class RoutedStore:
     # -- appending -----------------------------------------------------------------------------------------------------
 
     def append(self, appends: Sequence[Append], *, atomic: bool = False, at_once: bool = False) -> Appending:
-        """See `Records.append`. Appends to several leaders are separate commits.
+        """Append to partitions, whichever brokers lead them. Appends to several leaders are separate commits.
 
         With `atomic` they are refused with SeveralLeaders. NotLeader and PeerUnreachable are returned only after
         `ROUTE_TIME_MAX_S` of attempts.
@@ -172,7 +175,7 @@ class RoutedStore:
         return len({self._routes.leader(partition) for partition in partitions}) <= 1
 
     def backpressure(self) -> asyncio.Future[None] | None:
-        """See `Records.backpressure`."""
+        """None while this broker's store and the queue for other leaders have room; otherwise a future to wait for."""
         return self._store.backpressure() or self._appends.backpressure()
 
     # -- reading -------------------------------------------------------------------------------------------------------
@@ -180,21 +183,21 @@ class RoutedStore:
     def read_nowait(
         self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False
     ) -> Chunk | None:
-        """See `Records.read_nowait`; None if another broker leads."""
+        """Read records if that needs no waiting. Returns None otherwise, and always if another broker leads."""
         try:
             return self._store.read_nowait(partition, offset, size_max, uncommitted=uncommitted)
         except NotLeader:
             return None
 
     async def read(self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False) -> Chunk:
-        """See `Records.read`."""
+        """Read records from `offset` on, from this broker's store or by asking the partition's leader."""
         there = partial(self._read_there, ReadRequest(partition, offset, size_max, uncommitted))
         return await self._routes.ask_leader(
             partition, lambda: self._store.read(partition, offset, size_max, uncommitted=uncommitted), there
         )
 
     async def read_around(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
-        """See `RecordStore.read_around`."""
+        """Read the records around `offset` for a reader that picks single ones, here or from the partition's leader."""
         there = partial(self._read_there, ReadRequest(partition, offset, size_max, uncommitted=True, is_around=True))
         return await self._routes.ask_leader(
             partition, lambda: self._store.read_around(partition, offset, size_max), there
@@ -207,11 +210,14 @@ class RoutedStore:
 
     @property
     def is_remote(self) -> bool:
-        """See `RecordStore.is_remote`."""
+        """True: a read may have to ask another broker."""
         return True
 
     async def prefetch(self, reads: Sequence[PlannedRead], size_max: int) -> int:
-        """See `RecordStore.prefetch`. Other brokers are asked for one record, which fills their caches."""
+        """Start to load what these reads need. Returns how many of the first reads it has dealt with.
+
+        Other brokers are asked for one record, which fills their caches.
+        """
         if all(self._store.leads(read.partition) for read in reads):
             return await self._store.prefetch(reads, size_max)
 
@@ -228,7 +234,10 @@ class RoutedStore:
     async def wait_any(
         self, offsets: Mapping[TopicPartition, int], timeout_s: float | None, *, uncommitted: bool = False
     ) -> bool:
-        """See `Records.wait_any`. Goes on waiting while leaders change."""
+        """Wait until one of the partitions has grown beyond its offset, whichever brokers lead them.
+
+        The wait goes on while leaders change. Returns False if `timeout_s` runs out first.
+        """
         loop = asyncio.get_running_loop()
         deadline = None if timeout_s is None else loop.time() + timeout_s
         while True:
@@ -267,7 +276,7 @@ class RoutedStore:
         return bool(waits) and await _first(waits)
 
     async def find_timestamp(self, partition: TopicPartition, timestamp_ms: int) -> int:
-        """See `Records.find_timestamp`."""
+        """Ask a partition's leader for the offset of the first record with this time or a later one."""
 
         async def there(node: Node) -> int:
             answer = (await self._peers.ask(node, FIND_TIMESTAMP, TimestampRequest(partition, timestamp_ms))).fields
@@ -279,15 +288,15 @@ class RoutedStore:
         )
 
     def undecided(self, partition: TopicPartition) -> Mapping[int, int]:
-        """See `Records.undecided`; only for what this broker leads."""
+        """The first offset of each undecided transaction by producer id, in a partition that this broker leads."""
         return self._store.undecided(partition)
 
     def aborted(self, partition: TopicPartition, offset: int, end: int) -> list[Aborted]:
-        """See `Records.aborted`; only for what this broker leads."""
+        """The aborted transactions with records in `[offset, end)`, in a partition that this broker leads."""
         return self._store.aborted(partition, offset, end)
 
     async def producers(self, partition: TopicPartition) -> list[ActiveProducer]:
-        """See `Records.producers`."""
+        """Ask a partition's leader for the idempotent producers that the partition remembers."""
 
         async def there(node: Node) -> list[ActiveProducer]:
             return (await self._peers.ask(node, PRODUCERS, ProducersRequest(partition))).fields.producers
@@ -295,7 +304,7 @@ class RoutedStore:
         return await self._routes.ask_leader(partition, lambda: self._store.producers(partition), there)
 
     async def trim(self, partition: TopicPartition, offset: int) -> int:
-        """See `Records.trim`."""
+        """Let a partition's leader delete the records before `offset`. Returns the new log start offset."""
 
         async def there(node: Node) -> int:
             answer = (await self._peers.ask(node, TRIM, TrimRequest(partition, offset))).fields

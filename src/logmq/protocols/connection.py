@@ -159,7 +159,10 @@ class ClientConnection(asyncio.BaseProtocol):
             self.transport.resume_reading()
 
     def _must_wait_for_rules(self, freshness: Freshness) -> bool:
-        """Ordering: `_heard_at` must be set before a new request is checked."""
+        """Whether the access rules are stale, and input has arrived that their last refresh does not cover.
+
+        Ordering: `_heard_at` must be set before a new request is checked.
+        """
         return freshness.is_stale() and self._heard_at > self._rules_cover
 
     async def _wait_for_rules(self, freshness: Freshness) -> None:

@@ -346,7 +346,10 @@ async def produce_values(
 def produce_values_nowait(
     origin: Origin, partitions: Sequence[TopicPartition], payloads: Sequence[Sequence[bytes]], size: int
 ) -> ProducedValues | None:
-    """As `produce_values`, for a caller that has applied backpressure. None if a topic must be created or looked up."""
+    """Start to store `payloads[i]` in `partitions[i]`, for a caller that has applied backpressure.
+
+    Returns None if a topic must first be created or looked up, which `produce_values` does.
+    """
     topics = _check_partitions(origin, partitions, _NO_ERRORS)
     kinds = set(map(type, topics))
     if UnknownTopic in kinds or (UnknownPartition in kinds and not origin.broker.alone):
@@ -422,7 +425,10 @@ def encode_batches(
 async def encode_batches_on_thread(
     origin: Origin, partition: TopicPartition, data: Octets, guard: int, original_size: int, allowance: Allowance
 ) -> batches.EncodedBatches:
-    """As `encode_batches`, after that has raised TakesLong. The topic may be dropped meanwhile."""
+    """Check the batches for a partition on a thread, and return their append.
+
+    This is for batches for which `encode_batches` has raised TakesLong. The topic may be dropped meanwhile.
+    """
     topic = _led_topic(origin, partition)
     return await asyncio.to_thread(
         batches.append_of,

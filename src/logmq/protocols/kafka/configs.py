@@ -316,7 +316,7 @@ def describe_group(
 
 
 def _queue_chain(row: QueueSetting, broker: Config, *, kafka_only: bool) -> list[Fields]:
-    """As `_broker_chain`, for a setting of queues."""
+    """The fallbacks of a queue's setting: the broker's value, unless that is the default, and then the default."""
     name = row.name if row.broker_setting is None else f"group.{row.name}"
     value, default = (_text(row.default_in(one, kafka_only=kafka_only)) for one in (broker, _UNCONFIGURED))
     default_entry = _synonym(name, default, ConfigSource.DEFAULT)

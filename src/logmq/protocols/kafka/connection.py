@@ -183,7 +183,10 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
 
     @property
     def job_workers(self) -> set[str]:
-        """See `KafkaContext.job_workers`."""
+        """The names of the Python API's workers that have used this connection.
+
+        `logmq.testing` counts them as alive.
+        """
         return self._context.job_workers
 
     # -- called by the transport -------------------------------------------------------------------------------------

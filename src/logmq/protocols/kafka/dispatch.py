@@ -56,17 +56,17 @@ class LongPoll:
         self._callback: Callable[[Any], object] | None = None
 
     def done(self) -> bool:
-        """See `Later.done`."""
+        """Whether the poll has ended, with a response or an error."""
         return self._outcome is not None
 
     def result(self) -> Response | None:
-        """See `Later.result`."""
+        """The response of the poll once it has ended. Raises the error with which it has ended, if any."""
         if isinstance(self._outcome, BaseException):
             raise self._outcome
         return self._outcome
 
     def add_done_callback(self, callback: Callable[[Any], object], /) -> None:
-        """See `Later.add_done_callback`. There is only one."""
+        """Call `callback` when the poll ends. A poll keeps only one callback."""
         self._callback = callback
 
     def finish(self, outcome: Response | BaseException) -> None:

@@ -271,7 +271,7 @@ def parse(data: bytes | bytearray) -> Frame:
 
 
 def _after_header_tags(data: bytes | bytearray, position: int) -> int:
-    """Raises: BadFrame."""
+    """The position after the tagged fields of a request's header. Raises: BadFrame."""
     if position < len(data) and not data[position]:  # none, as from all known clients: this saves making a reader
         return position + 1
     reader = KafkaReader(data, position, KAFKA_TAGGED_FIELDS_MAX)

@@ -56,15 +56,15 @@ class Update:
         self.callback: Callable[[Any], object] | None = None
 
     def done(self) -> bool:
-        """See `Later.done`."""
+        """Whether the response to this update is ready."""
         return self.response is not None
 
     def result(self) -> bytes:
-        """See `Later.result`."""
+        """The encoded response to this update, once it is ready."""
         return respond(self.frame, _encode(self.response))
 
     def add_done_callback(self, callback: Callable[[Any], object], /) -> None:
-        """See `Later.add_done_callback`. There is only one."""
+        """Call `callback` when the response is ready. An update keeps only one callback."""
         self.callback = callback
 
 

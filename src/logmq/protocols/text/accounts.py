@@ -38,7 +38,10 @@ def not_authenticated() -> NotAuthenticated:
 
 
 async def authenticate(context: TextContext, request: Authenticate) -> bytes:
-    """`OK`, and the connection belongs to that user from now on. Raises: AuthenticationFailed, TooManyLogins."""
+    """Check a password and answer `OK`. The connection belongs to that user from now on.
+
+    Raises: AuthenticationFailed, TooManyLogins.
+    """
     session = context.session
     principal = await context.security.authenticator.password(request.user, request.password, session.client_address)
     if principal is None:
@@ -59,20 +62,20 @@ def list_users(context: TextContext, _request: ListUsers) -> bytes:
 
 
 async def add_user(context: TextContext, request: AddUser) -> bytes:
-    """`OK`, once the user is durable."""
+    """Add a user, and answer `OK` once that is durable."""
     await context.security.users.add(request.user, request.password, superuser=request.superuser)
     return OK
 
 
 async def set_password(context: TextContext, request: SetPassword) -> bytes:
-    """`OK`, once the password is durable."""
+    """Set a user's password, and answer `OK` once that is durable."""
     context.session.require_own(request.user)
     await context.security.users.set_password(request.user, request.password)
     return OK
 
 
 async def drop_user(context: TextContext, request: DropUser) -> bytes:
-    """`OK`, once the deletion is durable."""
+    """Delete a user, and answer `OK` once that is durable."""
     await context.security.delete_user(request.user)
     return OK
 
@@ -95,7 +98,7 @@ async def add_token(context: TextContext, request: AddToken) -> bytes:
 
 
 async def drop_token(context: TextContext, request: DropToken) -> bytes:
-    """`OK`, once the token is no longer valid."""
+    """Revoke a user's token, and answer `OK` once the token is no longer valid."""
     context.session.require_own(request.user)
     await context.security.tokens.revoke(request.user, request.name)
     return OK

@@ -444,7 +444,10 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         self._taking = worker
 
     def worked(self, answer: bytes, unanswered: Take | None) -> bool:
-        """See `GatheredWorker`."""
+        """Send the answers to this worker's gathered commands, and take back its TAKE if that has no answer yet.
+
+        Returns False if the client has gone.
+        """
         self._task = self._taking = None
         if self._is_gone:
             return False
@@ -515,7 +518,10 @@ class TextConnection(ClientConnection, asyncio.Protocol):
     # -- the end -----------------------------------------------------------------------------------------------------
 
     def shutdown(self) -> None:
-        """See `ClientConnection`. A FOLLOW gets its END, and a TAKE stops waiting."""
+        """Close the connection once its current requests are answered, since the broker is stopping.
+
+        A FOLLOW gets its END, and a TAKE stops waiting.
+        """
         self._held = None
         self._ending = _Ending.CLOSE
         if self._following is not None and self._task is not None:

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 
 def ping(_context: TextContext, _request: Ping) -> bytes:
-    """`PONG`."""
+    """Answer `PONG`."""
     return PONG
 
 
@@ -122,7 +122,7 @@ def list_rules(context: TextContext, _request: ListRules) -> bytes:
 
 
 async def change_rule(context: TextContext, request: ChangeRule) -> bytes:
-    """`OK`, once the change is durable. Adding a rule that exists already is not an error."""
+    """Add or remove an access rule, and answer `OK` once that is durable. Adding an existing rule is not an error."""
     if request.removes:
         (removed,) = await context.security.rules.remove([exactly(request.rule)])
         if not removed:
@@ -133,7 +133,7 @@ async def change_rule(context: TextContext, request: ChangeRule) -> bytes:
 
 
 async def create_topic(context: TextContext, request: CreateTopic) -> bytes:
-    """`OK`, once the topic is durable."""
+    """Create a topic, and answer `OK` once it is durable."""
     context.access.require_create(request.topic)
     await context.broker.topics.create(
         request.topic,
@@ -145,7 +145,7 @@ async def create_topic(context: TextContext, request: CreateTopic) -> bytes:
 
 
 async def alter_topic(context: TextContext, request: AlterTopic) -> bytes:
-    """`OK`, once the change is durable."""
+    """Add partitions to a topic or change its settings, and answer `OK` once that is durable."""
     count = request.partition_count
     overrides = request.overrides
     context.access.require_alter(request.topic, adds_partitions=count is not None, changes_settings=bool(overrides))
@@ -154,25 +154,25 @@ async def alter_topic(context: TextContext, request: AlterTopic) -> bytes:
 
 
 async def drop_topic(context: TextContext, request: DropTopic) -> bytes:
-    """`OK`, once the deletion is durable."""
+    """Delete a topic, and answer `OK` once that is durable."""
     await context.broker.drop_topic(request.topic)
     return OK
 
 
 async def commit(context: TextContext, request: Commit) -> bytes:
-    """`OK`, once the offset is durable."""
+    """Commit a group's offset in one partition, and answer `OK` once it is durable."""
     await context.broker.commit_offsets(request.group, {request.partition: request.offset})
     return OK
 
 
 async def delete_group(context: TextContext, request: DeleteGroup) -> bytes:
-    """`OK`, once the deletion is durable."""
+    """Delete a group, and answer `OK` once that is durable."""
     await context.broker.group_admin.delete(request.group)
     return OK
 
 
 async def change_job(context: TextContext, request: Retry | Reject | Extend | Cancel) -> bytes:
-    """`OK`, once the change is durable."""
+    """Retry, reject, extend or cancel a job, and answer `OK` once that is durable."""
     from logmq.protocols.text import working  # noqa: PLC0415 - a broker without queues does not load it
 
     return await working.change_job(context, request)

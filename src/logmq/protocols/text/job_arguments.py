@@ -29,7 +29,7 @@ _HEADERS = {b"delay": DELAY, b"due": DUE, b"dedup": DEDUP_ID, b"priority": PRIOR
 
 @lru_cache(CACHED_LINE_COUNT)
 def parse_take(usage: str, rest: bytes) -> Take:
-    """Raises: LogMQError."""
+    """Parse the arguments of TAKE: a group, a topic and options. Raises: LogMQError."""
     words, options = _split(usage, rest, _QUEUE, {b"count", b"wait", b"lock", b"worker", b"encoding"})
     count = None if b"count" not in options else parse_number(options[b"count"]) or 0
     if count is not None and not 1 <= count <= JOBS_TAKEN_MAX:
@@ -44,7 +44,7 @@ def parse_take(usage: str, rest: bytes) -> Take:
 
 
 def parse_done(usage: str, rest: bytes) -> Done:
-    """Raises: LogMQError."""
+    """Parse the arguments of DONE: a group, a topic and a receipt. Raises: LogMQError."""
     words = rest.split()
     if len(words) != len(_RECEIPT):
         _split(usage, rest, _RECEIPT, ())
@@ -53,33 +53,36 @@ def parse_done(usage: str, rest: bytes) -> Done:
 
 
 def parse_retry(usage: str, rest: bytes) -> Retry:
-    """Raises: LogMQError."""
+    """Parse the arguments of RETRY: a group, a topic, a receipt, and any delay and reason. Raises: LogMQError."""
     head, reason = _cut_text(rest)
     (group, topic, receipt), options = _split(usage, head, _RECEIPT, {b"delay"})
     return Retry(*parse_queue(group, topic), _text(receipt), _duration(options.get(b"delay")), _text(reason or b""))
 
 
 def parse_reject(usage: str, rest: bytes) -> Reject:
-    """Raises: LogMQError."""
+    """Parse the arguments of REJECT: a group, a topic, a receipt, and any reason. Raises: LogMQError."""
     head, reason = _cut_text(rest)
     (group, topic, receipt), _ = _split(usage, head, _RECEIPT, ())
     return Reject(*parse_queue(group, topic), _text(receipt), _text(reason or b""))
 
 
 def parse_extend(usage: str, rest: bytes) -> Extend:
-    """Raises: LogMQError."""
+    """Parse the arguments of EXTEND: a group, a topic, a receipt, and any time for the lock. Raises: LogMQError."""
     (group, topic, receipt), options = _split(usage, rest, _RECEIPT, {b"lock"})
     return Extend(*parse_queue(group, topic), _text(receipt), _duration(options.get(b"lock")))
 
 
 def parse_cancel(usage: str, rest: bytes) -> Cancel:
-    """Raises: LogMQError."""
+    """Parse the arguments of CANCEL: a group, a topic and the id of a job. Raises: LogMQError."""
     (group, topic, job), _ = _split(usage, rest, (*_QUEUE, "<job>"), ())
     return Cancel(*parse_queue(group, topic), _text(job))
 
 
 def parse_send(usage: str, rest: bytes) -> Send | AnnouncedWrite:
-    """Raises: LogMQError, unless the line has a valid length: its bytes must then be skipped."""
+    """Parse the arguments of SEND, whose message follows `--` or is announced by `length=`.
+
+    Raises: LogMQError, unless the line has a valid length: its bytes must then be skipped.
+    """
     head, message = _cut_text(rest)
     lengths = [word.removeprefix(b"length=") for word in head.split() if word.startswith(b"length=")]
     if not lengths:
@@ -132,7 +135,7 @@ def _split(
 
 @lru_cache(CACHED_LINE_COUNT)
 def parse_queue(group: bytes, topic: bytes) -> tuple[str, str]:
-    """Raises: InvalidGroupName, InvalidTopicName."""
+    """Check and decode the group and the topic that name a queue. Raises: InvalidGroupName, InvalidTopicName."""
     return parse_group(group), parse_topic(topic)
 
 

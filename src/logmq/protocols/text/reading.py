@@ -248,11 +248,11 @@ class ConsumeRun:
 
     @property
     def done(self) -> bool:
-        """See `Reading.done`."""
+        """Whether every CONSUME line of the run has been answered."""
         return self._index == len(self._offsets)
 
     def step(self) -> Progress:
-        """See `Reading.step`."""
+        """The answers to the next CONSUME lines, or what the caller has to do first, such as a read."""
         if self.done:
             return ReadingStep.DONE
         held = None
@@ -272,14 +272,14 @@ class ConsumeRun:
             return error_line(error)
 
     def take(self, chunk: Chunk) -> None:
-        """See `Reading.take`."""
+        """Accept the chunk that `ReadingStep.READ` has asked for, and keep it for the next step."""
         try:
             self._result = self._cursor.hold(self.partition, chunk)
         except LogMQError as error:
             self._result = error
 
     def fail(self, error: LogMQError) -> None:
-        """See `Reading.fail`."""
+        """Accept the error of the read that was asked for. The next step reports it."""
         self._result = error
 
     def pause(self) -> None:
@@ -357,7 +357,10 @@ class MessageReading:
     def __init__(
         self, cursor: ChunkCursor, access: Access, partition: TopicPartition, start: Start, count: int | None
     ) -> None:
-        """Raises: UnknownTopic, UnknownPartition."""
+        """Prepare to read `count` messages from `start` on, or to follow the partition if `count` is None.
+
+        Raises: UnknownTopic, UnknownPartition.
+        """
         self._access = access
         self._cursor = cursor
         self._broker = broker = cursor.broker
@@ -383,7 +386,7 @@ class MessageReading:
         return _SMALL_READ_SIZE
 
     def step(self) -> Progress:
-        """See `Reading.step`."""
+        """The next lines of the answer, or what the caller has to do first, such as a read or a wait."""
         if self.done:
             return ReadingStep.DONE
         try:
@@ -400,11 +403,11 @@ class MessageReading:
             return error_line(error)
 
     def take(self, chunk: Chunk) -> None:
-        """See `Reading.take`."""
+        """Accept the chunk that `ReadingStep.READ` has asked for, and keep it for the next step."""
         self._result = chunk
 
     def fail(self, error: LogMQError) -> None:
-        """See `Reading.fail`."""
+        """Accept the error of the read or the wait that was asked for. The next step reports it."""
         self._result = error
 
     def pause(self) -> None:

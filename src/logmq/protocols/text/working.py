@@ -136,7 +136,7 @@ def lines_of(taken: Taken, *, is_base64: bool = False) -> list[bytes]:
 
 
 async def change_job(context: TextContext, request: Done | Retry | Reject | Extend | Cancel) -> bytes:
-    """`OK`, once the change is durable."""
+    """Finish, retry, reject, extend or cancel a job, and answer `OK` once that is durable."""
     queues = context.broker.queues
     group = request.group
     topic = request.topic

@@ -55,7 +55,7 @@ class ClusterLogins(Logins):
         cluster.peering.service.serve(_END, self._end_for_peer)
 
     async def find(self, name: str) -> BrowserLogin | None:
-        """See `Logins.find`."""
+        """The login with this name, unless it has ended. If another broker has made the login, that broker is asked."""
         if (node := self._other_broker(name)) is None:
             return await super().find(name)
         found = await self._ask(node, _FIND, name)
@@ -70,14 +70,17 @@ class ClusterLogins(Logins):
         return BrowserLogin(user, found.expires_ms)
 
     async def end(self, name: str) -> None:
-        """See `Logins.end`."""
+        """End a login on the broker that has made it."""
         if (node := self._other_broker(name)) is None:
             await super().end(name)
         else:
             await self._ask(node, _END, name)
 
     def validity(self, name: str) -> Callable[[], bool]:
-        """See `Logins.validity`. For another broker's login, each call asks for the answer that the next one gives."""
+        """A function that tells a long request whether its login still holds.
+
+        For another broker's login, each call asks for the answer that the next call gives.
+        """
         if self._other_broker(name) is None:
             return super().validity(name)
         is_valid = True

@@ -99,7 +99,7 @@ class Guard:
 
 
 def _check_same_site(scope: Scope, headers: Headers, origin: str | None) -> None:
-    """Raises: CrossSite: another site's page has made the request."""
+    """Raise CrossSite if another site's page has made the request."""
     changes = scope["type"] == "websocket" or scope["method"] not in SAFE_METHODS
     if origin is not None and changes and not is_own_origin(origin, headers.get("host", "")):
         raise CrossSite(f"cross-origin request from {origin!r} refused; add the origin to http_allowed_origins")
@@ -157,7 +157,7 @@ def _preflight(headers: Headers) -> Response:
 
 
 def _sender(send: Send, origin: str | None, *, varies: bool) -> Send:
-    """`send`, adding the headers that every response has.
+    """Wrap ASGI's `send`, so that it adds the headers that every response has.
 
     `origin` is the one whose pages may read this response; `varies` says whether any origins are allowed.
     """

@@ -70,7 +70,7 @@ class SessionMiddleware:
         """The requests in progress that have come through trusted proxies, by their client's network."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """See ASGI."""
+        """Give an ASGI request its session, and authenticate it. Pass it on to the application unless it is refused."""
         if scope["type"] in {"http", "websocket"}:
             freshness = self._security.freshness
             if freshness is not None and not _is_open(scope["path"]) and scope["path"] != _METRICS:

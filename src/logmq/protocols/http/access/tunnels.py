@@ -34,7 +34,7 @@ class TunnelHandshakes:
         self._open_tunnel = open_tunnel
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """See ASGI."""
+        """Open a tunnel if this ASGI request is the handshake of one. Pass any other request on to the application."""
         if scope["type"] != "websocket" or scope["path"] != PATH:
             await self._app(scope, receive, send)
             return

@@ -69,7 +69,7 @@ async def catch_up_for(request: Request) -> None:
 
 
 def _check_rights(request: Request, rights: Rights) -> None:
-    """Raises: NotAuthorized."""
+    """Raise NotAuthorized unless the session has the rights that the call requires for the names in its path."""
     access = access_of(request)
     if access.limited:
         for operation, resource_type in rights.required:
@@ -85,7 +85,7 @@ async def _refresh_topic(topic: str, broker: BrokerCore) -> None:
 
 
 def check_encoding(request: Request) -> None:
-    """Raises: UnsupportedMediaType."""
+    """Raise UnsupportedMediaType if the request's body is compressed."""
     encoding = request.headers.get("content-encoding", "identity").strip().lower()
     if encoding != "identity":
         raise UnsupportedMediaType(
@@ -94,7 +94,7 @@ def check_encoding(request: Request) -> None:
 
 
 def _check_is_json(request: Request) -> None:
-    """Raises: UnsupportedMediaType."""
+    """Raise UnsupportedMediaType unless the request's Content-Type counts as JSON."""
     kind = media_type_of(request)
     if kind not in _TAKEN_FOR_JSON and not kind.endswith("+json"):
         raise UnsupportedMediaType(f"unsupported Content-Type {kind[:80]}; send application/json", "content-type")

@@ -47,7 +47,7 @@ def throttled(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
 
 
 def _check(quota: str, bucket: Bucket) -> None:
-    """Raises: Throttled."""
+    """Raise Throttled, with the time to wait, if a user has exceeded this quota."""
     delay_s = bucket.delay()
     if delay_s > 0:
         raise Throttled(_MORE[quota], math.ceil(delay_s * 1000))

@@ -142,7 +142,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         self.flow.resume_writing()
 
     def shutdown(self) -> None:
-        """See `ClientConnection`."""
+        """Close the connection as the broker stops: at once if it is idle, or else after the current response."""
         if self._is_busy():
             self.cycle.keep_alive = False
         else:
@@ -183,7 +183,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         return self._refusal is None
 
     def on_message_begin(self) -> None:
-        """See uvicorn."""
+        """Begin a request for the parser: add our ASGI extensions to its scope, and start to measure its head."""
         super().on_message_begin()
         output = HttpOutput(self.transport, self.flow.drain)
         cast(Any, self.scope)["extensions"] = {
@@ -199,14 +199,20 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         self._head_size = 0
 
     def on_url(self, url: bytes) -> None:
-        """See uvicorn. An exception in these callbacks ends parsing and is reported to the client."""
+        """Take a piece of the URL from the parser, and check the URL's size.
+
+        An exception in these callbacks ends parsing and is reported to the client.
+        """
         super().on_url(url)
         if len(self.url) > HTTP_URL_SIZE_MAX:
             raise UrlTooLong(f"the URL has more than {HTTP_URL_SIZE_MAX} bytes; shorten it")
         self._count(len(url))
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """See uvicorn. Trailers of a body are counted and dropped: they must not be taken for headers."""
+        """Take a header from the parser, and check the size of the head and the number of its headers.
+
+        Trailers of a body are counted and dropped: they must not be taken for headers.
+        """
         self._count(len(name) + len(value))
         if self._in_head:
             super().on_header(name, value.rstrip(b" \t"))  # older releases of uvicorn keep trailing spaces
@@ -214,7 +220,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
                 raise HeadTooLarge(f"the request has more than {HTTP_HEADER_COUNT_MAX} headers; send fewer")
 
     def on_headers_complete(self) -> None:
-        """See uvicorn."""
+        """Check the head that the parser has completed, and let uvicorn start the request or queue it."""
         self._in_head = False
         if self.parser.should_upgrade() and not self._should_upgrade() and self.parser.get_method() != b"CONNECT":
             return  # it is parsed again, see `_upgrade`
@@ -235,12 +241,12 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
                 use_http_1_0(self.cycle)
 
     def on_body(self, body: bytes) -> None:
-        """See uvicorn."""
+        """Pass a piece of the body on to uvicorn, and note that the parser has made progress."""
         self._called_back = True
         super().on_body(body)
 
     def on_message_complete(self) -> None:
-        """See uvicorn."""
+        """Tell uvicorn that the request is complete, unless the request asks for another protocol."""
         self._called_back = True
         if not self.parser.should_upgrade():
             super().on_message_complete()

@@ -16,7 +16,10 @@ _HOST = re.compile(rb"(?:\[[0-9A-Fa-f:.]+\]|[^\s:/?#@\[\]\\,]*)(?::[0-9]{0,5})?"
 
 
 def check_head(method: bytes, version: str, target: bytes, headers: Headers) -> None:
-    """Raises: RequestProblem: two servers could understand the request differently, or this one cannot at all."""
+    """Check the version, the method, the target, and the headers Host and Transfer-Encoding of a request.
+
+    Raises: RequestProblem: two servers could understand the request differently, or this one cannot at all.
+    """
     if version not in {"1.0", "1.1"}:
         raise WrongVersion(f"HTTP/{version} is not supported; use HTTP/1.1")
     if method == b"CONNECT":
@@ -54,7 +57,7 @@ def has_body(headers: Headers) -> bool:
 
 
 def without_upgrade(method: bytes, target: bytes, version: str, headers: Headers) -> bytes:
-    """The same head without the request for another protocol."""
+    """Write the head of a request again, without the headers that ask for another protocol."""
     lines = [b" ".join((method, target, b"HTTP/" + version.encode()))]
     for name, value in headers:
         if name == b"connection":

@@ -41,11 +41,11 @@ class Flow(FlowControl):
         self.resume_reading()
 
     def pause_reading(self) -> None:
-        """See uvicorn."""
+        """Stop reading from the client, as uvicorn requests."""
         self._connection.pause_reading()
 
     def resume_reading(self) -> None:
-        """See uvicorn."""
+        """Read from the client again, as uvicorn requests, unless reading is on hold."""
         if not self._held:
             self._connection.resume_reading()
 

@@ -165,7 +165,7 @@ class SocketConnection(asyncio.Protocol):
             self._refuse(self._protocol.reject(HTTPStatus.INTERNAL_SERVER_ERROR, "Internal error.\n"))
 
     def _hand_over(self) -> bool:
-        """See `Accept`."""
+        """Complete the handshake, and leave the transport to the caller. Returns False if the client has gone."""
         if not self.is_open():
             return False
         self._is_handed_over = True

@@ -48,7 +48,11 @@ class DurableReader:
         self._stopping = context.stopping
 
     async def read(self, offset: int, size_max: int = STREAM_READ_SIZE) -> StreamChunk:
-        """See `reading.read`. Raises: NotAuthorized: the right was revoked while the client waited for more."""
+        """Read about `size_max` bytes of the stream that follow `offset`.
+
+        Raises: UnknownStream, OffsetGone, Damaged; NotAuthorized: the right was revoked while the client waited for
+        more.
+        """
         self._access.require(Operation.READ, ResourceType.TOPIC, self.stream.name)
         return await read(self.streams, self.stream, offset, size_max)
 

@@ -60,7 +60,7 @@ def _answer(request: Request, rules: list[Rule], status: int = 200) -> Response:
 
 
 def _rule_of(fields: RuleFields, where: str) -> Rule:
-    """Raises: Fault: the rule could never match."""
+    """The access rule that the fields of a request describe. Raises: Fault: the rule could never match."""
     try:
         return Rule(
             parse_permission(fields.permission),
@@ -76,7 +76,7 @@ def _rule_of(fields: RuleFields, where: str) -> Rule:
 
 
 def _filter_of(query: RulesQuery) -> RuleFilter:
-    """Raises: InvalidRule."""
+    """The filter for access rules that the parameters of a query describe. Raises: InvalidRule."""
     pattern: Pattern | NameMatch = NameMatch.ANY
     if query.pattern_type is not None:
         pattern = NameMatch.MATCH if query.pattern_type == "match" else parse_pattern(query.pattern_type)

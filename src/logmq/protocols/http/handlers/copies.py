@@ -58,7 +58,7 @@ async def copy_topic(request: Request) -> Response:
 
 
 def _check_rights(session: Session, source: TopicMetadata, body: NewCopy) -> None:
-    """Raises: NotAuthorized."""
+    """Raise NotAuthorized unless the session may write the copy, and create its topic if that is new."""
     session.access.require(Operation.WRITE, ResourceType.TOPIC, body.to)
     if not body.append:
         session.access.require(Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, source.name)
@@ -175,7 +175,10 @@ class RunningCopy:
         return False
 
     def _check_rights(self) -> None:
-        """Raises: NotAuthorized, NotAuthenticated: a right or the login was revoked meanwhile."""
+        """Check again that the session may read the source and write the target.
+
+        Raises: NotAuthorized, NotAuthenticated: a right or the login was revoked meanwhile.
+        """
         self._session.access.require(Operation.READ, ResourceType.TOPIC, self._conversion.source.name)
         self._session.access.require(Operation.WRITE, ResourceType.TOPIC, self._conversion.target.name)
 

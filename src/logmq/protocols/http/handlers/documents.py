@@ -59,7 +59,7 @@ class Documents:
         return _answer(request, document, JSON)
 
     async def show_manual(self, request: Request) -> Response:
-        """The same as an HTML page."""
+        """The documentation of the API as an HTML page."""
         texts = await self._made()
         page = texts.manual.replace(texts.base, escape(public_url(request)))
         return _answer(request, page.encode(), "text/html; charset=utf-8")

@@ -65,7 +65,7 @@ def _next_offset(streams: Streams, stream: DurableStream, offset: int) -> dict[s
 
 
 def _check_rights(request: Request, spec: StreamSpec) -> None:
-    """Raises: NotAuthorized."""
+    """Raise NotAuthorized unless the session may create the stream, write its body and read what it forks."""
     access, name = access_of(request), request.path_params["topic"]
     access.require_create(name)
     if spec.body:

@@ -390,5 +390,5 @@ def _offset(snapshot: Snapshot, committed: StoredOffset | None, lag: Lag, member
 
 
 def _lag_fields(lag: Lag) -> tuple[int | None, bool, int | None]:
-    """`lag_records`, `lag_records_exact` and `lag_bytes`."""
+    """A lag as the fields `lag_records`, `lag_records_exact` and `lag_bytes` of a response."""
     return (None, True, lag.size_bytes) if lag.records is None else (*lag.records, lag.size_bytes)

@@ -158,7 +158,10 @@ async def _seen_at_start(broker: BrokerCore, topic: TopicMetadata, key: bytes, q
 
 
 async def _history_page(broker: BrokerCore, topic: str, key: bytes, query: KeyRecordsQuery, size: int) -> OrderedPage:
-    """Raises: Conflict, and as `KeyPath.page`."""
+    """The page of a key's records that a query asks for, by a cursor or after a record that the client has seen.
+
+    Raises: Conflict, and as `KeyPath.page`.
+    """
     count = query.count
     if query.after is None:
         start = None if query.cursor is None else Place(*map(int, split_seen(query.cursor)[0].split("-")))

@@ -79,7 +79,7 @@ def _message_to_copy(group: str, topic: str, job: JobReport) -> BatchRecord:
 
 
 def _copy_of(message: BatchRecord, uuid: str) -> Content:
-    """The same call with another uuid. Its arguments and the marks of its secrets keep their exact JSON."""
+    """A copy of a job's message with another uuid. Its arguments and the marks of its secrets keep their exact JSON."""
     fields = _decode_fields(message.value or b"")
     fields["id"] = Raw(msgspec.json.encode(uuid))
     with suppress(KeyError):

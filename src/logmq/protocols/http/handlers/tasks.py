@@ -208,7 +208,7 @@ async def search_jobs(request: Request) -> Response:
 
 
 def _selection(given: JobSearchQuery | TaskToRetry | TaskToCancel, states: list[str]) -> JobSelection:
-    """Raises: InvalidJobRequest."""
+    """The selection of jobs that a request's filters describe. Raises: InvalidJobRequest."""
     needs_end = (given.release or given.failure) and not given.retrying
     if needs_end and (unended := [state for state in states if state in _UNENDED_STATES]):
         raise InvalidJobRequest(

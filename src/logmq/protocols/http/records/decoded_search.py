@@ -39,7 +39,10 @@ async def search_decoded(
     matches_max: int,
     view: RecordView,
 ) -> Scanned:
-    """As `search`, in stored and decoded keys and values. Raises: UnreadableBatch."""
+    """Find a chunk's records in `[offset, until)` whose stored or decoded keys or values contain the text.
+
+    It stops after `matches_max` matches. Raises: UnreadableBatch.
+    """
     decoder, encodings = await context.decoder(), encodings_of(topic, view)
     data = chunk.data if chunk.is_plain(topic) else await asyncio.to_thread(_uncompressed, chunk.data)
     if data is not None and decoder.shows_what_is_stored(data, *encodings):

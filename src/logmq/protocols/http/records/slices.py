@@ -136,7 +136,7 @@ class LineSplitter:
         self.held_size = 0
 
     def add(self, data: bytes) -> Iterator[bytes]:
-        """See `Splitter.add`."""
+        """Yield the whole lines that end in `data` as one piece, and keep the rest for the next call."""
         end = data.rfind(b"\n") + 1
         if end:
             yield b"".join((*self._pieces, data[:end]))
@@ -172,7 +172,7 @@ class ObjectSplitter:
         self.held_size = 0
 
     def add(self, data: bytes) -> Iterator[bytes]:
-        """See `Splitter.add`."""
+        """Yield each JSON object that ends in `data`, and keep the rest for the next call. Raises: InvalidInput."""
         start = position = 0
         while (found := self._next_end(data, position)) is not None:
             position = found

@@ -59,7 +59,7 @@ async def _alias_target(request: Request) -> str:
 
 
 def _check_rights(request: Request, route: ApiRoute) -> None:
-    """Raises: NotAuthorized."""
+    """Raise NotAuthorized unless the session has the route's rights for the subject, or for the whole registry."""
     access = access_of(request)
     for operation, resource_type in route.rights.required if access.limited else ():
         if (subject := subject_of(request)) != GLOBAL:

@@ -23,7 +23,7 @@ class PathSegment(Convertor[str]):
     regex = "[^/]+"
 
     def convert(self, value: str) -> str:
-        """Raises: InvalidInput."""
+        """Decode a percent-encoded segment of the path. Raises: InvalidInput."""
         try:
             return unquote(value, errors="strict")
         except UnicodeDecodeError:

@@ -41,7 +41,7 @@ class RestProxyError(Rendered):
         self._media_type = media_type
 
     def answer(self) -> Response:
-        """See `Rendered.answer`."""
+        """The HTTP response for this error, in the REST Proxy's format."""
         error = error_of(self.cause)
         status = error.error_code if error.error_code < _LONG_CODE else error.error_code // 100
         return Response(msgspec.json.encode(error), status, media_type=self._media_type)

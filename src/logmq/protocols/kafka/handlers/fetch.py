@@ -175,7 +175,7 @@ class _Fetch(LongPoll):
         return self.result() if self.done() else self
 
     def stop(self) -> None:
-        """See `LongPoll.stop`."""
+        """Stop waiting for records and cancel any read, so that the fetch is never answered."""
         self._stop_watching()
         if self._reading is not None:
             self._reading.cancel()
@@ -191,7 +191,10 @@ class _Fetch(LongPoll):
         self._reading = self._loop.create_task(self._look_in_task())
 
     def _look_now(self, plan: FetchPlan) -> None:
-        """Raises: WouldWait; LogMQError, if a partition or a right is missing."""
+        """Answer the fetch without waiting for a read, or watch its partitions if it is at their ends.
+
+        Raises: WouldWait; LogMQError, if a partition or a right is missing.
+        """
         context = self._context
         session = context.session
         if plan.topics_version != context.broker.topics.version:

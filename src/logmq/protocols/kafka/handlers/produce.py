@@ -227,14 +227,17 @@ class _Appending:
         self.add_done_callback = appending.add_done_callback
 
     def result(self) -> bytes | None:
-        """See `Later.result`. Raises: BadFrame."""
+        """The response, once the appends have their results; None if the client wants none. Raises: BadFrame."""
         return self._finish(self.appending.result())
 
 
 def _append(
     frame: Frame, request: ProduceRequest, context: KafkaContext, admission: Admission
 ) -> _Appending | bytes | None:
-    """Raises: TakesLong, before anything is appended."""
+    """Check a request's batches, and start to store them. Returns the response, or the appends that it waits for.
+
+    Raises: TakesLong, before anything is appended.
+    """
     appends, topics = _prepare(request, context, admission)
     finished = partial(finish, frame, context, topics, request.acks != _NO_ACKS)
     if not appends:
@@ -291,7 +294,10 @@ def _prepare(request: ProduceRequest, context: KafkaContext, admission: Admissio
 async def _prepare_in_turns(
     request: ProduceRequest, context: KafkaContext, admission: Admission
 ) -> tuple[list[Append], Topics]:
-    """As `_prepare`. What takes long is done on a thread."""
+    """Check the batches of a large request in turns. Returns its appends, and the outcome of each partition.
+
+    What takes long is done on a thread.
+    """
     appends: list[Append] = []
     topics: Topics = []
     error = admission.error or _request_error(request, context)
@@ -338,7 +344,7 @@ def _request_error(request: ProduceRequest, context: KafkaContext) -> LogMQError
 def _checked(
     topic: TopicData, data: PartitionData, context: KafkaContext, guard: int, allowance: Allowance
 ) -> EncodedBatches | LogMQError:
-    """Raises: TakesLong."""
+    """Check the batches for one partition. Returns their append, or the error that refuses them. Raises: TakesLong."""
     if topic.topic_id and not topic.name:
         return UnknownTopicId(topic.topic_id)
     partition = TopicPartition(topic.name, data.partition)

@@ -86,7 +86,7 @@ def _session_of(request: ShareRequest, is_fetch: bool, context: KafkaContext) ->
 
 
 def _check(request: ShareRequest) -> None:
-    """Raises: ApiError, InvalidJobRequest."""
+    """Check the member, the group and the limits of a request. Raises: ApiError, InvalidJobRequest."""
     check_worker(request.member)
     named = [*request.topics.values(), *request.forgotten.values()]
     if not request.group:
@@ -256,7 +256,10 @@ class _Exchange:
             self._answer(id, index).failure = failure
 
     async def _take(self, wanted: dict[str, list[int] | None]) -> list[Taken]:
-        """Raises: NotAuthorized if a right was revoked during the wait, and as `WorkerOperations.take`."""
+        """Take jobs from the wanted partitions for the share consumer, waiting for as long as its request allows.
+
+        Raises: NotAuthorized if a right was revoked during the wait, and as `WorkerOperations.take`.
+        """
         request = self._request
         session = self._session
         context = self._context

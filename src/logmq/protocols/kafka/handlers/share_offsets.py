@@ -47,7 +47,7 @@ def _failure(error: LogMQError) -> Fields:
 
 
 def _check_empty(name: str, coordinator: GroupCoordinator) -> None:
-    """Raises: GroupHasMembers."""
+    """Raise GroupHasMembers if the share group has members."""
     if coordinator.groups_of(ShareGroups).has_members(name):
         raise GroupHasMembers(name)
 
@@ -118,7 +118,10 @@ async def alter_offsets(request: requests.AlterShareGroupOffsets, context: Kafka
 
 
 async def _alter_topic(group: str, wanted: requests.AlteredShareTopic, context: KafkaContext) -> Fields:
-    """Raises: GroupHasMembers: workers of another protocol are at work."""
+    """Set the offsets of a group's queue for one topic, and return that topic's part of the response.
+
+    Raises: GroupHasMembers: workers of another protocol are at work.
+    """
     offsets: dict[int, int] = {}
     outcomes: dict[int, Fields] = {}
     async for one in in_turns(wanted.partitions):
@@ -173,7 +176,10 @@ async def delete_offsets(request: requests.DeleteShareGroupOffsets, context: Kaf
 
 
 async def _delete_topic(group: str, topic: str, context: KafkaContext) -> Fields:
-    """Raises: GroupHasMembers: workers of another protocol are at work."""
+    """Delete a group's queue for one topic, and return that topic's part of the response.
+
+    Raises: GroupHasMembers: workers of another protocol are at work.
+    """
     outcome = SUCCESS
     try:
         context.access.require(Operation.READ, ResourceType.TOPIC, topic)

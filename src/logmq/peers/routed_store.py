@@ -1,4 +1,4 @@
-"""`Records` over all brokers of a cluster: uses this broker's store where it leads, and asks other leaders otherwise.
+"""A `RecordStore` over a whole cluster: uses this broker's store where it leads, and asks other leaders otherwise.
 
 So callers need not know where a partition is. `bounds` and `statistics` cannot wait: for a partition that is led
 elsewhere they return the last known values. Every answer of a leader updates these, and `refresh_bounds` asks for them.

@@ -38,7 +38,7 @@ from logmq.wire.failures import failure_of
 
 
 def known(store: LogStore, partition: TopicPartition) -> Known:
-    """What a leader knows of a partition. Raises: as `Records.bounds`."""
+    """What a leader knows of a partition. Raises: as `RecordStore.bounds`."""
     return Known(partition, store.bounds(partition), store.statistics(partition))
 
 

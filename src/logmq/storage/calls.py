@@ -1,4 +1,4 @@
-"""Calls of `Records.append` until they have their results, the same for every engine."""
+"""Calls of `RecordStore.append` until they have their results, the same for every engine."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _log = logger(__name__)
 
 
 class AppendCall:
-    """One call of `Records.append`; `results` is complete once its commit is written."""
+    """One call of `RecordStore.append`; `results` is complete once its commit is written."""
 
     __slots__ = ("appends", "atomic", "refusals", "results")
 
@@ -43,16 +43,16 @@ class PendingCall(AppendCall):
         self._callbacks: tuple[Callable[[Any], object], ...] = ()
 
     def done(self) -> bool:
-        """See `Appending.done`."""
+        """Whether the results of the appends have arrived."""
         return self._done
 
     def result(self) -> list[AppendResult]:
-        """See `Appending.result`."""
+        """One result for each append, in their order. Call this only when `done` is true."""
         assert self._done
         return self.results
 
     def add_done_callback(self, callback: Callable[[Any], object], /) -> None:
-        """See `Appending.add_done_callback`."""
+        """Call `callback(self)` when the results arrive, or at once if they have."""
         if self._done:
             callback(self)
         else:

@@ -310,7 +310,7 @@ class RecordStore(Protocol):
     def read_nowait(
         self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False
     ) -> Chunk | None:
-        """As `read`, but returns None if the read might have to wait for a disk or a network.
+        """Read records from `offset` on, or return None if the read might have to wait for a disk or a network.
 
         Raises: as `read`.
         """
@@ -332,7 +332,9 @@ class RecordStore(Protocol):
         ...
 
     async def read_around(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
-        """As `read` with `uncommitted`, for a reader that picks single records and is not going forward.
+        """Read the records around `offset`, for a reader that picks single records and is not going forward.
+
+        Like `read` with `uncommitted`, it includes the records of undecided and aborted transactions.
 
         The chunk may have only a part of a stored batch, with a new header. It says nothing about the offsets before
         its `first_offset`, even if that header covers them.

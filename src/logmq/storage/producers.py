@@ -204,7 +204,10 @@ class Producers:
         return OutOfOrderSequence(batch.producer_id, batch.base_sequence, expected)
 
     def _check_first(self, batch: ProducerBatch) -> Throttled | None:
-        """As `_check_sequence`, for a producer of which no sequence is known."""
+        """Check the batch of a producer of which no sequence is known. None means that it may be stored.
+
+        A batch that does not start at sequence 0 is refused once, so that the producer retries its batches in order.
+        """
         refused = self._unknown.get(batch.producer_id)
         batch = batch._replace(decision=0)
         if batch.base_sequence <= 0 or (batch in refused if refused else len(self._unknown) >= _UNKNOWN_PRODUCERS_MAX):
@@ -280,7 +283,7 @@ class Producers:
 
 
 def _place_of_marker(producer: ProducerState, marker: ProducerBatch) -> Appended | LogMQError | None:
-    """See `Producers.check`."""
+    """None if a marker may be stored; its place if it is stored already; an error if its transaction has ended."""
     if marker.decision > producer.decision or not marker.decision:
         return None
     last = producer.batches[-1]

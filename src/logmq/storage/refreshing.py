@@ -43,7 +43,7 @@ class Refresher:
             self._last_succeeded = self._begun_count
 
     async def try_refresh(self) -> None:
-        """As `refresh`, but the copy stays as it is if etcd does not answer within a few seconds."""
+        """Load the changes that others have made. The copy stays as it is if etcd does not answer within seconds."""
         with suppress(LogMQError, TimeoutError):
             async with asyncio.timeout(REFRESH_TIME_MAX_S):
                 await self.refresh()

@@ -25,28 +25,28 @@ class SoleMember:
 
     @property
     def node(self) -> Node:
-        """See `Membership.node`."""
+        """This broker's id and address."""
         return self._node
 
     def nodes(self) -> list[Node]:
-        """See `Membership.nodes`."""
+        """A list with only this broker."""
         return [self._node]
 
     def leader(self, partition: TopicPartition) -> Node | None:
-        """See `Membership.leader`. The caller has made sure that the partition exists."""
+        """This broker, which leads every partition. The caller has made sure that the partition exists."""
         return self._node
 
     def suspect(self, node: Node) -> None:
-        """See `Membership.suspect`. There is no other broker."""
+        """Do nothing, since there is no other broker to suspect."""
 
     @property
     def is_upgraded(self) -> bool:
-        """See `Membership.is_upgraded`."""
+        """True: no broker of an earlier version shares the data."""
         return True
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        """See `Membership.on_change`. The callback is never called."""
+        """Ignore the callback, since no other broker can change anything."""
 
     async def secret(self) -> bytes:
-        """See `Membership.secret`. It is new at each start."""
+        """Random bytes that only this broker knows. They are new at each start."""
         return self._secret

@@ -134,13 +134,13 @@ class LogTransactions(Struct, frozen=True, array_like=True):
         return replace(self, aborted=_Aborts(self.aborted[: self.aborted_count]))
 
     def after_trim(self, log_start_offset: int) -> LogTransactions | None:
-        """The same for a log that now begins here; None if nothing is left of any transaction."""
+        """The transactions of the log once it begins at this offset; None if nothing is left of any transaction."""
         if not self.undecided and self.next_offset <= log_start_offset:
             return None
         return self.after_compaction(log_start_offset)
 
     def after_compaction(self, offset: int) -> LogTransactions:
-        """The same without the aborted transactions that ended before `offset`, as none of their records is left."""
+        """The transactions without the aborted ones that ended before `offset`, as none of their records is left."""
         gone = self._first_marked(offset)
         if not gone:
             return self
@@ -148,7 +148,7 @@ class LogTransactions(Struct, frozen=True, array_like=True):
         return replace(self, aborted=kept, aborted_count=len(kept))
 
     def first_offsets(self) -> dict[int, int]:
-        """See `Records.undecided`."""
+        """The first offset of each undecided transaction, by producer id."""
         return {number: one.first_offset for number, one in self.undecided.items()}
 
     def stable_end(self, high_watermark: int) -> int:
@@ -164,7 +164,7 @@ class LogTransactions(Struct, frozen=True, array_like=True):
         return max(0, self.stable_end(high_watermark) - self.visible_end)
 
     def aborted_in(self, offset: int, end: int) -> list[Aborted]:
-        """See `Records.aborted`."""
+        """The aborted transactions with records in `[offset, end)`, in the order of their markers."""
         found: list[Aborted] = []
         number = self._first_marked(offset)
         count = self.aborted_count

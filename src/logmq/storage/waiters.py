@@ -68,12 +68,12 @@ class Waiters:
             self._by_partition.pop(partition, None)
 
     def watch(self, partition: TopicPartition, watcher: Watcher) -> None:
-        """See `LedRecords.watch`."""
+        """Call `watcher` each time that this partition is woken, until `unwatch`."""
         self._by_partition.setdefault(partition, {})
         self._watchers.setdefault(partition, {})[watcher] = None
 
     def unwatch(self, partition: TopicPartition, watcher: Watcher) -> None:
-        """See `LedRecords.unwatch`."""
+        """Stop calling a watcher for this partition, if it was watching."""
         watchers = self._watchers.get(partition, {})
         watchers.pop(watcher, None)
         if not watchers:

@@ -126,7 +126,7 @@ def at_last_bytes(data: bytes, starts: Sequence[int]) -> tuple[bytes, list[int]]
 async def find_frame(broker: BrokerCore, partition: TopicPartition, offset: int) -> int:
     """The start of the frame that holds the byte at `offset`; of the next one if its own has been deleted in part.
 
-    Frames can only be found from their start, so this looks back in growing steps. Raises: as `Records.read`.
+    Frames can only be found from their start, so this looks back in growing steps. Raises: as `RecordStore.read`.
     """
     log_start = broker.records.bounds(partition).log_start_offset
     step = INDEX_INTERVAL
@@ -145,7 +145,7 @@ async def continuation(broker: BrokerCore, partition: TopicPartition, offset: in
 
     In version 0.1, Kafka clients saw a record at the first byte of its frame, and committed the second one to continue
     after it. That is the next frame; now only someone who makes offsets up commits the second byte. Raises: as
-    `Records.read`.
+    `RecordStore.read`.
     """
     chunk = await read(broker, partition, offset, 1)
     if chunk.first_offset <= offset or offset != await find_frame(broker, partition, offset) + 1:

@@ -122,7 +122,7 @@ class ChunkCursor:
     def messages(self, partition: TopicPartition, offset: int, size: int) -> ChunkMessages | None:
         """The messages from the first one at or after `offset` on; None if the caller has to wait for a read.
 
-        Raises: LogMQError, as `Records.read`.
+        Raises: LogMQError, as `RecordStore.read`.
         """
         held = self._held(partition, offset)
         if held is not None:
@@ -135,7 +135,7 @@ class ChunkCursor:
         return self.hold(partition, chunk)
 
     async def read(self, partition: TopicPartition, offset: int, size: int) -> Chunk:
-        """Read a chunk for `hold`. A large chunk waits for memory. Raises: LogMQError, as `Records.read`."""
+        """Read a chunk for `hold`. A large chunk waits for memory. Raises: LogMQError, as `RecordStore.read`."""
         self._is_set_aside = False
         read = partial(self.broker.records.read, partition, offset)
         return await self._share.load(read, unpacked_size, size)

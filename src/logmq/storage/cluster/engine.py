@@ -163,15 +163,15 @@ class ClusterEngine:
 
     @property
     def is_drained(self) -> bool:
-        """See `Engine.is_drained`."""
+        """Whether an operator has asked this broker to lead nothing."""
         return self._member.membership.is_drained
 
     async def leave(self) -> None:
-        """See `Engine.leave`."""
+        """Hand this broker's lanes over to other brokers before it stops, for `LEAVE_TIME_MAX_S` at most."""
         await self._member.leave(LEAVE_TIME_MAX_S)
 
     def give_up(self) -> None:
-        """See `Engine.give_up`."""
+        """Let the appends fail that are waiting for services which do not answer."""
         self._member.store.pipeline.give_up()
 
 

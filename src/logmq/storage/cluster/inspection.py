@@ -215,7 +215,10 @@ async def _dropped_logs(kv: KVStore, names: Collection[str], *, drops: bool) -> 
 
 
 async def _find_garbage(kv: KVStore, objects: ScannableObjects, inventory: Inventory) -> bool:
-    """See `garbage.mark_needed`. Retries, as a checkpoint may be replaced before it is read."""
+    """List all objects into `inventory`, and mark those that are needed. Returns False if nothing may be deleted.
+
+    This retries, as a checkpoint may be replaced before it is read.
+    """
     for _ in range(_ATTEMPTS):
         inventory.clear()
         for kind in garbage.KINDS:

@@ -31,11 +31,11 @@ class RemoteTools:
         self._running = asyncio.Lock()
 
     async def status(self) -> ClusterStatus:
-        """See `ClusterTools.status`."""
+        """The cluster's brokers, lanes, costs and problems. Raises: Unavailable."""
         return await self._run(status_of)
 
     async def confirm(self) -> list[str]:
-        """See `ClusterTools.confirm`."""
+        """Resume deleting old data after a recovery. Returns the doubts that there were. Raises: Unavailable."""
         return await self._run(confirm)
 
     async def _run(self, command: Callable[[str], Awaitable[T]]) -> T:

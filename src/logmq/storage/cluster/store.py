@@ -205,7 +205,7 @@ class ClusterStore:
     # -- called by the pipeline --------------------------------------------------------------------------------------
 
     def committed(self, batch: CommitBatch) -> None:
-        """See `Owner.committed`."""
+        """Take note of a batch that the pipeline has committed: count it, and wake the readers of its partitions."""
         if batch.sections:
             self.maintenance.commits += 1
             self.metrics.commits += 1
@@ -238,7 +238,7 @@ class ClusterStore:
                         self.partitions.cache.put(extent, batch.body[extent.position - len(batch.header)])
 
     def failed(self, error: BaseException, failure: LogMQError) -> None:
-        """See `Owner.failed`."""
+        """Take note that the pipeline has failed for good: fail all readers, and give up all partitions."""
         first, self._reader.failure = self._reader.failure is None, failure
         self.pages.failure = failure
         for partition in list(self._waiters):
@@ -258,7 +258,11 @@ class ClusterStore:
     # -- appending and reading ---------------------------------------------------------------------------------------
 
     def append(self, appends: Sequence[Append], *, atomic: bool = False, at_once: bool = False) -> PendingCall:
-        """See `Records.append`. Writing an object takes so long that `at_once` would gain nothing."""
+        """Add appends to the pipeline's next commit. The returned call gets their results once they are durable.
+
+        Appends to a topic whose logs are being switched are held back. Writing an object takes so long that `at_once`
+        would gain nothing.
+        """
         if self._gate.topic is not None and (held := self._gate.hold(appends, atomic=atomic)) is not None:
             return held
         if self._adjust_dates is not None:
@@ -266,23 +270,26 @@ class ClusterStore:
         return self.pipeline.append(appends, atomic=atomic)
 
     def backpressure(self) -> asyncio.Future[None] | None:
-        """See `Records.backpressure`."""
+        """None while the pipeline has room for appends; otherwise a future that completes when it has again."""
         return self.pipeline.backpressure()
 
     def read_nowait(
         self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False
     ) -> Chunk | None:
-        """See `Records.read_nowait`."""
+        """Read records from the cache; None if that would need a download."""
         read = self._reader.read_nowait if uncommitted else self._reader.read_visible_nowait
         return read(partition, offset, size_max)
 
     async def read(self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False) -> Chunk:
-        """See `Records.read`."""
+        """Read about `size_max` bytes of records from `offset` on, from the cache or the object store."""
         read = self._reader.read if uncommitted else self._reader.read_visible
         return await read(partition, offset, size_max)
 
     async def read_around(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
-        """See `RecordStore.read_around`."""
+        """Read the records around `offset` for a reader that picks single ones.
+
+        If the cache lacks them, only a part of their extent is downloaded where that is possible.
+        """
         chunk = self.read_nowait(partition, offset, size_max, uncommitted=True)
         if chunk is None:
             chunk = await self._reader.read_part(partition, offset)
@@ -290,17 +297,17 @@ class ClusterStore:
 
     @property
     def is_remote(self) -> bool:
-        """See `RecordStore.is_remote`."""
+        """True: reads may wait for the object store, so it pays to make many at once."""
         return True
 
     async def prefetch(self, reads: Sequence[PlannedRead], size_max: int) -> int:
-        """See `RecordStore.prefetch`."""
+        """Start to download what these reads need. Returns how many of the first reads it has dealt with."""
         return await self._reader.prefetch(reads, size_max)
 
     async def wait_any(
         self, offsets: Mapping[TopicPartition, int], timeout_s: float | None, *, uncommitted: bool = False
     ) -> bool:
-        """See `Records.wait_any`."""
+        """Wait until one of the partitions has grown beyond its offset. Returns False if `timeout_s` runs out first."""
         for partition, offset in offsets.items():
             log = self.partitions.log(self.partitions.find(partition))
             if log.next_offset > offset and (uncommitted or log.stable_end > offset):
@@ -310,7 +317,7 @@ class ClusterStore:
         return await self._waiters.wait_any(offsets, timeout_s, uncommitted=uncommitted)
 
     def bounds(self, partition: TopicPartition) -> Bounds:
-        """See `Records.bounds`."""
+        """The partition's current start and end, from the state of its lane."""
         log = self.partitions.log(self.partitions.find(partition))
         end, transactions = log.next_offset, log.producers.transactions
         # Always epoch 0: a new leader has everything that readers saw, so consumers need not check for a fork.
@@ -319,17 +326,17 @@ class ClusterStore:
         return Bounds(log.start_offset, end, log.stable_end, 0, transactions.hidden_at_end(end))
 
     def undecided(self, partition: TopicPartition) -> Mapping[int, int]:
-        """See `Records.undecided`."""
+        """The first offset of each undecided transaction in a partition, by producer id."""
         transactions = self.partitions.log(self.partitions.find(partition)).producers.transactions
         return {} if transactions is None else transactions.first_offsets()
 
     def aborted(self, partition: TopicPartition, offset: int, end: int) -> list[Aborted]:
-        """See `Records.aborted`."""
+        """The aborted transactions with records in `[offset, end)` of a partition."""
         transactions = self.partitions.log(self.partitions.find(partition)).producers.transactions
         return [] if transactions is None else transactions.aborted_in(offset, end)
 
     def statistics(self, partition: TopicPartition) -> LogStatistics:
-        """See `Records.statistics`."""
+        """The partition's current size, with its extents counted as segments."""
         log = self.partitions.log(self.partitions.find(partition))
         appended_size, has_transactions = log.size + log.freed_size, log.producers.transactions is not None
         extent_count = log.paged_totals.extent_count + len(log.extents)
@@ -338,7 +345,7 @@ class ClusterStore:
         return LogStatistics(log.size, extent_count, last_append_ms, appended_size, has_transactions, was_compacted)
 
     def store_statistics(self) -> StoreStatistics:
-        """See `LogStore.store_statistics`."""
+        """How much the led lanes hold, and how much is waiting. The figures for files and disks are 0 or -1."""
         return StoreStatistics(
             waiting_bytes=self.pipeline.unanswered.size,
             waiting_calls=self.pipeline.unanswered.count,
@@ -372,91 +379,96 @@ class ClusterStore:
 
     @property
     def failure(self) -> LogMQError | None:
-        """See `LogStore.failure`."""
+        """The error that has stopped the pipeline, so that nothing can be appended; None while all is well."""
         return self.pipeline.failure
 
     async def find_timestamp(self, partition: TopicPartition, timestamp_ms: int) -> int:
-        """See `Records.find_timestamp`."""
+        """The offset of the first record with this time or a later one, to the precision of an extent."""
         log = self.partitions.log(self.partitions.find(partition))
         return await self.pages.find_timestamp(log, timestamp_ms)
 
     async def producers(self, partition: TopicPartition) -> list[ActiveProducer]:
-        """See `Records.producers`."""
+        """The idempotent producers that the partition remembers."""
         return self.partitions.log(self.partitions.find(partition)).producers.active()
 
     async def overview(self) -> Overview:
-        """See `LogStore.overview`."""
+        """Read the current state of the cluster from the KV store. Raises: Unavailable."""
         try:
             return await overview(self.leadership.kv)
         except ServiceTimeout as error:
             raise Unavailable(f"cannot read the cluster's state: {error}") from error
 
     def before_next_commit(self, callback: Callable[[], None]) -> None:
-        """See `LogStore.before_next_commit`."""
+        """Call `callback` once, so that what it appends shares a commit that is made anyway. That may be never."""
         self.pipeline.before_next_commit(callback)
 
     def request_commit(self, callback: Callable[[], None]) -> None:
-        """See `LogStore.request_commit`."""
+        """Ask for a commit, and call `callback` just before it, so that what the callback appends is part of it."""
         self.pipeline.request_commit(callback)
 
     def has_waiting_appends(self) -> bool:
-        """See `LogStore.has_waiting_appends`."""
+        """Whether the pipeline has accepted an append that it has not answered yet."""
         return self.pipeline.unanswered.count > 0
 
     def linger_left_s(self) -> float:
-        """See `LogStore.linger_left_s`."""
+        """For how long an append that is made now would wait for others, before its commit begins."""
         return self.pipeline.linger_left_s()
 
     def date_appends_with(self, adjust: Callable[[Sequence[Append]], None]) -> None:
-        """See `LogStore.date_appends_with`."""
+        """Pass all appends to `adjust` before they are stored, which may change their `timestamp_ms`."""
         self._adjust_dates = adjust
 
     def hold_back(self, held_from: HeldFrom) -> None:
-        """See `LogStore.hold_back`."""
+        """Let retention and compaction leave the records alone that `held_from` names."""
         self.maintenance.held_from = held_from
         self._reader.held_from = held_from
 
     def reserve_space_for(self, count_work: object) -> None:
-        """See `LogStore.reserve_space_for`. An object store does not tell how much space it has left."""
+        """Do nothing, since an object store does not tell how much space it has left."""
 
     def find_moved_keys_with(self, find: FindMovedKeys) -> None:
-        """See `LogStore.find_moved_keys_with`."""
+        """Let compaction ask `find` about a log's keys in other partitions."""
         self.compaction.find_moved_keys = find
 
     def _compactable_end(self, partition: TopicPartition) -> int:
         return unheld_end(self.maintenance.held_from, partition, self.bounds(partition).last_stable_offset)
 
     def backup_objects(self, generation: int) -> NoReturn:
-        """See `Inspectable.backup_objects`."""
+        """Raise RequestError, since a cluster has a command of its own for backups."""
         raise RequestError("a cluster cannot be backed up in this way: use logmq cluster backup")
 
     def leads(self, partition: TopicPartition) -> bool:
-        """See `LogStore.leads`. For a salvaged log, it leads only its readers."""
+        """Whether this broker leads the partition's lane and has not failed.
+
+        It leads a salvaged log only for readers.
+        """
         spec = self.partitions.get(partition)
         if spec is None or self.failure is not None:
             return False
         return self.pipeline.is_open(lane_of(spec.log_id)) or self.partitions.is_salvaged(spec)
 
     def on_led(self, callback: Led) -> None:
-        """See `LogStore.on_led`."""
+        """Call `callback(led, lost)` whenever this broker begins or ceases to lead partitions."""
         self._on_led.append(callback)
 
     # -- creating, trimming, dropping --------------------------------------------------------------------------------
 
     async def create(self, specs: Iterable[LogSpec]) -> None:
-        """See `LogStore.create`. Nothing is stored before the first append."""
+        """Make new logs known. Nothing is stored before their first append."""
         self.partitions.add(specs)
 
     async def configure(self, specs: Iterable[LogSpec]) -> None:
-        """See `LogStore.configure`."""
+        """Apply changed settings to existing logs."""
         self.partitions.add(spec for spec in specs if self.partitions.find(spec.partition))
 
     async def switch_logs(self, topic: TopicMetadata, switched: Switched) -> None:
-        """See `LogStore.switch_logs`."""
+        """Complete the copies of a converted topic, and replace the logs that this broker leads by them."""
         await switch_logs(topic, self, self.partitions, self.pipeline, self._gate, switched)
 
     async def drop(self, partitions: Iterable[TopicPartition]) -> None:
-        """See `LogStore.drop`. Other leaders drop the logs in their lanes (member.py); garbage.py frees the bytes.
+        """Delete the logs that this broker leads among these partitions, and wake their readers.
+
+        Other leaders drop the logs in their lanes (member.py), and garbage.py frees the bytes.
 
         Raises: NotLeader. Unavailable: it takes too long, and is finished in the background.
         """
@@ -487,7 +499,10 @@ class ClusterStore:
         return {lane_of(log_id) for log_id in own}
 
     async def trim(self, partition: TopicPartition, offset: int) -> int:
-        """See `Records.trim`."""
+        """Commit the deletion of the records before `offset`, at most up to the end.
+
+        Returns the new log start offset.
+        """
         await self._gate.wait_until_open(partition.topic)
         spec = self.partitions.find(partition)
         if self.partitions.is_salvaged(spec):
@@ -501,13 +516,13 @@ class ClusterStore:
         return log.start_offset
 
     async def skip_to(self, partition: TopicPartition, offset: int) -> None:
-        """See `LogStore.skip_to`."""
+        """Commit that a log continues at `offset`, unless it reaches that already. This is for copied logs."""
         spec = self.partitions.find(partition)
         if offset > self.partitions.log(spec).next_offset:
             await self.pipeline.change(skips={spec.log_id: offset})
 
     async def remember(self, partition: TopicPartition, batches: Sequence[tuple[ProducerBatch, Appended]]) -> None:
-        """See `LogStore.remember`."""
+        """Commit that idempotent producers have appended these batches, which the log already holds."""
         log_id = self.partitions.find(partition).log_id
         await self.pipeline.change(marks=[ProducerMark.of(log_id, batch, appended) for batch, appended in batches])
 
@@ -536,7 +551,7 @@ class ClusterStore:
     # -- living and ending -------------------------------------------------------------------------------------------
 
     async def maintain(self) -> None:
-        """See `LogStore.maintain`."""
+        """Do the background work that is due, and start compaction and erasure. Call this every second or so."""
         if self.failure is None:
             try:
                 await self.format_gate.advance()
@@ -554,7 +569,7 @@ class ClusterStore:
         self.pipeline.lose_presence()
 
     async def close(self) -> None:
-        """See `LogStore.close`."""
+        """Stop the background work, try to write a last checkpoint, and close the pipeline."""
         await self.compaction.close()
         await self.erasure.close()
         if self.failure is None:

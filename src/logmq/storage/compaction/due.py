@@ -49,7 +49,7 @@ class Compacted(Struct, frozen=True):
     """Grows with each round. One that only removes the records of moved keys changes none of the offsets."""
 
     def touched(self, now_ms: int) -> Compacted:
-        """The same state with a later `round_ms`, so that the index of keys looks for removed records."""
+        """A copy of this state with a later `round_ms`, so that the index of keys looks for removed records."""
         return replace(self, round_ms=max(self.round_ms + 1, now_ms))
 
     def fits(self, parts: Sequence[SealedPart]) -> bool:

@@ -117,7 +117,7 @@ class Committer:
             self._loop.call_soon(self._gather if self._gathering_count else self._hand_over)
 
     def before_next_commit(self, callback: Callable[[], None]) -> None:
-        """See `LogStore.before_next_commit`."""
+        """Call `callback` once before the next commit, so that what it appends shares that commit."""
         self._joining.append(callback)
 
     async def job(self, function: Callable[[], T]) -> T:

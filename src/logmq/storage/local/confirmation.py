@@ -18,7 +18,10 @@ _log = logger("logmq.recovery")
 
 
 def require_confirmation(files: Files, reason: str) -> None:
-    """Durability: it survives a power cut once this returns. Raises: OSError, SyncFailed."""
+    """Write the file that stops all deletion until the operator confirms the settings. It contains `reason`.
+
+    Durability: it survives a power cut once this returns. Raises: OSError, SyncFailed.
+    """
     file = files.create(UNCONFIRMED)
     file.truncate(0)
     file.write_at(0, [f"{reason}\n".encode()])

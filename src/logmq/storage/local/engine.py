@@ -94,7 +94,7 @@ class LocalEngine:
 
     @property
     def is_drained(self) -> bool:
-        """See `Engine.is_drained`. A single broker cannot be drained."""
+        """False: a single broker cannot be drained."""
         return False
 
     def refuse_writes(self, reason: str | None) -> None:
@@ -104,10 +104,10 @@ class LocalEngine:
         self.membership.outage = reason
 
     async def leave(self) -> None:
-        """See `Engine.leave`. There is no other broker to hand over to."""
+        """Do nothing, since there is no other broker to hand over to."""
 
     def give_up(self) -> None:
-        """See `Engine.give_up`. A disk answers, or ends the broker."""
+        """Do nothing: appends wait only for the disk, which answers or ends the broker."""
 
 
 async def open_meta(config: Config, stack: AsyncExitStack) -> SqliteMeta:
@@ -154,7 +154,10 @@ async def _is_of_first_release(meta: SqliteMeta, directory: Directory) -> bool:
 
 
 async def _find_topics(meta: SqliteMeta, directory: Directory, config: Config, now_ms: int) -> list[TopicMetadata]:
-    """See `find_topics`. A new directory has no logs to look at."""
+    """Add to `meta` the topics that have logs in the directory but are unknown to it, and return them.
+
+    If there are any, retention and compaction wait for the operator's confirmation.
+    """
     names = directory.names()
     if not any(map(parse_segment, names)):
         return []

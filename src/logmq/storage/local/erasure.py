@@ -55,11 +55,11 @@ class ErasureHost(Protocol):
     """Held by whoever changes segments, and during a checkpoint."""
 
     def report_problem(self, kind: ProblemKind, log: PartitionLog, message: str) -> None:
-        """See `Maintenance.report_problem`."""
+        """Report a problem of a log, under its partition."""
         ...
 
     def is_space_low(self) -> bool:
-        """See `LocalMaintenance.is_space_low`."""
+        """Whether the disk is almost full, so that nothing which frees space should be put off."""
         ...
 
     async def run_job(self, function: Callable[[], T], /) -> T:

@@ -50,7 +50,7 @@ class File(Protocol):
         ...
 
     def read_cached_at(self, position: int, size: int) -> bytes | None:
-        """As `read_at`, but returns None if it would have to wait for the disk."""
+        """Read `size` bytes or up to the file's end from the page cache; None if that would need the disk."""
         ...
 
     def write_at(self, position: int, buffers: Sequence[Octets]) -> None:
@@ -101,7 +101,7 @@ class Files(Protocol):
         ...
 
     def sync_names_later(self) -> None:
-        """As `sync_names`, but only when a file is next synced: before `File.sync` returns, whichever file it is."""
+        """Sync the directory when a file is next synced: before `File.sync` returns, whichever file it is."""
         ...
 
     def names(self) -> set[str]:

@@ -176,7 +176,9 @@ class Index:
         return entries
 
     def slice_up_to(self, start: int, stop: int, position: int) -> list[IndexEntry]:
-        """As `slice`, without the entries beyond a position, except for the first. Raises: IndexDamaged, OSError.
+        """The entries numbered `[start, stop)`, without those beyond `position`, except for the first.
+
+        Raises: IndexDamaged, OSError.
 
         With large batches, that leaves few of `[start, stop)`. So if all are in the file, the others are not decoded.
         """

@@ -34,11 +34,11 @@ class KeyFiles:
         self._names = {name for name in files.names() if name.endswith(SUFFIX)}
 
     async def names(self, prefix: str = "") -> list[str]:
-        """See `KeyStorage.names`."""
+        """The sorted names of the index files that begin with `prefix`, from memory."""
         return sorted(name for name in self._names if name.startswith(prefix))
 
     async def read(self, name: str, position: int, size: int) -> bytes:
-        """See `KeyStorage.read`."""
+        """Read a range of an index file, on a thread unless it is cached. A lost or unreadable file reads as empty."""
 
         def read() -> bytes:
             try:
@@ -54,7 +54,10 @@ class KeyFiles:
         return await self._in_thread(read)
 
     async def write(self, name: str, parts: Sequence[Octets]) -> None:
-        """See `KeyStorage.write`."""
+        """Write and sync a new index file on a thread.
+
+        Raises: KeyStorageFailed, also if it would use the disk's reserve.
+        """
 
         def write() -> None:
             try:
@@ -73,7 +76,7 @@ class KeyFiles:
         self._names.add(name)
 
     async def delete(self, names: Collection[str]) -> None:
-        """See `KeyStorage.delete`."""
+        """Delete index files on a thread. Missing ones are no error."""
 
         def delete() -> None:
             for name in names:
@@ -83,7 +86,7 @@ class KeyFiles:
         self._names.difference_update(names)
 
     def compaction_mark(self, partition: TopicPartition) -> CompactionMark | None:
-        """See `KeyStorage.compaction_mark`."""
+        """How far a log is compacted; None if it never was."""
         log = self._find(partition)
         if not log.was_compacted:
             return None
@@ -91,7 +94,7 @@ class KeyFiles:
         return CompactionMark(state.next_offset, state.expiring_from, state.round_ms)
 
     async def extent_offsets(self, partition: TopicPartition, start: int, end: int) -> list[int]:
-        """See `KeyStorage.extent_offsets`."""
+        """The base offsets of the segments that have any of the offsets `[start, end)`. Here a segment is an extent."""
         log = self._find(partition)
         first_offset = log.segment_at(start).base_offset
         return [segment.base_offset for segment in log.segments if first_offset <= segment.base_offset < end]
@@ -99,7 +102,10 @@ class KeyFiles:
     async def read_batches(
         self, partition: TopicPartition, places: Sequence[BatchPlace], position_of: PositionOf
     ) -> dict[BatchPlace, bytes]:
-        """See `KeyStorage.read_batches`."""
+        """The bytes at these places of a log, as far as they can be read. The caller must verify them.
+
+        What the page cache lacks is read on a thread.
+        """
         log = self._find(partition)
         found: dict[BatchPlace, bytes] = {}
         cold = []

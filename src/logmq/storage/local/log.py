@@ -330,7 +330,10 @@ class PartitionLog:
         return chunk if chunk.data else None
 
     def read_visible(self, offset: int, size_max: int, *, may_wait: bool) -> Chunk | None:
-        """As `read`, without markers and what belongs to undecided or aborted transactions."""
+        """Read committed records, without markers and what belongs to undecided or aborted transactions.
+
+        Without `may_wait`, it returns None if it would have to wait for the disk or pass many hidden chunks.
+        """
         for _ in count() if may_wait else range(_HIDDEN_CHUNKS_MAX):
             if self.transactions is not None and offset >= (end := self.stable_end):
                 return Chunk(end, end, b"")
@@ -347,7 +350,7 @@ class PartitionLog:
         return None
 
     def read(self, offset: int, size_max: int, *, may_wait: bool) -> Chunk | None:
-        """Read committed records, see `Records.read`. Returns None if it would have to wait for the disk but must not.
+        """Read committed records from `offset` on. Returns None if it would have to wait for the disk but must not.
 
         Raises: OffsetOutOfRange, Damaged, IndexDamaged, WrongEntry, OSError.
         """
@@ -411,7 +414,10 @@ class PartitionLog:
         return good
 
     def find_timestamp(self, timestamp_ms: int) -> int:
-        """See `Records.find_timestamp`. Raises: IndexDamaged, OSError."""
+        """The offset of the first record with this time or a later one, to the precision of an index entry.
+
+        It is the end of the log if there is no such record. Raises: IndexDamaged, OSError.
+        """
         committed = self.committed
         last_append_ms = self.last_append_ms  # before the segments: it starts afresh in a new one
         segments = self.segments

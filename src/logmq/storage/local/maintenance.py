@@ -52,7 +52,10 @@ class RunJob(Protocol):
     """Runs a function on the commit thread, between two commits."""
 
     async def __call__(self, function: Callable[[], T], /) -> T:
-        """Raises: what the function raises; Unavailable if the store has failed."""
+        """Run `function` on the commit thread, between two commits, and return its result.
+
+        Raises: what the function raises; Unavailable if the store has failed.
+        """
         ...
 
 
@@ -123,7 +126,7 @@ class LocalMaintenance:
         return 0 if self.is_deletion_suspended() else self.held_by_queues(partition)
 
     async def maintain(self) -> None:
-        """See `LogStore.maintain`."""
+        """Do the background work that is due: checkpoints, retention, compaction, erasure and unfinished drops."""
         if self._stopped:
             return
         if self.reserve is not None:
@@ -333,7 +336,10 @@ class LocalMaintenance:
                 self.on_trimmed(log.spec.partition)
 
     async def cut(self, log: PartitionLog) -> bool:
-        """See `erasure.Maintenance.cut`. Raises: LogMQError, OSError."""
+        """Remove the records before a log's start from its closed segments. Returns False if the log has changed.
+
+        Raises: LogMQError, OSError.
+        """
         async with self.lock:
             affected = [segment for segment in log.segments if segment.base_offset < log.log_start_offset]
             if any(segment in log.dirty for segment in affected):

@@ -89,7 +89,7 @@ def _facts_key(topic: TopicMetadata) -> str:
 
 
 def _key_facts_key(topic: TopicMetadata) -> str:
-    """The same for its `key_facts`."""
+    """The name in the table `facts` under which a topic's `key_facts` are stored."""
     return f"keys/{topic.id if topic.log_ids else 0}"
 
 
@@ -193,11 +193,11 @@ class SqliteMeta:
         return result
 
     async def topics(self) -> list[TopicMetadata]:
-        """See `Meta.topics`."""
+        """Read all topics from SQLite, except those that are being dropped."""
         return await self._run(lambda: self._select(dropping=False))
 
     async def dropping(self) -> list[TopicMetadata]:
-        """See `Meta.dropping`."""
+        """Read the topics whose drop has begun but not finished, as after a crash."""
         return await self._run(lambda: self._select(dropping=True))
 
     def _select(self, *, dropping: bool) -> list[TopicMetadata]:
@@ -244,7 +244,10 @@ class SqliteMeta:
         *,
         is_found: bool = False,
     ) -> TopicMetadata:
-        """See `Meta.create_topic` and `TopicMetadata.is_found`."""
+        """Insert a topic with new log ids. Without a format it is plain, and its format stays open.
+
+        `is_found` says that the topic was discovered from its files. Raises: TopicExists.
+        """
 
         def create() -> TopicMetadata:
             self._check_case(name)
@@ -299,7 +302,7 @@ class SqliteMeta:
         return max(last or 0, at_least)
 
     async def import_topic(self, topic: TopicMetadata) -> TopicMetadata:
-        """See `Meta.import_topic`."""
+        """Insert a topic with the log ids and the creation time that it has in another store. Raises: TopicExists."""
 
         def enter() -> TopicMetadata:
             self._check_case(topic.name)
@@ -334,7 +337,7 @@ class SqliteMeta:
     async def add_partitions(
         self, name: str, partition_count: int, revise: ReviseLayout | None = None
     ) -> TopicMetadata:
-        """See `Meta.add_partitions`."""
+        """Grow a topic to `partition_count` partitions, in one transaction with `revise`. Raises: UnknownTopic."""
 
         def add() -> TopicMetadata:
             if revise is not None:
@@ -345,7 +348,7 @@ class SqliteMeta:
         return await self._run(add, grows=True)
 
     async def revise_layout(self, name: str, revise: ReviseLayout) -> TopicMetadata:
-        """See `Meta.revise_layout`."""
+        """Replace a topic's key layout by what `revise` makes of it, in one transaction. Raises: UnknownTopic."""
         return await self._run(lambda: self._revise_layout(name, revise))
 
     def _revise_layout(self, name: str, revise: ReviseLayout) -> TopicMetadata:
@@ -360,7 +363,10 @@ class SqliteMeta:
         reset: Collection[str] | None = None,
         revise: ReviseLayout | None = None,
     ) -> TopicMetadata:
-        """See `Meta.alter_topic`."""
+        """Replace a topic's own settings, or with `reset` lose only those, in one transaction with `revise`.
+
+        Raises: UnknownTopic.
+        """
 
         def alter() -> TopicMetadata:
             topic = self._topic(name) if revise is None else self._revise_layout(name, revise)
@@ -372,7 +378,7 @@ class SqliteMeta:
         return await self._run(alter)
 
     async def begin_conversion(self, name: str) -> TopicMetadata:
-        """See `Meta.begin_conversion`."""
+        """Give a plain topic the ids of its new logs, unless it has them. A batch topic is left as it is."""
 
         def begin() -> TopicMetadata:
             topic = self._topic(name)
@@ -385,7 +391,7 @@ class SqliteMeta:
     async def finish_conversion(
         self, topic: TopicMetadata, indexes: Sequence[int], *, has_records: bool
     ) -> TopicMetadata:
-        """See `Meta.finish_conversion`. All partitions are switched together."""
+        """Make a converted topic a batch topic with its new logs. All partitions are switched together."""
         assert len(indexes) == topic.partition_count
 
         def finish() -> TopicMetadata:
@@ -396,13 +402,13 @@ class SqliteMeta:
         return await self._run(finish)
 
     async def cancel_conversion(self, name: str, drop_copies: Callable[[], Awaitable[None]]) -> TopicMetadata:
-        """See `Meta.cancel_conversion`."""
+        """Call `drop_copies` if the topic is being converted, and then forget the ids of its new logs."""
         if (await self._run(lambda: self._topic(name))).new_log_ids:
             await drop_copies()
         return await self._run(lambda: self._store_facts(replace(self._topic(name), new_log_ids=())))
 
     async def begin_drop(self, name: str) -> TopicMetadata:
-        """See `Meta.begin_drop`."""
+        """Mark a topic as being dropped: gone for clients, though its files may remain. Raises: UnknownTopic."""
 
         def begin() -> TopicMetadata:
             self._database.execute("UPDATE topics SET dropping = 1 WHERE name = ?", (name,))
@@ -411,7 +417,7 @@ class SqliteMeta:
         return await self._run(begin)
 
     async def finish_drop(self, name: str) -> None:
-        """See `Meta.finish_drop`. The topic stays marked if its files are still there, or if SQLite refuses."""
+        """Remove a topic that was being dropped. It stays marked if its files are still there, or if SQLite refuses."""
         if name in self.unfinished_drops:
             return
 
@@ -428,7 +434,7 @@ class SqliteMeta:
             self.unfinished_drops.add(name)
 
     async def take_producer_ids(self, count: int, at_least: int = 0) -> int:
-        """See `Meta.take_producer_ids`."""
+        """Reserve `count` consecutive producer ids that were never given out, from `at_least` on. Returns the first."""
 
         def take() -> int:
             row = self._database.execute("SELECT value FROM facts WHERE name = 'next_producer_id'").fetchone()
@@ -439,15 +445,15 @@ class SqliteMeta:
         return await self._run(take)
 
     async def refresh(self) -> bool:
-        """See `Meta.refresh`. There are no other brokers."""
+        """Return False, since there are no other brokers that could have changed anything."""
         return False
 
     async def last_foreign_change(self) -> int:
-        """See `Meta.last_foreign_change`."""
+        """Always 0, since only this broker changes the database."""
         return 0
 
     async def cluster_id(self) -> str:
-        """See `Meta.cluster_id`."""
+        """The permanent id of this broker's data directory, from the database."""
         return await self._run(self._read_cluster_id)
 
     def _read_cluster_id(self) -> str:
@@ -458,7 +464,7 @@ class SqliteMeta:
         return str(row[0])
 
     async def entries(self, kind: str) -> dict[str, str]:
-        """See `Meta.entries`."""
+        """Read all entries of a kind, such as `user` or `acl`, by key."""
 
         def select() -> dict[str, str]:
             rows = self._database.execute("SELECT key, value FROM entries WHERE kind = ? ORDER BY key", (kind,))
@@ -467,7 +473,7 @@ class SqliteMeta:
         return await self._run(select)
 
     async def change_entries(self, kind: str, changes: Mapping[str, str | None]) -> None:
-        """See `Meta.change_entries`."""
+        """Set entries of a kind in one transaction, or remove those whose value is None."""
         puts = [(kind, key, value) for key, value in changes.items() if value is not None]
         gone = [(kind, key) for key, value in changes.items() if value is None]
 
@@ -478,7 +484,7 @@ class SqliteMeta:
         await self._run(change, grows=bool(puts))
 
     async def revise_entry(self, kind: str, key: str, revise: Callable[[str | None], str | None]) -> str | None:
-        """See `Meta.revise_entry`."""
+        """Replace an entry by what `revise` makes of its current value, and return that. None stands for no entry."""
         query = "SELECT value FROM entries WHERE kind = ? AND key = ?"
         row = await self._run(lambda: self._database.execute(query, (kind, key)).fetchone())
         value = revise(None if row is None else row[0])

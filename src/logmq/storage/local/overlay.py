@@ -45,26 +45,26 @@ class OverlayFile:
         self._change = change
 
     def size(self) -> int:
-        """See `File.size`."""
+        """The size of the file, including the changes in memory."""
         return self._change.size
 
     def read_at(self, position: int, size: int) -> bytes:
-        """See `File.read_at`."""
+        """Read `size` bytes or up to the end, with the changes in memory laid over the real file."""
         return self._change.read(position, size)
 
     def read_cached_at(self, position: int, size: int) -> bytes | None:
-        """See `File.read_cached_at`."""
+        """Read as `read_at` does. This never returns None, even if the real file has to be read from disk."""
         return self._change.read(position, size)
 
     def write_at(self, position: int, buffers: Sequence[Octets]) -> None:
-        """See `File.write_at`. What is set aside is not kept, as nobody reads it here and it may be large."""
+        """Write into memory only. What is set aside is not kept, as nobody reads it here and it may be large."""
         data = b"" if is_torn(self.name) else b"".join(buffers)
         if data.strip(b"\0") or position < self._change.size:
             self._change.written.append((position, data))
         self._change.size = max(self._change.size, position + sum(map(len, buffers)))
 
     def truncate(self, size: int) -> None:
-        """See `File.truncate`."""
+        """Cut the file or extend it with zeros, in memory only."""
         self._change.truncate(size)
 
     def sync(self) -> None:
@@ -86,7 +86,7 @@ class Overlay:
         self._changes: dict[str, _Change] = {}
 
     def open(self, name: str) -> OverlayFile:
-        """See `Files.open`."""
+        """Open a file that exists, so that its changes stay in memory. Raises: FileNotFoundError."""
         if name not in self._names:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), name)
         if name not in self._changes:
@@ -94,21 +94,21 @@ class Overlay:
         return OverlayFile(name, self._changes[name])
 
     def create(self, name: str) -> OverlayFile:
-        """See `Files.create`."""
+        """Open a file, creating an empty one in memory if need be."""
         if name not in self._names:
             self._names[name] = None
             self._changes[name] = _Change(None)
         return self.open(name)
 
     def rename(self, old: str, new: str) -> None:
-        """See `Files.rename`."""
+        """Rename a file in memory only, replacing any other of the new name."""
         self.open(old)
         self._changes[new] = self._changes.pop(old)
         del self._names[old]
         self._names[new] = None
 
     def unlink(self, name: str) -> None:
-        """See `Files.unlink`."""
+        """Hide a file, if it exists. The real file stays."""
         self._names.pop(name, None)
         self._changes.pop(name, None)
 
@@ -119,18 +119,18 @@ class Overlay:
         """Does nothing."""
 
     def names(self) -> set[str]:
-        """See `Files.names`."""
+        """The names of all files, after the changes in memory."""
         return set(self._names)
 
     def sizes(self) -> dict[str, int]:
-        """See `Files.sizes`."""
+        """The names of all files with their sizes, after the changes in memory."""
         below = self._below.sizes()
         return {name: self._changes[name].size if name in self._changes else below[name] for name in self._names}
 
     def free_size(self) -> int:
-        """See `Files.free_size`."""
+        """The free bytes of the real file system, which the changes in memory do not affect."""
         return self._below.free_size()
 
     def disk_size(self) -> int:
-        """See `Files.disk_size`."""
+        """The bytes of the whole real file system."""
         return self._below.disk_size()

@@ -46,7 +46,10 @@ class Replacements:
         return None if before & 1 or before != self._count else found
 
     def read(self, read: Callable[[], T]) -> T:
-        """The same, but `read` is called until no files were replaced meanwhile. Not for the event loop."""
+        """Call `read` until no files were replaced meanwhile, and return or raise what that call does.
+
+        This may block, so it is not for the event loop.
+        """
         while True:
             with self._lock:
                 before = self._count

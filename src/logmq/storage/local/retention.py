@@ -52,11 +52,11 @@ class RetentionHost(Protocol):
     problems: Problems
 
     def held_from(self, partition: TopicPartition, /) -> int | None:
-        """See `LocalMaintenance.held_from`."""
+        """The offset from which retention must keep a partition's records; None if it need not keep any."""
         ...
 
     def report_problem(self, kind: ProblemKind, log: PartitionLog, message: str) -> None:
-        """See `Maintenance.report_problem`."""
+        """Report a problem of a log, under its partition."""
         ...
 
     async def between_checkpoints(self, function: Callable[[], T], /) -> T:
@@ -191,7 +191,10 @@ class Retention:
         return min(first_kept_offset(log, now_ms), end)
 
     def _move_segment(self, log: PartitionLog, segment: Segment, change_ms: int) -> None:
-        """Raises: IndexDamaged, OSError."""
+        """Move the time of a segment's last append by `change_ms`, after the date has changed.
+
+        Raises: IndexDamaged, OSError.
+        """
         if self._logs.get(log.spec.partition) is not log or not log.has_segment(segment):
             return  # deleted or converted in the meantime, so its file names may belong to another log
         now_ms = self._clock.now_ms()

@@ -173,7 +173,11 @@ class LocalStore:
     # -- appending ---------------------------------------------------------------------------------------------------
 
     def append(self, appends: Sequence[Append], *, atomic: bool = False, at_once: bool = False) -> PendingCall:
-        """See `Records.append`."""
+        """Hand appends to the committer, unless the store refuses them. The returned call gets their results.
+
+        Appends to a topic whose logs are being switched are held back. `RecordStore.append` has the arguments and the
+        promises.
+        """
         if self._gate.topic is not None and (held := self._gate.hold(appends, atomic=atomic)) is not None:
             return held
         if self._adjust_dates is not None:
@@ -195,19 +199,19 @@ class LocalStore:
         return call
 
     def request_commit(self, callback: Callable[[], None]) -> None:
-        """See `LogStore.request_commit`."""
+        """Call `callback` in the next turn of the loop. A local commit does not linger, so waiting would delay it."""
         self._loop.call_soon(callback)
 
     def has_waiting_appends(self) -> bool:
-        """See `LogStore.has_waiting_appends`."""
+        """Whether an append has been accepted that is not committed yet."""
         return self._waiting_calls > 0
 
     def linger_left_s(self) -> float:
-        """See `LogStore.linger_left_s`. A single broker does not linger."""
+        """Always 0: a single broker does not wait for more appends before it commits."""
         return 0
 
     def backpressure(self) -> asyncio.Future[None] | None:
-        """See `Records.backpressure`."""
+        """A future to wait for while `append_queue_size_bytes` or more are waiting for a commit; otherwise None."""
         if self._waiting_bytes < self._config.append_queue_size_bytes:
             return None
         if self._capacity is None:
@@ -223,7 +227,7 @@ class LocalStore:
     # -- called by the committer, on the loop ------------------------------------------------------------------------
 
     def committed(self, calls: list[PendingCall]) -> None:
-        """See `Owner.committed`."""
+        """Give the calls of a finished commit their results, wake readers and producers, and begin a due checkpoint."""
         if self._failure is not None:
             return  # `failed` has answered these calls
         self._waiting_calls -= len(calls)
@@ -241,12 +245,15 @@ class LocalStore:
             self._maintenance.begin_checkpoint()
 
     def synced(self) -> None:
-        """See `Owner.synced`."""
+        """Wake all waiting readers, since a sync may have made more records visible."""
         for partition in self._waiters:
             self._wake(partition)
 
     def failed(self, error: BaseException, items: list[Item]) -> None:
-        """See `Owner.failed`. Nothing is acknowledged from here on."""
+        """Fail these items and all waiting readers after an error of the committer.
+
+        Nothing is acknowledged from here on.
+        """
         first = self._failure is None
         self._failure = self._failure or Unavailable(f"the broker no longer accepts messages: {error}")
         self._waiting_calls = self._waiting_bytes = 0
@@ -287,7 +294,7 @@ class LocalStore:
     def read_nowait(
         self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False
     ) -> Chunk | None:
-        """See `Records.read_nowait`."""
+        """Read records from the recent commits in memory, or from the page cache; None if the disk would be needed."""
         log = self._find(partition)
         chunk = log.read_recent(offset, size_max, uncommitted=uncommitted)
         if chunk is None:
@@ -310,7 +317,10 @@ class LocalStore:
         return chunk
 
     async def read(self, partition: TopicPartition, offset: int, size_max: int, *, uncommitted: bool = False) -> Chunk:
-        """See `Records.read`."""
+        """Read about `size_max` bytes of records from `offset` on, on a thread.
+
+        A large read of a backlog waits for its turn on the catch-up threads. Raises: as `RecordStore.read`.
+        """
         log = self._find(partition)
         end = log.stable_end
         read = partial(gaps.read, offset=offset, size_max=size_max, may_wait=True, uncommitted=uncommitted)
@@ -367,7 +377,7 @@ class LocalStore:
     async def wait_any(
         self, offsets: Mapping[TopicPartition, int], timeout_s: float | None, *, uncommitted: bool = False
     ) -> bool:
-        """See `Records.wait_any`."""
+        """Wait until one of the partitions has grown beyond its offset. Returns False if `timeout_s` runs out first."""
         for partition, offset in offsets.items():
             log = self._find(partition)
             if log.committed.offset > offset and (uncommitted or log.stable_end > offset):
@@ -378,7 +388,7 @@ class LocalStore:
         return await self._waiters.wait_any(offsets, timeout_s, uncommitted=uncommitted)
 
     def watch(self, partition: TopicPartition, watcher: Watcher) -> None:
-        """See `LedRecords.watch`."""
+        """Call `watcher` whenever readers may see more of a partition, whose recent commits then stay in memory."""
         if (log := self._logs.get(partition)) is not None:
             log.recent = self._recent
         self._waiters.watch(partition, watcher)
@@ -389,7 +399,7 @@ class LocalStore:
         return log.bounds()
 
     def statistics(self, partition: TopicPartition) -> LogStatistics:
-        """See `Records.statistics`."""
+        """The partition's current size, its number of segments, and the time of its last append."""
         log = self._find(partition)
         size = log.size()
         last_append_ms = log.last_append_ms or None
@@ -400,7 +410,7 @@ class LocalStore:
         )
 
     def store_statistics(self) -> StoreStatistics:
-        """See `LogStore.store_statistics`."""
+        """How much the logs and the journal hold, how much is waiting, and how much room the disk has."""
         reserve = self._maintenance.reserve
         return StoreStatistics(
             waiting_bytes=self._waiting_bytes,
@@ -418,7 +428,7 @@ class LocalStore:
 
     @property
     def failure(self) -> LogMQError | None:
-        """See `LogStore.failure`."""
+        """Why nothing can be appended until the broker is restarted; None while all is well."""
         return self._failure
 
     @property
@@ -427,36 +437,42 @@ class LocalStore:
         return not self._commits.unsynced
 
     async def read_around(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
-        """See `RecordStore.read_around`. Only whole batches have checksums here."""
+        """Read the whole batches from `offset` on, including uncommitted ones.
+
+        Only whole batches have checksums here.
+        """
         chunk = self.read_nowait(partition, offset, size_max, uncommitted=True)
         return chunk or await self.read(partition, offset, size_max, uncommitted=True)
 
     @property
     def is_remote(self) -> bool:
-        """See `RecordStore.is_remote`."""
+        """False: reads never wait for a network."""
         return False
 
     async def prefetch(self, reads: Sequence[PlannedRead], size_max: int) -> int:
-        """See `RecordStore.prefetch`. A local disk answers too quickly for it to matter."""
+        """Load nothing, and count all reads as dealt with. A local disk answers too quickly for it to matter."""
         return len(reads)
 
     async def find_timestamp(self, partition: TopicPartition, timestamp_ms: int) -> int:
-        """See `Records.find_timestamp`."""
+        """Look up in the index, on a thread, the offset of the first record with this time or a later one."""
         return await self._read_in_thread(self._executor, partition, lambda log: log.find_timestamp(timestamp_ms))
 
     async def overview(self) -> None:
-        """See `LogStore.overview`."""
+        """None: a single broker has no cluster to describe."""
 
     def date_appends_with(self, adjust: Callable[[Sequence[Append]], None]) -> None:
-        """See `LogStore.date_appends_with`."""
+        """Pass all appends to `adjust` before they are stored, which may change their `timestamp_ms`."""
         self._adjust_dates = adjust
 
     def hold_back(self, held_from: HeldFrom) -> None:
-        """See `LogStore.hold_back`."""
+        """Let retention and compaction leave the records alone that `held_from` names."""
         self._maintenance.held_by_queues = held_from
 
     def reserve_space_for(self, count_work: Callable[[], PendingWork]) -> None:
-        """See `LogStore.reserve_space_for`."""
+        """From now on, refuse messages that would leave the disk without space for this work, and for offsets.
+
+        This does nothing if the file system does not tell its size.
+        """
         if not self._files.disk_size():
             return  # the file system does not tell
         reserve = Reserve(
@@ -472,7 +488,7 @@ class LocalStore:
         self._commits.segment_limits = reserve.segment_limits
 
     def find_moved_keys_with(self, find: FindMovedKeys) -> None:
-        """See `LogStore.find_moved_keys_with`."""
+        """Let compaction ask `find` about a log's keys in other partitions."""
         self._maintenance.find_moved_keys = find
 
     def suspend_deletion(self, is_suspended: Callable[[], bool]) -> None:
@@ -480,16 +496,16 @@ class LocalStore:
         self._maintenance.is_deletion_suspended = is_suspended
 
     def leads(self, partition: TopicPartition) -> bool:
-        """See `LogStore.leads`. A single broker leads every partition."""
+        """Whether the partition exists, since a single broker leads every partition."""
         return partition in self._logs
 
     def on_led(self, callback: Led) -> None:
-        """See `LogStore.on_led`. The callback is never called."""
+        """Ignore the callback, since the partitions of a single broker never change their leader."""
 
     # -- creating, trimming, dropping ----------------------------------------------------------------------------------
 
     async def create(self, specs: Iterable[LogSpec]) -> None:
-        """See `LogStore.create`."""
+        """Create empty logs on the commit thread, and let retention watch them. They are durable once this returns."""
         new_specs = list(specs)
         await self._job(lambda: self._create(new_specs))
         self._maintenance.retention.watch(
@@ -527,21 +543,24 @@ class LocalStore:
         self._files.sync_names_later()
 
     async def configure(self, specs: Iterable[LogSpec]) -> None:
-        """See `LogStore.configure`."""
+        """Apply changed settings to existing logs, and let retention look at them again."""
         for spec in specs:
             log = self._find(spec.partition)
             log.spec = spec
             self._maintenance.retention.watch([log])
 
     async def switch_logs(self, topic: TopicMetadata, switched: Switched) -> None:
-        """See `LogStore.switch_logs`."""
+        """Complete the copies of a topic that is being converted, and replace all its logs by them."""
         from logmq.storage.local.switching import Switch  # noqa: PLC0415 - few brokers ever need it
 
         switch = Switch(topic, self._files, self._recovered, self._commits, self._maintenance, self._clock)
         await switch.run(self, self._gate, switched)
 
     async def drop(self, partitions: Iterable[TopicPartition]) -> None:
-        """See `LogStore.drop`."""
+        """Delete the files of these logs between two checkpoints, and wake their readers.
+
+        If a file cannot be deleted, maintenance finishes the drop later.
+        """
         logs = [self._find(partition) for partition in partitions]
 
         def drop() -> None:
@@ -575,24 +594,24 @@ class LocalStore:
         self._maintenance.meta = meta
 
     def undecided(self, partition: TopicPartition) -> Mapping[int, int]:
-        """See `Records.undecided`."""
+        """The first offset of each undecided transaction in a partition, by producer id."""
         transactions = self._find(partition).transactions
         return {} if transactions is None else transactions.first_offsets()
 
     def aborted(self, partition: TopicPartition, offset: int, end: int) -> list[Aborted]:
-        """See `Records.aborted`."""
+        """The aborted transactions with records in `[offset, end)` of a partition."""
         transactions = self._find(partition).transactions
         if transactions is None:
             return []
         return transactions.aborted_in(offset, end)
 
     async def producers(self, partition: TopicPartition) -> list[ActiveProducer]:
-        """See `Records.producers`."""
+        """The idempotent producers that the partition remembers, read on the commit thread."""
         log = self._find(partition)
         return await self._job(log.producers.active)
 
     async def trim(self, partition: TopicPartition, offset: int) -> int:
-        """See `Records.trim`."""
+        """Delete the records before `offset`, at most up to the committed end. Returns the new log start offset."""
         await self._gate.wait_until_open(partition.topic)
         if self.refusal is not None:
             raise BrokerReplaced(self.refusal)
@@ -601,7 +620,7 @@ class LocalStore:
         return log.log_start_offset
 
     async def skip_to(self, partition: TopicPartition, offset: int) -> None:
-        """See `LogStore.skip_to`."""
+        """Let a copied log continue at `offset`, unless it reaches that already. A checkpoint makes that durable."""
         log = self._find(partition)
 
         def skip() -> None:
@@ -614,7 +633,10 @@ class LocalStore:
         await self._run_unjournaled(skip)
 
     async def remember(self, partition: TopicPartition, batches: Sequence[tuple[ProducerBatch, Appended]]) -> None:
-        """See `LogStore.remember`."""
+        """Record that idempotent producers have appended these batches, which the log already holds.
+
+        A checkpoint makes that durable.
+        """
         log = self._find(partition)
 
         def remember() -> None:
@@ -644,7 +666,7 @@ class LocalStore:
         return Source(self._commits, self._maintenance, self._gate, meta, self._clock, self._backup_thread)
 
     def backup_objects(self, generation: int) -> AsyncGenerator[tuple[str, Sequence[Octets]], None]:
-        """See `Inspectable.backup_objects`."""
+        """The names and contents of the objects of a one-off backup, in the order in which they must be written."""
         from logmq.storage.local.backup.copy import copy_objects  # noqa: PLC0415
 
         return copy_objects(self.backup_source(), generation)
@@ -652,11 +674,11 @@ class LocalStore:
     # -- living and ending -------------------------------------------------------------------------------------------
 
     async def maintain(self) -> None:
-        """See `LogStore.maintain`."""
+        """Do the background work that is due, such as retention and checkpoints. Call this every second or so."""
         await self._maintenance.maintain()
 
     async def close(self) -> None:
-        """See `LogStore.close`."""
+        """Stop the background work, commit what is waiting, and end the threads. Waiting readers get Unavailable."""
         if self._closed:
             return
         self._closed = True

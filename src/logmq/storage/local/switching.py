@@ -58,7 +58,10 @@ class Switch:
         self._clock = clock
 
     async def run(self, store: LogStore, gate: Gate, switched: Switched) -> None:
-        """See `LogStore.switch_logs`."""
+        """Complete the copies, record the switch with `switched`, and replace the logs. Appends wait meanwhile.
+
+        Raises: Throttled, while the copies are being uploaded to the backup; LogMQError.
+        """
         maintenance = self._maintenance
         if maintenance.staging and not maintenance.staging.may_switch_to(
             [self._logs[one.partition] for one in self._copies]

@@ -69,5 +69,8 @@ class ScannableObjects(Objects, Protocol):
     """Objects that can be listed even if their names do not fit in memory."""
 
     async def scan(self, prefix: str, take: TakeNames) -> None:
-        """As `names`, but calls `take` with a page of names at a time, in any order. A name may be repeated."""
+        """List the objects that begin with `prefix`, and call `take` with a page of names at a time.
+
+        The names come in any order, and a name may be repeated.
+        """
         ...

@@ -41,7 +41,7 @@ class DirectoryObjects:
         self._is_path_synced = False
 
     async def put(self, name: str, *parts: Octets) -> None:
-        """See `Objects.put`."""
+        """Write an object as a file, on a thread. It is permanent once this returns."""
         try:
             await asyncio.to_thread(self._put, name, parts)
         except OSError as error:
@@ -107,7 +107,7 @@ class DirectoryObjects:
             self._is_path_synced = True
 
     async def get(self, name: str, start: int, size: int) -> bytes:
-        """See `Objects.get`."""
+        """Read a range of an object's file, on a thread. The result is shorter at the file's end."""
         try:
             return await asyncio.to_thread(self._get, name, start, size)
         except OSError as error:
@@ -123,13 +123,13 @@ class DirectoryObjects:
             raise ObjectMissing(name) from error
 
     async def names(self, prefix: str) -> list[str]:
-        """See `Objects.names`."""
+        """The sorted names of all objects below `prefix`."""
         found: list[str] = []
         await self.scan(prefix, found.extend)
         return sorted(found)
 
     async def scan(self, prefix: str, take: TakeNames) -> None:
-        """See `ScannableObjects.scan`."""
+        """Walk the directory `prefix` on a thread, and call `take` with a page of names at a time."""
         names = self._walk(self._path / prefix)
         while True:
             try:
@@ -158,7 +158,7 @@ class DirectoryObjects:
                     yield from self._walk(directory / entry.name)
 
     async def delete(self, names: Iterable[str]) -> None:
-        """See `Objects.delete`."""
+        """Delete the files of these objects, on a thread. Missing ones are no error."""
         name_list = list(names)
         try:
             await asyncio.to_thread(self._delete, name_list)

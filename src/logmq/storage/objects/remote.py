@@ -198,7 +198,7 @@ class RemoteObjects:
         """The appearances of answers that are known to have come from the store."""
 
     async def put(self, name: str, *parts: Octets) -> None:
-        """See `Objects.put`."""
+        """Upload the parts as one object, allowing more time for a larger one. It is permanent once this returns."""
         size = sum(map(len, parts))
         await self._connections.run(partial(self._put, name, parts, size), size / self._rate)
 
@@ -258,7 +258,10 @@ class RemoteObjects:
         return _Range(await _body_of(response, size, deadline), meta["size"], etag, appearance)
 
     async def get(self, name: str, start: int, size: int) -> bytes:
-        """See `Objects.get`."""
+        """Download a range of an object, which is shorter at the object's end.
+
+        Raises: ObjectMissing, ServiceTimeout.
+        """
         return await self._connections.run(partial(self._get, name, start, size))
 
     async def _get(self, name: str, start: int, size: int) -> bytes:
@@ -316,13 +319,13 @@ class RemoteObjects:
         return None
 
     async def names(self, prefix: str) -> list[str]:
-        """See `Objects.names`."""
+        """The names of all objects that begin with `prefix`, each once."""
         found: list[str] = []
         await self.scan(prefix, found.extend)
         return list(dict.fromkeys(found))
 
     async def scan(self, prefix: str, take: TakeNames) -> None:
-        """See `ScannableObjects.scan`."""
+        """List the objects that begin with `prefix`, and call `take` with a page of names at a time."""
         await self._connections.run(partial(self._scan, prefix, take))
 
     async def _scan(self, prefix: str, take: TakeNames) -> None:
@@ -333,7 +336,7 @@ class RemoteObjects:
                 take([name for name in names if name.startswith(prefix) and "/." not in f"/{name}"])
 
     async def _list(self, directory: str, deadline: asyncio.Timeout) -> AsyncGenerator[Sequence[ObjectMeta]]:
-        """See `Lister.pages`."""
+        """Yield the pages of a directory's listing, and extend the deadline after each."""
         async with aclosing(self._lister.pages(directory)) as pages:
             async for page in pages:
                 yield page
@@ -353,7 +356,7 @@ class RemoteObjects:
         return False
 
     async def delete(self, names: Iterable[str]) -> None:
-        """See `Objects.delete`."""
+        """Delete objects from the store. Missing ones are no error."""
         await self._connections.run(partial(self._delete, list(names)))
 
     async def _delete(self, name_list: list[str]) -> None:

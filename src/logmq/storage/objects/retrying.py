@@ -53,20 +53,20 @@ class RetryingObjects:
             self.retrying_count -= attempt > 0
 
     async def put(self, name: str, *parts: Octets) -> None:
-        """See `Objects.put`. An attempt that arrives late does no harm, as it has the same bytes."""
+        """Write an object, with retries. An attempt that arrives late does no harm, as it has the same bytes."""
         await self._ask(lambda: self._objects.put(name, *parts))
         self.uploaded_size += sum(map(len, parts))
 
     async def get(self, name: str, start: int, size: int) -> bytes:
-        """See `Objects.get`."""
+        """Read a range of an object, with retries."""
         return await self._ask(lambda: self._objects.get(name, start, size))
 
     async def names(self, prefix: str) -> list[str]:
-        """See `Objects.names`."""
+        """List the objects that begin with `prefix`, with retries."""
         return await self._ask(lambda: self._objects.names(prefix))
 
     async def delete(self, names: Iterable[str]) -> None:
-        """See `Objects.delete`."""
+        """Delete objects, with retries."""
         name_list = list(names)
         await self._ask(lambda: self._objects.delete(name_list))
 
@@ -91,5 +91,5 @@ class CommandObjects(RetryingObjects):
             raise RequestAbandoned(f"{self._url}: {error}") from error
 
     async def scan(self, prefix: str, take: TakeNames) -> None:
-        """See `ScannableObjects.scan`. A retry starts again at the beginning."""
+        """Call `take` with pages of the names that begin with `prefix`. A retry starts again at the beginning."""
         await self._ask(lambda: self._scan(prefix, take))

@@ -52,7 +52,7 @@ class NextBatch:
     def change(
         self, trims: Mapping[int, int], drops: Sequence[int], skips: Mapping[int, int], marks: Sequence[ProducerMark]
     ) -> None:
-        """See `Pipeline.change`."""
+        """Add trims, drops and skips, by log id, and the marks of producers to the next batch."""
         for log_id, offset in trims.items():
             self._trims[log_id] = max(offset, self._trims.get(log_id, 0))
         for log_id, offset in skips.items():
@@ -167,7 +167,7 @@ class UnansweredCalls:
         call.complete(results)
 
     def backpressure(self) -> asyncio.Future[None] | None:
-        """See `Records.backpressure`."""
+        """None while the unanswered calls are below their limit in bytes; otherwise a future to wait for."""
         if self.size < self._size_max:
             return None
         if self._capacity is None:

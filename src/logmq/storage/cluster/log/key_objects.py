@@ -51,36 +51,36 @@ class KeyObjects:
         self._pages = pages
 
     async def names(self, prefix: str = "") -> list[str]:
-        """See `KeyStorage.names`."""
+        """List the index files in the object store whose names begin with `prefix`."""
         with _translating_errors():
             names = await self._objects.names(_object_of(prefix))
         return [name.removeprefix(KEYS).replace("/", "-", 1) for name in names]
 
     async def read(self, name: str, position: int, size: int) -> bytes:
-        """See `KeyStorage.read`."""
+        """Download a range of an index file. The result is shorter, or empty, if the object is cut off or missing."""
         with _translating_errors(), suppress(ObjectMissing):
             return await self._objects.get(_object_of(name), position, size)
         return b""
 
     async def write(self, name: str, parts: Sequence[Octets]) -> None:
-        """See `KeyStorage.write`."""
+        """Upload an index file, once a failover can no longer bring back records that the file knows nothing of."""
         # First, or a failover could bring back records that the file knows nothing of.
         await self._settle(int(name.partition("-")[0]))
         with _translating_errors():
             await self._objects.put(_object_of(name), *parts)
 
     async def delete(self, names: Collection[str]) -> None:
-        """See `KeyStorage.delete`."""
+        """Delete the objects of these index files. Missing ones are no error."""
         with _translating_errors():
             await self._objects.delete([_object_of(name) for name in names])
 
     def compaction_mark(self, partition: TopicPartition) -> CompactionMark | None:
-        """See `KeyStorage.compaction_mark`."""
+        """How far a log is compacted, according to its lane; None if it never was."""
         state = self._log(partition).compacted
         return None if state is None else CompactionMark(state.next_offset, state.expiring_from, state.round_ms)
 
     async def extent_offsets(self, partition: TopicPartition, start: int, end: int) -> list[int]:
-        """See `KeyStorage.extent_offsets`."""
+        """The first offsets of the log's extents that have any of the offsets `[start, end)`."""
         offsets = []
         async for entry in self._pages.walk(self._log(partition), start):
             if entry.first_offset >= end:
@@ -91,7 +91,10 @@ class KeyObjects:
     async def read_batches(
         self, partition: TopicPartition, places: Sequence[BatchPlace], position_of: PositionOf
     ) -> dict[BatchPlace, bytes]:
-        """See `KeyStorage.read_batches`."""
+        """The bytes at these ascending places, as far as they can be read. The caller must verify them.
+
+        They come from the cache, or from the object store with one request for places that are near each other.
+        """
         log = self._log(partition)
         found: dict[BatchPlace, bytes] = {}
         requests: list[_Request] = []

@@ -61,12 +61,12 @@ class LaneLog:
 
     @property
     def paged_totals(self) -> Totals:
-        """See `PagedIndex.totals`."""
+        """The totals of the part of the index that is in pages, without what was trimmed."""
         return Totals() if self.paged is None else self.paged.totals
 
     @property
     def unerased(self) -> list[Extent]:
-        """See `PagedIndex.unerased`."""
+        """The extents in pages that erasure has yet to move, in order."""
         return [] if self.paged is None else self.paged.unerased
 
     @property
@@ -222,7 +222,7 @@ class Lane:
             del self.recent[one]
 
     def objects(self) -> set[str]:
-        """See `CheckpointLane.objects`."""
+        """The names of all objects that the lane's logs refer to."""
         return {name for log in self.logs.values() for name in log.objects()}
 
     def snapshot(self) -> LaneSnapshot:

@@ -132,7 +132,10 @@ def _parts_of_run(data: bytes, run: list[tuple[int, BatchHeader]]) -> list[Exten
 
 
 def _parts_of_batch(header: BatchHeader, body: bytes, position: int) -> Iterator[ExtentPart]:
-    """Raises: MalformedRecord."""
+    """Cut the body of an uncompressed batch into parts of whole records, each with a checksum.
+
+    Raises: MalformedRecord.
+    """
     starts = record_positions(body, header.record_count)
     base = header.base_offset
     first = 0

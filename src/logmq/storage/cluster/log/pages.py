@@ -128,7 +128,7 @@ class Pages:
                 visit(entry.object)
 
     async def find_timestamp(self, log: LaneLog, timestamp_ms: int) -> int:
-        """See `Records.find_timestamp`."""
+        """The first offset of the first extent with this time or a later one; the log's end if there is none."""
         end = log.next_offset
         async for entry in self.walk(log, opens=lambda page: page.timestamp_ms >= timestamp_ms):
             if entry.timestamp_ms >= timestamp_ms:
@@ -137,7 +137,10 @@ class Pages:
 
 
 class Walk:
-    """See `Pages.walk`. Unlike an asynchronous generator, it needs no closing when a loop ends early."""
+    """Iterates over the entries of a log's index from an offset on, and reads the pages that `opens` chooses.
+
+    Unlike an asynchronous generator, it needs no closing when a loop ends early.
+    """
 
     def __init__(self, pages: Pages, log: LaneLog, offset: int, opens: Opens) -> None:
         self._pages = pages

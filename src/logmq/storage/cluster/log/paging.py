@@ -45,7 +45,10 @@ class Paging:
         await self._splice(log_id, log, run, run, [*log.unerased, *unerased])
 
     async def replace(self, log_id: int, log: LaneLog, run: Sequence[Extent], moved: Sequence[Extent]) -> bool:
-        """As `LaneLog.replace`, anywhere in the index. Also returns False if a page cannot be read."""
+        """Replace a run of extents by others with the same offsets, in the tail of the index or in its pages.
+
+        Returns False if some of the extents have been trimmed, or if a page cannot be read.
+        """
         if run[0].next_offset <= log.start_offset:
             return False
         if not log.is_paged(run[0].first_offset):

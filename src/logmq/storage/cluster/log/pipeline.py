@@ -166,7 +166,7 @@ class Pipeline:
     # -- taking ------------------------------------------------------------------------------------------------------
 
     def append(self, appends: Sequence[Append], *, atomic: bool) -> PendingCall:
-        """See `Records.append`."""
+        """Add appends to the next commit, unless the pipeline refuses them. The returned call gets their results."""
         call = PendingCall(appends, sum([len(append.data) for append in appends]), atomic=atomic)
         refused = self._refusal()
         if refused is not None:
@@ -178,20 +178,20 @@ class Pipeline:
         return call
 
     def before_next_commit(self, callback: Callable[[], None]) -> None:
-        """See `LogStore.before_next_commit`."""
+        """Call `callback` once, just before the next commit that is made anyway, so that its appends share that."""
         if self.failure is not None or self.closed:
             self._loop.call_soon(callback)  # so that it learns that nothing is stored any more
         else:
             self._next.joining.append(callback)
 
     def request_commit(self, callback: Callable[[], None]) -> None:
-        """See `LogStore.request_commit`."""
+        """Ask for a commit, and call `callback` just before it, so that what the callback appends is part of it."""
         self.before_next_commit(callback)
         self._next.is_requested = bool(self._next.joining)
         self._loop.call_soon(self._schedule)
 
     def linger_left_s(self) -> float:
-        """See `LogStore.linger_left_s`. It is 0 under a load that ends lingers early."""
+        """For how long a new append would wait for others before its commit begins. It is 0 under a heavy load."""
         return 0 if self._is_cut_short() else self._linger.left_s()
 
     def _is_cut_short(self) -> bool:
@@ -236,7 +236,7 @@ class Pipeline:
         return None
 
     def backpressure(self) -> asyncio.Future[None] | None:
-        """See `Records.backpressure`."""
+        """A future to wait for while too many bytes are unanswered. None otherwise, and after a failure."""
         return self.unanswered.backpressure() if self.failure is None else None
 
     def _schedule(self) -> None:

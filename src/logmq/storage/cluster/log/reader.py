@@ -66,13 +66,13 @@ class ExtentReader:
         """Tells which partitions have queues."""
 
     def read_visible_nowait(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk | None:
-        """As `read_visible`; None if that has to look into objects, or further than one chunk."""
+        """Read from the cache what readers may see; None if that needs a download, or more than one chunk."""
         chunk = self.read_nowait(partition, offset, size_max)
         log = self._partitions.log(self._partitions.find(partition))
         return chunk if chunk is None or log.producers.transactions is None else _visible(log, chunk, offset)
 
     async def read_visible(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
-        """As `read`, without markers and what belongs to undecided or aborted transactions."""
+        """Read records from `offset` on, without markers and what belongs to undecided or aborted transactions."""
         while True:
             chunk = await self.read(partition, offset, size_max)
             log = self._partitions.log(self._partitions.find(partition))
@@ -85,7 +85,7 @@ class ExtentReader:
             offset = chunk.next_offset
 
     def read_nowait(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk | None:
-        """See `Records.read_nowait`."""
+        """Read committed records from the cache. Returns None if an extent or a page would have to be downloaded."""
         spec = self._partitions.find(partition)
         log = self._partitions.log_to_read(spec, offset)
         if _needs_pages(log, offset):
@@ -102,7 +102,10 @@ class ExtentReader:
         return self._chunk(spec, log, offset, size_max, held)
 
     async def read(self, partition: TopicPartition, offset: int, size_max: int) -> Chunk:
-        """See `Records.read`. Records before a damaged extent are returned; reading on from there raises the error."""
+        """Read about `size_max` bytes of committed records from `offset` on, and download what the cache lacks.
+
+        Records before a damaged extent are returned; reading on from there raises the error.
+        """
         while True:
             spec = self._partitions.find(partition)
             log = self._partitions.log_to_read(spec, offset)
@@ -166,7 +169,10 @@ class ExtentReader:
             outlines.add(cached.extent, cached.data)
 
     async def prefetch(self, reads: Sequence[PlannedRead], size_max: int) -> int:
-        """See `RecordStore.prefetch`. It waits for the index, but not for the records."""
+        """Start to download what these reads need. Returns how many of the first reads it has dealt with.
+
+        This waits for the index, but not for the records.
+        """
 
         async def locate(read: PlannedRead) -> list[Extent]:
             try:
@@ -195,7 +201,7 @@ class ExtentReader:
         return size_max - sum([extent.size for extent in self._fetching])
 
     async def _locate(self, spec: LogSpec, log: LaneLog, offset: int, size_max: int) -> list[Extent]:
-        """As `_extents`, anywhere in the index."""
+        """The extents to read for about `size_max` bytes from `offset` on, from the index's tail or from its pages."""
         if _needs_pages(log, offset):
             return await self._pages.extents(log, offset, size=size_max, count=_count_min(spec))
         return _extents(log, offset, size_max, _count_min(spec))

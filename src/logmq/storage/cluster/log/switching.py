@@ -22,7 +22,10 @@ from logmq.storage.engine import LogStore, Switched
 async def switch_logs(
     topic: TopicMetadata, store: LogStore, partitions: Partitions, pipeline: Pipeline, gate: Gate, switched: Switched
 ) -> None:
-    """See `LogStore.switch_logs`."""
+    """Complete the copies of a topic that is being converted, and replace the logs that this broker leads by them.
+
+    Appends to the topic wait meanwhile. `switched` is told which partitions now use their copies.
+    """
 
     def is_switched(copy: CopySpec) -> bool:
         return partitions.find(copy.original).log_id == copy.log_id

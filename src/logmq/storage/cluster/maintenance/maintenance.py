@@ -114,7 +114,10 @@ class ClusterMaintenance:
         self._held_by_queues = held_from
 
     async def maintain(self) -> None:
-        """See `LogStore.maintain`. Raises: NotLeader, Unavailable."""
+        """Do the background work that is due: retention, forgetting producers, a checkpoint and garbage collection.
+
+        Raises: NotLeader, Unavailable.
+        """
         async with self.lock:
             if change_ms := self._date_changes.take():
                 await self._follow_date(change_ms)

@@ -20,7 +20,7 @@ _SECRET_SIZE = 32
 
 
 class ClusterMembership:
-    """See `Membership`."""
+    """Says which brokers the cluster has and which of them leads what, from this broker's last view of it."""
 
     def __init__(self, node: Node, store: ClusterStore, suspicions: Suspicions, store_watch: StoreWatch) -> None:
         self.features: frozenset[MemberFeature] = frozenset()
@@ -59,18 +59,18 @@ class ClusterMembership:
 
     @property
     def node(self) -> Node:
-        """See `Membership.node`."""
+        """This broker's id and address."""
         return self._node
 
     def nodes(self) -> list[Node]:
-        """See `Membership.nodes`."""
+        """This broker and all others in its last view of the cluster, ordered by id."""
         others = [] if self._view is None else [
             one.node for incarnation, one in self._view.brokers.items() if incarnation != self._incarnation
         ]  # fmt: skip
         return sorted([*others, self._node])
 
     def leader(self, partition: TopicPartition) -> Node | None:
-        """See `Membership.leader`."""
+        """The broker that leads the partition's lane; None if there is none, or if the partition is unknown."""
         if self._store.leads(partition):
             return self._node
         spec = self._store.partitions.get(partition)
@@ -82,7 +82,10 @@ class ClusterMembership:
         return self._view.brokers[owner].node
 
     def suspect(self, node: Node) -> None:
-        """See `Membership.suspect`. A drained broker without lanes holds nobody up, and is most likely stopping."""
+        """Report that a broker refuses connections, so that its lanes fail over at once if it is dead.
+
+        A drained broker without lanes is not reported: it holds nobody up, and is most likely stopping.
+        """
         view = self._view
         if view is None:
             return
@@ -97,12 +100,12 @@ class ClusterMembership:
 
     @property
     def is_upgraded(self) -> bool:
-        """See `Membership.is_upgraded`."""
+        """Whether all brokers know this version's formats, and earlier ones can no longer join."""
         return self._store.format_gate.is_open
 
     @property
     def outage(self) -> str | None:
-        """See `Membership.outage`."""
+        """Why this broker cannot serve: the KV store is silent or full, or the object store unusable. Else None."""
         if self.is_kv_silent:
             return f"{self._kv.name} does not answer"
         if self._store.cluster_metrics.etcd_is_full:
@@ -113,11 +116,14 @@ class ClusterMembership:
         return None
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        """See `Membership.on_change`."""
+        """Call `callback` after any change to brokers, leaders or metadata. The callback must not raise."""
         self._callbacks.append(callback)
 
     async def secret(self) -> bytes:
-        """See `Membership.secret`. The first broker that needs it makes it."""
+        """The bytes that only the brokers of this cluster know. The first broker that needs them makes them.
+
+        Raises: Unavailable.
+        """
         if self._secret is None:
             try:
                 await self._kv.commit({SECRET: 0}, {SECRET: secrets.token_bytes(_SECRET_SIZE)})

@@ -139,7 +139,7 @@ def number_of(name: str) -> int:
 
 
 def numbered(name: str, number: int) -> str:
-    """The same name with another number."""
+    """Replace the number at the end of an object's name."""
     return f"{name.rpartition('/')[0]}/{number:012d}"
 
 

@@ -54,7 +54,7 @@ def epochs_in(values: Mapping[str, str]) -> Epochs:
 
 
 def lost_from(epochs: Epochs, topics: Iterable[TopicMetadata]) -> dict[int, int]:
-    """See `Producers.lost_from`; by log id."""
+    """By log id, the offset at which each log ended when the cluster last lost data."""
     return {
         log_id: end.offset
         for topic in topics

@@ -89,21 +89,24 @@ class FencedObjects:
         self._wait_for_catalog = wait_for_catalog
 
     async def put(self, name: str, *parts: Octets) -> None:
-        """See `Objects.put`. The catalog comes first, since the object may depend on a new topic or setting."""
+        """Write an object, and then make sure that no recovery has taken the store over.
+
+        The catalog is written first, since the object may depend on a new topic or setting.
+        """
         await self._wait_for_catalog()
         await self._objects.put(name, *parts)
         await self._fence.confirm()
 
     async def get(self, name: str, start: int, size: int) -> bytes:
-        """See `Objects.get`."""
+        """Read a range of an object. Reading needs no fence."""
         return await self._objects.get(name, start, size)
 
     async def names(self, prefix: str) -> list[str]:
-        """See `Objects.names`."""
+        """List the objects whose names begin with `prefix`. Listing needs no fence."""
         return await self._objects.names(prefix)
 
     async def delete(self, names: Iterable[str]) -> None:
-        """See `Objects.delete`."""
+        """Delete objects, after making sure that no recovery has taken the store over."""
         await self._fence.confirm()
         await self._objects.delete(names)
 

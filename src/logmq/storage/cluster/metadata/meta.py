@@ -132,7 +132,7 @@ class ClusterMeta:
         return 0 if self._catalog is None else self._catalog.seen_version
 
     async def refresh(self) -> bool:
-        """See `Meta.refresh`."""
+        """Load what other brokers have changed in topics or entries. Returns whether anything had changed."""
         return await self._persist(self._look)
 
     async def _look(self) -> bool:
@@ -167,7 +167,10 @@ class ClusterMeta:
         return stored
 
     async def last_foreign_change(self) -> int:
-        """See `Meta.last_foreign_change`."""
+        """A number that grows whenever another broker or a command changes topics or entries.
+
+        This reads the KV store.
+        """
 
         async def read() -> int:
             async with self._lock:
@@ -184,12 +187,12 @@ class ClusterMeta:
         return [self._topic(name, fields) for name, fields in self._known.items() if not fields.get("dropping")]
 
     async def topics(self) -> list[TopicMetadata]:
-        """See `Meta.topics`. Raises: Unavailable."""
+        """Refresh, and return all topics except those that are being dropped. Raises: Unavailable."""
         await self.refresh()
         return self._there()
 
     async def dropping(self) -> list[TopicMetadata]:
-        """See `Meta.dropping`. Raises: Unavailable."""
+        """Refresh, and return the topics whose drop has begun but not finished. Raises: Unavailable."""
         await self.refresh()
         return [topic for topic, _ in self.drops()]
 
@@ -222,7 +225,10 @@ class ClusterMeta:
     async def create_topic(
         self, name: str, format: Format | None, partition_count: int, overrides: Mapping[str, SettingValue]
     ) -> TopicMetadata:
-        """See `Meta.create_topic`."""
+        """Add a topic with new log ids. Without a format it is plain, and its format stays open.
+
+        Raises: TopicExists; InvalidSetting: a broker of an earlier version could not read a setting.
+        """
         self._check_readable(overrides)
 
         def create(counters: Fields, topic: Fields | None) -> Fields:
@@ -239,7 +245,10 @@ class ClusterMeta:
         return self._topic(name, await self._change_topic(name, create))
 
     async def import_topic(self, topic: TopicMetadata) -> TopicMetadata:
-        """See `Meta.import_topic`."""
+        """Add a topic with the log ids that it has in another store, and move the counter of ids past them.
+
+        Raises: TopicExists.
+        """
 
         def enter(counters: Fields, known: Fields | None) -> Fields:
             if known is not None:
@@ -252,7 +261,10 @@ class ClusterMeta:
     async def add_partitions(
         self, name: str, partition_count: int, revise: ReviseLayout | None = None
     ) -> TopicMetadata:
-        """See `Meta.add_partitions`."""
+        """Grow a topic to `partition_count` partitions, in one transaction with the change that `revise` makes.
+
+        Raises: UnknownTopic; Throttled: the topic is being converted.
+        """
 
         def add(counters: Fields, topic: Fields | None) -> Fields:
             known = _undropped(name, topic)
@@ -268,7 +280,7 @@ class ClusterMeta:
         return self._topic(name, await self._change_topic(name, add))
 
     async def revise_layout(self, name: str, revise: ReviseLayout) -> TopicMetadata:
-        """See `Meta.revise_layout`."""
+        """Replace a topic's key layout by what `revise` makes of it, in one transaction. Raises: UnknownTopic."""
         fields = await self._change_topic(name, lambda _, topic: self._revised(name, _undropped(name, topic), revise))
         return self._topic(name, fields)
 
@@ -284,7 +296,10 @@ class ClusterMeta:
         reset: Collection[str] | None = None,
         revise: ReviseLayout | None = None,
     ) -> TopicMetadata:
-        """See `Meta.alter_topic`."""
+        """Replace a topic's own settings, or with `reset` lose only those, in one transaction with `revise`.
+
+        Raises: UnknownTopic; InvalidSetting: a broker of an earlier version could not read a setting.
+        """
         self._check_readable(overrides)
 
         def alter(_: Fields, topic: Fields | None) -> Fields:
@@ -301,7 +316,10 @@ class ClusterMeta:
             raise InvalidSetting(_POLICY, "none is possible once all brokers of the cluster have been upgraded")
 
     async def begin_conversion(self, name: str) -> TopicMetadata:
-        """See `Meta.begin_conversion`. Each new log is in the lane of the one that it replaces."""
+        """Give a plain topic the ids of its new logs. Each new log is in the lane of the log that it replaces.
+
+        Raises: UnknownTopic; InvalidSetting: a running broker is too old to convert topics.
+        """
         brokers = await self._persist(lambda: self._kv.under(BROKERS))
         if not all(MemberFeature.CONVERTS_TOPICS in announced(one).features for one in brokers.values()):
             raise InvalidSetting("format", "it can be changed once all brokers of the cluster have been upgraded")
@@ -324,7 +342,7 @@ class ClusterMeta:
     async def finish_conversion(
         self, topic: TopicMetadata, indexes: Sequence[int], *, has_records: bool
     ) -> TopicMetadata:
-        """See `Meta.finish_conversion`."""
+        """Record that these partitions use their new logs. Once all do, it is a batch topic. Raises: UnknownTopic."""
         done = set(indexes)
         if done.isdisjoint(self._known.get(topic.name, {}).get("unconverted", ())):
             return topic
@@ -345,12 +363,15 @@ class ClusterMeta:
         return self._topic(topic.name, await self._change_topic(topic.name, finish))
 
     async def cancel_conversion(self, name: str, drop_copies: Callable[[], Awaitable[None]]) -> TopicMetadata:
-        """See `Meta.cancel_conversion`. It is never certain, since each leader switches its logs by itself."""
+        """Return the topic as it is, since a cluster never cancels a conversion.
+
+        Each leader switches its logs by itself, so it is never certain that no partition uses its copy.
+        """
         await self.refresh()
         return self._topic(name, _known(name, self._known.get(name)))
 
     async def begin_drop(self, name: str) -> TopicMetadata:
-        """See `Meta.begin_drop`."""
+        """Mark a topic as being dropped, and note the lanes that have its logs. Raises: UnknownTopic."""
 
         def drop(_: Fields, topic: Fields | None) -> Fields:
             known = _known(name, topic)
@@ -380,7 +401,7 @@ class ClusterMeta:
         raise Unavailable(f"{name!r} is dropped; the records of partitions without a leader will be deleted later")
 
     async def take_producer_ids(self, count: int, at_least: int = 0) -> int:
-        """See `Meta.take_producer_ids`."""
+        """Reserve `count` consecutive producer ids, from `at_least` on, in the cluster's counter. Returns the first."""
         first = 0
 
         def take(counters: Fields, _: str | None) -> None:
@@ -419,26 +440,29 @@ class ClusterMeta:
         return "node_id" in counters and "places" not in counters
 
     async def cluster_id(self) -> str:
-        """See `Meta.cluster_id`."""
+        """The permanent id of the cluster, which is made now if the KV store has none."""
         stored = await self._persist(lambda: self._kv.get(COUNTERS))
         if stored is not None:
             return str(json.loads(stored.value)["cluster_id"])
         return str((await self._change(None, lambda _counters, _topic: None))[0]["cluster_id"])
 
     async def entries(self, kind: str) -> dict[str, str]:
-        """See `Meta.entries`. Raises: Unavailable."""
+        """Read all entries of a kind from the KV store, by key. Raises: Unavailable."""
         prefix = f"{ENTRIES}{kind}/"
         stored = await self._persist(lambda: self._kv.under(prefix))
         return {key.removeprefix(prefix): one.value.decode() for key, one in sorted(stored.items())}
 
     async def change_entries(self, kind: str, changes: Mapping[str, str | None]) -> None:
-        """See `Meta.change_entries`. Raises: Unavailable."""
+        """Set entries of a kind in one transaction, or remove those whose value is None. Raises: Unavailable."""
         keys = {f"{ENTRIES}{kind}/{key}": value for key, value in changes.items()}
         await self._change(None, lambda _counters, _topic: None, keys)
         await self._save()
 
     async def revise_entry(self, kind: str, key: str, revise: Callable[[str | None], str | None]) -> str | None:
-        """See `Meta.revise_entry`. Raises: Unavailable."""
+        """Replace an entry by what `revise` makes of its current value, and return that. None stands for no entry.
+
+        `revise` may be called several times. Raises: Unavailable.
+        """
         _, value = await self._change(f"{ENTRIES}{kind}/{key}", lambda _counters, current: revise(current))
         await self._save()
         return value
@@ -449,7 +473,7 @@ class ClusterMeta:
             await self._kv.commit({}, {}, [self._token_key])
 
     async def close(self) -> None:
-        """See `Meta.close`. The owner of the KV store closes it."""
+        """Do nothing, since the owner of the KV store closes that."""
 
     async def _change_topic(self, name: str, change: TopicChange) -> Fields:
         fields = await self._commit_topic(name, change)

@@ -20,24 +20,24 @@ class CountedObjects:
         self._objects = objects
 
     async def put(self, name: str, *parts: Octets) -> None:
-        """See `Objects.put`."""
+        """Count a request, and write the object."""
         self.counts["put"] += 1
         await self._objects.put(name, *parts)
 
     async def get(self, name: str, start: int, size: int) -> bytes:
-        """See `Objects.get`."""
+        """Read a range of an object, and count the request and the downloaded bytes."""
         self.counts["get"] += 1
         data = await self._objects.get(name, start, size)
         self.downloaded_size += len(data)
         return data
 
     async def names(self, prefix: str) -> list[str]:
-        """See `Objects.names`."""
+        """List the objects with this prefix, and count a request for each page of the listing."""
         self.counts["list"] += 1
         names = await self._objects.names(prefix)
         self.counts["list"] += len(names) // _PAGE_COUNT
         return names
 
     async def delete(self, names: Iterable[str]) -> None:
-        """See `Objects.delete`."""
+        """Delete objects without counting the request, which is free."""
         await self._objects.delete(names)

@@ -93,21 +93,21 @@ class EtcdKV:
         await self._nodes.close()
 
     async def get(self, key: str) -> StoredValue | None:
-        """See `KVStore.get`."""
+        """Read a key's value and revision from etcd; None if the key does not exist. Raises: ServiceTimeout."""
         answer = await self._nodes.ask(lambda node: node.kv.get(self._prefix + key, timeout=TIMEOUT_S))
         return self._stored(key, answer.kvs[0]) if answer.kvs else None
 
     async def is_current(self, key: str, revision: int) -> bool:
-        """See `KVStore.is_current`."""
+        """Whether a key still has this revision. Unlike `get`, this does not transfer the value."""
         answer = await self._nodes.ask(lambda node: node.kv.get(self._prefix + key, keys_only=True, timeout=TIMEOUT_S))
         return any(one.mod_revision == revision for one in answer.kvs)
 
     async def revision(self) -> int:
-        """See `KVStore.revision`."""
+        """etcd's current revision, which changes whenever any key does."""
         return int((await self._header()).revision)
 
     async def under(self, prefix: str) -> dict[str, StoredValue]:
-        """See `KVStore.under`."""
+        """Read all keys that begin with `prefix`, in pages that all have the revision of the first."""
         found: dict[str, StoredValue] = {}
         start, end = (self._prefix + prefix).encode(), prefix_range_end(self._prefix + prefix)
         revision, count = 0, _PAGE
@@ -144,7 +144,10 @@ class EtcdKV:
     async def commit(
         self, expected: Mapping[str, int], puts: Mapping[str, bytes], deletes: Iterable[str] = ()
     ) -> int | None:
-        """See `KVStore.commit`."""
+        """Make the changes in one etcd transaction, if every key in `expected` has that revision (0: does not exist).
+
+        Returns the transaction's revision, or None if an expectation did not hold. Raises: ServiceTimeout.
+        """
         compares = [self._compare(key, revision) for key, revision in expected.items()]
         operations = [KVService.txn_op_put(self._prefix + key, value) for key, value in puts.items()]
         operations += [KVService.txn_op_delete(self._prefix + key) for key in deletes]
@@ -152,7 +155,10 @@ class EtcdKV:
         return int(answer.header.revision) if answer.succeeded else None
 
     async def watch(self, prefix: str, on_change: Callable[[], None]) -> None:
-        """See `KVStore.watch`."""
+        """Call `on_change` when etcd has begun to watch, and after each change of a key that begins with `prefix`.
+
+        This returns after `_WATCH_S`, so that the caller watches again in case the watch broke unnoticed.
+        """
 
         async def follow(node: EtcdNode) -> None:
             stream = node.watch(self._prefix + prefix)
@@ -168,7 +174,7 @@ class EtcdKV:
         await self._nodes.follow(follow, _WATCH_S)
 
     async def lease_left_s(self, key: str) -> float:
-        """See `KVStore.lease_left_s`."""
+        """For how long the lease of an announced key lasts unless it is renewed; 0 if the key is gone."""
         found = await self._nodes.ask(lambda node: node.kv.get(self._prefix + key, timeout=TIMEOUT_S))
         if not found.kvs:
             return 0.0
@@ -176,16 +182,16 @@ class EtcdKV:
         return max(0.0, float(answer.TTL))
 
     async def announce(self, key: str, value: bytes, ttl_s: float) -> EtcdPresence:
-        """See `KVStore.announce`."""
+        """Create a key with a lease, so that etcd deletes the key unless it is renewed within `ttl_s`."""
         self._announced.add(key)
         return await EtcdPresence.create(self._nodes, self._prefix + key, value, ttl_s)
 
     async def describe(self) -> StoreStatus:
-        """See `KVStore.describe`."""
+        """How full etcd is, for the status of the cluster."""
         return StoreStatus(etcd=await self.status())
 
     async def monitor(self, metrics: ClusterMetrics) -> None:
-        """See `KVStore.monitor`."""
+        """Keep etcd's figures in `metrics` up to date, and report when it fills up, until cancelled."""
         await watch_space(self.status, metrics, self.problems)
 
     async def status(self) -> EtcdStatus:

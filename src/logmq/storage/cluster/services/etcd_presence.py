@@ -55,7 +55,7 @@ class EtcdPresence:
         return cls(nodes, key, answer.prev_kv.create_revision or answer.header.revision, lease, ttl_s)
 
     async def renew(self) -> bool:
-        """See `Presence.renew`. After a missing answer all nodes are asked.
+        """Renew the key's lease. Returns False if the key is gone for good. After a missing answer, ask all nodes.
 
         If etcd's leader is cut off, no node answers until the others have elected one. To ask them in turn could then
         spend the rest of the lease on the old leader.
@@ -121,7 +121,7 @@ class EtcdPresence:
                 self._leases = [lease]
 
     async def withdraw(self) -> None:
-        """See `Presence.withdraw`. Asks other nodes if one does not answer, to spare others the wait for the lease."""
+        """Delete the key. If a node does not answer, ask others, to spare other brokers the wait for the lease."""
         if self._moving is not None:
             self._moving.cancel()
         self._leases = []

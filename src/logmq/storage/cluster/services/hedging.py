@@ -46,19 +46,22 @@ class HedgedObjects:
         self._get_times = _Times()
 
     async def put(self, name: str, *parts: Octets) -> None:
-        """See `Objects.put`."""
+        """Write an object, and send the request a second time if it takes much longer than usual for its size."""
         recent_s = self._put_times.of_size(sum(map(len, parts)))
         await self._hedge(partial(self._objects.put, name, *parts), recent_s, self._on_repeated_put)
         self.put_count += 1
 
     async def get(self, name: str, start: int, size: int) -> bytes:
-        """See `Objects.get`."""
+        """Read a range of an object, and send the request a second time if it takes much longer than usual."""
         data = await self._hedge(partial(self._objects.get, name, start, size), self._get_times.of_size(size))
         self.get_count += 1
         return data
 
     async def names(self, prefix: str) -> list[str]:
-        """See `Objects.names`. It is not repeated, since it may rightly take long."""
+        """List the objects with this prefix, and set `in_doubt` if that fails or is overdue.
+
+        A listing is not repeated, since it may rightly take long.
+        """
         overdue = asyncio.get_running_loop().call_later(_LISTING_DUE_S, self.in_doubt.set)
         try:
             return await self._objects.names(prefix)
@@ -69,7 +72,7 @@ class HedgedObjects:
             overdue.cancel()
 
     async def delete(self, names: Iterable[str]) -> None:
-        """See `Objects.delete`."""
+        """Delete objects. The request is sent only once."""
         await self._objects.delete(names)
 
     async def _hedge(

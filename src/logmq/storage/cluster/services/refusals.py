@@ -56,22 +56,22 @@ class WatchedObjects:
             self._interruption = None
 
     async def put(self, name: str, *parts: Octets) -> None:
-        """See `Objects.put`."""
+        """Write an object, and make it known if the store refuses that."""
         with self._watching("put", [name]):
             await self._objects.put(name, *parts)
 
     async def get(self, name: str, start: int, size: int) -> bytes:
-        """See `Objects.get`."""
+        """Read a range of an object, and make it known if the store refuses that."""
         with self._watching("get", [name]):
             return await self._objects.get(name, start, size)
 
     async def names(self, prefix: str) -> list[str]:
-        """See `Objects.names`."""
+        """List the objects with this prefix, and make it known if the store refuses that."""
         with self._watching("list", [prefix]):
             return await self._objects.names(prefix)
 
     async def delete(self, names: Iterable[str]) -> None:
-        """See `Objects.delete`."""
+        """Delete objects, and report a problem if the store denies deletions."""
         if name_list := list(names):
             with self._watching("delete", name_list, ProblemKind.DELETES_DENIED):
                 await self._objects.delete(name_list)

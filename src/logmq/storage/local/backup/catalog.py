@@ -158,7 +158,10 @@ def show_time(time_ms: int) -> str:
 
 
 async def find_point_to_continue(objects: Objects) -> Found | None:
-    """As `find_point`, for a directory that has been backed up: objects without any state are not worth protecting."""
+    """The newest point of the backup that a directory continues; None if the backup has no state.
+
+    Objects without any state are not worth protecting.
+    """
     return await find_point(objects) if await list_objects(objects, STATES) else None
 
 

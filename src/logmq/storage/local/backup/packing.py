@@ -73,7 +73,7 @@ class Destination(Protocol):
     """The part of `Objects` that uploads need."""
 
     async def put(self, name: str, *parts: Octets) -> None:
-        """See `Objects.put`."""
+        """Write an object of these parts. It is permanent once this returns."""
         ...
 
 

@@ -59,7 +59,7 @@ class _FileCopy(Struct):
 
 
 class _SegmentCopy(Struct):
-    """The same for both files of a segment."""
+    """What the backup has of both files of a segment, or will have when the packer's bytes are written."""
 
     index_changes: int
     next_offset: int

@@ -67,7 +67,7 @@ class LogSnapshot(Struct, frozen=True):
     state: LogCheckpoint
 
     def end_of(self, segment: Segment) -> SegmentEnd:
-        """Raises: IndexDamaged, OSError."""
+        """How far a segment reached when the snapshot was taken. Raises: IndexDamaged, OSError."""
         is_last, end = segment is self.segments[-1], self.end
         if is_last and end.since < end.position:
             entry = IndexEntry(end.offset, end.position, self.state.last_append_ms, end.crc)

@@ -32,7 +32,7 @@ async def prepare_to_write(objects: Objects, url: str) -> None:
 
 
 def giving_up(objects: Objects) -> Objects:
-    """The same objects, with a few retries. After those, requests raise StoreUnusable."""
+    """Wrap a store so that its requests are retried a few times, and then raise StoreUnusable."""
 
     def on_failure(error: ServiceTimeout, attempt: int) -> None:
         if is_last_attempt(error, attempt):

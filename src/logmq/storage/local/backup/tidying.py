@@ -275,7 +275,10 @@ class _Repacking:
         return PackSummary(_digest(kept), sorted(streams)), others
 
     async def add(self, stored: StoredObject, is_needed: Callable[[int], bool]) -> None:
-        """Raises: BytesLost."""
+        """Copy the needed pieces of an object into the new packs.
+
+        Raises: BytesLost: a piece that the newest point needs is damaged.
+        """
         pieces = [piece for piece in stored.header.pieces if is_needed(piece.stream)]
         try:
             contents = await stored.read(pieces)

@@ -52,11 +52,11 @@ class CompactionHost(Protocol):
     """Held by whoever changes segments, and during a checkpoint."""
 
     def held_from(self, partition: TopicPartition, /) -> int | None:
-        """See `LocalMaintenance.held_from`."""
+        """The offset from which compaction must keep a partition's records; None if it need not keep any."""
         ...
 
     def report_problem(self, kind: ProblemKind, log: PartitionLog, message: str) -> None:
-        """See `Maintenance.report_problem`."""
+        """Report a problem of a log, under its partition."""
         ...
 
     async def run_job(self, function: Callable[[], T], /) -> T:

@@ -98,7 +98,10 @@ class Connection:
             self._socket.close()
 
     def suspend(self, reason: str) -> None:
-        """As `close`, but the connection stays open, and can be resumed on another event loop."""
+        """Stop using the connection but leave it open, so that it can be resumed on another event loop.
+
+        A statement in progress fails, though the server may still carry it out.
+        """
         if not self._is_suspended:
             self._is_suspended = True
             self._loop.remove_reader(self._socket.fileno())

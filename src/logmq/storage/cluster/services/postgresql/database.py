@@ -138,7 +138,7 @@ class Database:
         return bool(await self._pool.run(purpose, lambda connection: connection.query(statement, *values)))
 
     async def split_problem(self) -> str | None:
-        """See `DatabaseKV.split_problem`."""
+        """A message if more than one of the servers in the address accepts writes; otherwise None."""
         if len(self._listed) > 1:
             with suppress(ServiceTimeout):
                 primaries = await find_primaries(self._listed, self._watchdog)

@@ -77,15 +77,18 @@ class PostgresKV:
         seen_timeline: str | None = None,
         kept: KeptConnections[Connection] | None = None,
     ) -> PostgresKV:
-        """See `Database.connect`."""
+        """Open the first connection to the database at `url`. With `creates`, a missing schema is created.
+
+        `Database.connect` explains the other arguments. Raises: StartupError.
+        """
         return cls(await Database.connect(url, creates=creates, seen_timeline=seen_timeline, kept=kept))
 
     async def close(self) -> None:
-        """See `Database.close`."""
+        """Fail all statements, now and later. The connections are closed, unless they are to be kept."""
         await self.database.close()
 
     async def get(self, key: str) -> StoredValue | None:
-        """See `KVStore.get`.
+        """Read a key's value and revision; None if the key does not exist.
 
         Durability: this is how callers learn the outcome of an unanswered commit. After a restart or a cancelled wait,
         the server shows a commit that its synchronous standby may lack. An empty commit waits for the standby.
@@ -99,18 +102,21 @@ class PostgresKV:
         return StoredValue(value, revision)
 
     async def is_current(self, key: str, revision: int) -> bool:
-        """See `KVStore.is_current`."""
+        """Whether a key without a lease certainly still has this revision. This is cheaper than `get`."""
         return await self.database.has_row(Purpose.CHECK, _SAME_KEY, key.encode(), revision, self.seen_revision)
 
     async def revision(self) -> int:
-        """See `KVStore.revision`."""
+        """A number that changes whenever a key does.
+
+        While nothing changes, one cheap query confirms the last number.
+        """
         seen = self.seen_revision
         if seen == self._quiet_revision and await self.database.has_row(Purpose.READ, _NOTHING_NEW, seen):
             return seen
         return (await self._read([], None)).revision
 
     async def under(self, prefix: str) -> dict[str, StoredValue]:
-        """See `KVStore.under`."""
+        """A consistent snapshot of all keys that begin with `prefix`."""
         return await self._listings.ask(prefix)
 
     async def _under_each(self, prefixes: list[str]) -> list[dict[str, StoredValue]]:
@@ -143,13 +149,16 @@ class PostgresKV:
     async def commit(
         self, expected: Mapping[str, int], puts: Mapping[str, bytes], deletes: Iterable[str] = ()
     ) -> int | None:
-        """See `KVStore.commit`."""
+        """Make the changes in one transaction, if every key in `expected` has that revision (0: does not exist).
+
+        Returns the transaction's revision, or None if an expectation did not hold. Raises: ServiceTimeout.
+        """
         return await self._commit(expected, {**puts, **dict.fromkeys(deletes)}, None, None)
 
     async def commit_with_object(
         self, expected: Mapping[str, int], puts: Mapping[str, bytes], name: str, data: bytes
     ) -> int | None:
-        """See `KVWithObjects.commit_with_object`."""
+        """Commit changes of keys and write an object in the same transaction, which saves a round trip and a sync."""
         return await self._commit(expected, puts, name, data)
 
     async def _commit(
@@ -189,48 +198,48 @@ class PostgresKV:
         self._watches.tell(keys)
 
     async def watch(self, prefix: str, on_change: Callable[[], None]) -> None:
-        """See `KVStore.watch`."""
+        """Poll the database, and call `on_change` at first and after each change of a key that begins with `prefix`."""
         await self._watches.watch(prefix, on_change)
 
     async def lease_left_s(self, key: str) -> float:
-        """See `KVStore.lease_left_s`."""
+        """For how long an announced key lasts unless it is renewed; 0 if it is gone."""
         (left_s,) = await self.database.call(Purpose.READ, "read_lease", key.encode())
         return max(0.0, left_s or 0.0)
 
     async def announce(self, key: str, value: bytes, ttl_s: float) -> PostgresPresence:
-        """See `KVStore.announce`."""
+        """Create a key that expires unless it is renewed within `ttl_s`."""
         (revision,) = await self.database.call(Purpose.COMMIT, "announce", key.encode(), value, f"{ttl_s:f} seconds")
         self._committed(revision, [key])
         return PostgresPresence(self, key, revision)
 
     @property
     def seen_revision(self) -> int:
-        """See `DatabaseKV.seen_revision`."""
+        """The highest revision that this process has written or read."""
         return self.database.revision
 
     @property
     def is_broken(self) -> bool:
-        """See `DatabaseKV.is_broken`."""
+        """Whether the database may have gone back in time, so that this store refuses all requests."""
         return self.database.is_broken
 
     def on_break(self, callback: Callable[[], None]) -> None:
-        """See `KVStore.on_break`."""
+        """Replace the function to call if the database may have gone back in time."""
         self.database.on_break = callback
 
     async def describe(self) -> StoreStatus:
-        """See `KVStore.describe`."""
+        """The cluster's size in the database, and whether several of its servers accept writes."""
         return StoreStatus(split_problem=await self.split_problem(), database=DatabaseStatus(await self.size()))
 
     async def monitor(self, metrics: ClusterMetrics) -> None:
-        """See `KVStore.monitor`."""
+        """Keep the database's size in `metrics` and its problems up to date, until cancelled."""
         await watch_database(self, metrics)
 
     async def split_problem(self) -> str | None:
-        """See `DatabaseKV.split_problem`."""
+        """A message if more than one of the servers in the address accepts writes; otherwise None."""
         return await self.database.split_problem()
 
     async def was_promoted_from(self, timeline: str) -> bool:
-        """See `DatabaseKV.was_promoted_from`."""
+        """Whether the server shows that it was a standby of this timeline, and was not restored from a backup."""
         if not is_next_timeline(self.run.timeline, timeline):
             return False
         try:
@@ -239,7 +248,7 @@ class PostgresKV:
             return False
 
     async def size(self) -> int:
-        """See `DatabaseKV.size`."""
+        """The bytes that the cluster's schema takes up in the database. Raises: ServiceTimeout."""
         ((size,),) = await self.database.query(_SIZE, self.database.address.schema)
         return int(size)
 
@@ -253,10 +262,10 @@ class PostgresPresence:
     revision: int
 
     async def renew(self) -> bool:
-        """See `Presence.renew`."""
+        """Renew the key's lease. Returns False if it was too late, and the key is gone for good."""
         (is_renewed,) = await self.kv.database.call(Purpose.LEASE, "renew_lease", self.key.encode())
         return bool(is_renewed)
 
     async def withdraw(self) -> None:
-        """See `Presence.withdraw`."""
+        """Delete the key, so that nobody has to wait until its lease expires."""
         await self.kv.commit({}, {}, [self.key])

@@ -31,11 +31,11 @@ class PostgresObjects:
         self._small_reads = Gathering(self._read)
 
     async def put(self, name: str, *parts: Octets) -> None:
-        """See `Objects.put`."""
+        """Store the parts as one object, in one row."""
         await self._database.call(Purpose.OBJECTS, "put_object", name, b"".join(parts))
 
     async def get(self, name: str, start: int, size: int) -> bytes:
-        """See `Objects.get`."""
+        """Read a range of an object. Small reads may share a statement. Raises: ObjectMissing, ServiceTimeout."""
         wanted = (name, start, min(size, _VALUE_SIZE_MAX))
         if size <= _SMALL_SIZE:
             data = await self._small_reads.ask(wanted)
@@ -51,13 +51,13 @@ class PostgresObjects:
         return list(contents)
 
     async def names(self, prefix: str) -> list[str]:
-        """See `Objects.names`."""
+        """The names of all objects that begin with `prefix`."""
         names: list[str] = []
         await self.scan(prefix, names.extend)
         return names
 
     async def scan(self, prefix: str, take: TakeNames) -> None:
-        """See `ScannableObjects.scan`."""
+        """Call `take` with the names of the objects that begin with `prefix`, a page at a time."""
         start, end = prefix, prefix + _LAST_CHARACTER
         while True:
             (names,) = await self._database.call(Purpose.OBJECTS, "list_objects", start, end, _PAGE)
@@ -67,7 +67,7 @@ class PostgresObjects:
             start = names[-1] + _FIRST_CHARACTER
 
     async def delete(self, names: Iterable[str]) -> None:
-        """See `Objects.delete`."""
+        """Delete objects, a limited number and size in each statement. Missing ones are no error."""
         left = sorted(names)  # so that two callers cannot deadlock
         while left:
             (count,) = await self._database.call(Purpose.OBJECTS, "delete_objects", left[:_PAGE], _DELETED_SIZE_MAX)

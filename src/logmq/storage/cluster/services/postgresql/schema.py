@@ -103,7 +103,10 @@ async def prepare(query: Query, name: str, *, creates: bool) -> Server:
 
 
 async def check_standby(query: Query, name: str) -> None:
-    """Raises: ServiceTimeout: a commit in this schema is stuck waiting for a standby, as any other would be."""
+    """Check that no commit in this schema is stuck waiting for a standby, as any other commit would then be.
+
+    Raises: ServiceTimeout.
+    """
     try:
         rows = await query(_AWAITED_STANDBY, f'call "{name}".')
     except ServiceRefused:  # the provider withholds the view

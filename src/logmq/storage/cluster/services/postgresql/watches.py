@@ -50,7 +50,10 @@ class Watches:
         self._polling = asyncio.Lock()
 
     async def watch(self, prefix: str, on_change: Callable[[], None]) -> None:
-        """See `KVStore.watch`. A poll cannot break unnoticed, so this never returns."""
+        """Call `on_change` when the watch has begun, and soon after each change of a key that begins with `prefix`.
+
+        A poll cannot break unnoticed, so this never returns.
+        """
         watch = _Watch(prefix, on_change)
         self._watches.append(watch)
         try:

@@ -265,7 +265,7 @@ QUEUE_TASK_NAMES_MAX = 200
 """Tasks that a queue counts by name. Each has about 35 series in the metrics."""
 
 BROKER_TASK_NAMES_MAX = 1_000
-"""The same for all queues of a broker together. A task that is in two queues counts twice."""
+"""Tasks that all queues of a broker together count by name. A task that is in two queues counts twice."""
 
 QUEUE_ACTIVITY_CELLS_MAX = 50_000
 """Counts of one task, release, cause and interval that a queue keeps, at 900 bytes each in memory and 130 on disk. A
@@ -281,7 +281,7 @@ It keeps as many more for tasks and releases without their causes, and as many a
 """
 
 TASK_FAILURE_KINDS_MAX = 100
-"""The same for one release of one task, whose errors may have a different text for each job."""
+"""Causes of failure that are told apart for one release of one task, whose errors may differ for each job."""
 
 FAILURE_GROUPS_LISTED_MAX = 100
 """Groups of failed jobs in one response. Each takes a lookup for its example."""
@@ -529,7 +529,7 @@ AUDIT_SUMMARY_INTERVAL_S = 10.0
 
 LOGGED_REFUSALS_AT_ONCE = 50
 LOGGED_REFUSALS_A_SECOND = 5
-"""The same for the other log lines that clients cause by what they do wrong."""
+"""The burst and the steady rate of the other log lines that clients cause by what they do wrong."""
 
 # -- connections and TLS -----------------------------------------------------------------------------------------------
 
@@ -740,7 +740,7 @@ LAST_FRAMES_SIZE_MAX = 256 * MIB
 found from their start."""
 
 LAST_BATCHES_SIZE_MAX = 16 * MIB
-"""The same for batches, beyond which their offsets are counted."""
+"""How far back the broker searches batches for a topic's last records. Beyond that, it counts their offsets."""
 
 SHOWN_BATCH_SIZE_MAX = 16 * MIB
 """Bytes of decompressed records that one step of a search looks at. A larger batch is never compressed, since earlier
@@ -865,7 +865,7 @@ LIVE_PAUSE_S = 0.005
 """The least time between two reads for a stream: at 10,000 messages a second, each read returns 50."""
 
 LIVE_SAMPLED_PAUSE_S = 0.1
-"""The same for a stream that leaves records out: each read returns 1,000."""
+"""The least time between two reads for a stream that leaves records out: each read returns 1,000."""
 
 LIVE_TURN_COUNT = 256
 """Subscribers that are written to in one turn of the event loop, in some 3 ms."""
@@ -1089,7 +1089,7 @@ CLUSTER_SEGMENT_SIZE = 64 * MIB
 """Bytes moved from commits' objects into one object, for one log or many; they are held in memory meanwhile."""
 
 CLUSTER_DATABASE_SEGMENT_SIZE = 8 * MIB
-"""The same in PostgreSQL, which holds several copies of a value in memory while it stores it."""
+"""Bytes moved into one object in PostgreSQL, which holds several copies of a value in memory while it stores it."""
 
 CLUSTER_JOINT_SIZE_MAX = 256 * KIB
 """Bytes that a transaction in PostgreSQL stores together with the heads, while the other brokers' commits wait."""

@@ -186,7 +186,7 @@ class Boundary(Struct, frozen=True):
     ends: tuple[int, ...]
     """Where each partition that the topic had then ended."""
     key_hash: KeyHash | None
-    """That of the generation before it."""
+    """The hash that placed keys in the generation before this boundary."""
     epoch: int
 
 

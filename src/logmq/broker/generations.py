@@ -55,7 +55,7 @@ class Generations:
         self.ends = [*[one.ends for one in self.boundaries], (_NO_END,) * topic.partition_count]
         """Where the partitions of each generation end."""
         self.hashes = [*[one.key_hash for one in self.boundaries], topic.key_layout.key_hash or sampled_hash]
-        """That of each generation, if it is known."""
+        """The hash that places the keys of each generation, if it is known."""
         self.partition_counts = sorted({*[one.count_before for one in self.growths], *map(len, self.ends)})
         """The numbers of partitions that the topic has had."""
 

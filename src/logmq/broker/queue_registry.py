@@ -30,7 +30,7 @@ class Registration(msgspec.Struct, frozen=True, omit_defaults=True):
     starts: dict[int, int] = {}
     """For each partition where it is not 0, the offset before which the queue has never had unfinished jobs."""
     settings_version: int = 0
-    """That of the queue's copy of its group's settings. If the copy is newer, Meta has gone back in time."""
+    """The version of the queue's copy of its group's settings. If the copy is newer, Meta has gone back in time."""
     letters: dict[str, dict[int, int]] = {}
     """By topic and partition, the first dead letter that may stand in for a job, or result that a job may need."""
     is_limited: bool = False

@@ -101,7 +101,7 @@ class QueueSettings(Struct, frozen=True):
     result_retention_ms: int
     records: str
     dead_letter_topic_named_by: Sequence[str] | None = None
-    """See `NAMED_BY`."""
+    """The principal who has named the dead-letter topic, and its address. `NAMED_BY` says why they are stored."""
     records_only_tasks: bool = False
     """Celery's queues also carry events and replies, which need no records."""
 

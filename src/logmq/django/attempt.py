@@ -68,7 +68,7 @@ class TaskRunner:
     time_limit_s: float
     loop_options: LoopOptions
     instance: int = 0
-    """That of the worker's profile. A parent process of an earlier release passes none."""
+    """The instance number in the worker's profile. A parent process of an earlier release passes none."""
 
     def run(self, job: logmq.Job[bytes]) -> None:
         """Run the task in a job, unless it has already succeeded."""

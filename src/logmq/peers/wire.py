@@ -57,7 +57,7 @@ class TunnelClient(msgspec.Struct, frozen=True):
     host: str
     port: int
     subject: Any
-    """That of its verified certificate, as `getpeercert` has it; None without one."""
+    """The subject of the client's verified certificate, as `getpeercert` has it; None without one."""
     forwarded_for: str = ""
     """Its own address, if `host` is a trusted proxy."""
 

@@ -58,7 +58,7 @@ _PRIORITY_NAME = PRIORITY.encode()
 _STORED_PRIORITY = re.compile(_PRIORITY_NAME + rb"(?:\x02.|\x04..|\x06...|\x08....)")
 """In a record, the name is followed by the length of the value as a zigzag varint."""
 _WHOLE_PRIORITY = re.compile(b"(%s%s)" % (re.escape(bytes([2 * len(_PRIORITY_NAME)])), _STORED_PRIORITY.pattern))
-"""The same after the length of the name, so that a longer name does not match."""
+"""A priority header after the length of its name, so that a longer name does not match."""
 _UNIQUE_AS_EXCLUSIVE = re.compile(rb"%s(\x40[0-9a-f]{32})\x26%s\1" % (UNIQUE.encode(), EXCLUSIVE.encode()))
 """The two headers as a task writes them, with the lengths of the key and of the second name."""
 _PRIORITY_VALUE = re.compile(rb"[+-]?[0-9]{1,3}")

@@ -402,4 +402,4 @@ class _Varints(dict[int, bytes]):
 
 
 _size = _Varints({number: varint(number) for number in range(1024)}).__getitem__
-"""As `varint`, but mostly without running any Python code."""
+"""Encodes a number as `varint` does, but mostly without running any Python code."""

@@ -253,7 +253,7 @@ class Namespace:
 
     @property
     def _runner(self) -> SessionThread:
-        """That of the client which waits for the broker, so that one restorer knows all topics."""
+        """The session thread of the client that waits for the broker, so that one restorer knows all topics."""
         return self._clients[False]._runner()
 
     @property

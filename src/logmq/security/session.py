@@ -34,7 +34,7 @@ class Session:
         self.address = address
         """The socket's remote address without a port; empty if unknown. Access rules use it."""
         self.client_address = address
-        """The same, or the address that a trusted proxy has passed on. Limits and the audit log use it."""
+        """The socket's remote address, or the one that a trusted proxy has passed on. For limits and the audit log."""
         self.admitted = admitted
         self.principal = ANONYMOUS
         self.method: Method | None = None

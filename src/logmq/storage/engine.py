@@ -224,7 +224,7 @@ class LogSpec(Struct, frozen=True):
     format: Format
     settings: TopicSettings
     segment_size_max_bytes: int = 0
-    """As in `settings`, from which it is always taken: it is computed once, as each append needs it."""
+    """A copy of the value in `settings`, which is computed once because each append needs it."""
 
     def __post_init__(self) -> None:
         force_setattr(self, "segment_size_max_bytes", self.settings.segment_size_max_bytes)

@@ -21,7 +21,7 @@ class SoleMember:
         self._node = Node(node_id, host, port)
         self._secret = os.urandom(_SECRET_SIZE)
         self.outage: str | None = None
-        """See `Membership.outage`."""
+        """Always None, since a single broker depends on no service that could be down."""
 
     @property
     def node(self) -> Node:

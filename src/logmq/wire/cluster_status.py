@@ -98,5 +98,5 @@ class ClusterStatus(Overview, frozen=True):
     problems: list[str] = []
     """What is wrong now, including the problems of each broker."""
     warnings: list[str] = []
-    """Those of the problems that do no harm yet."""
+    """The problems that do no harm yet. They are also in `problems`."""
     database: DatabaseStatus | UnsetType = UNSET

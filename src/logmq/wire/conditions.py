@@ -60,7 +60,7 @@ class ConditionalAppend(Struct, frozen=True, array_like=True):
     batch: bytes
     """One uncompressed record batch. With a producer id, a repetition is recognized."""
     has_chosen_times: bool = False
-    """See `CHOSEN_TIMES_TAG`."""
+    """Whether the caller of LogMQ's client has chosen some of the timestamps (`CHOSEN_TIMES_TAG`)."""
 
 
 class Stored(Struct, frozen=True, array_like=True):
@@ -69,7 +69,7 @@ class Stored(Struct, frozen=True, array_like=True):
     partition: int
     offsets: list[int]
     timestamp_ms: int | None
-    """That of the last one; None in a plain topic."""
+    """The timestamp of the last record; None in a plain topic."""
     seen: SeenOffsets | None = None
     """Where the key ended in other partitions when the condition held; None if it was in none, or that is unknown."""
 

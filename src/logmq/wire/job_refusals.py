@@ -28,7 +28,7 @@ class Refusal(Struct, frozen=True):
     instance: Annotated[int, Meta(ge=1, le=1 << 62)]
     """The `instance` of the worker's profile."""
     shape: Annotated[str, Meta(min_length=1, max_length=_SHAPE_LENGTH)]
-    """See `shape_of`."""
+    """A hash of the call's task, its number of positional arguments and the names of the others (`shape_of`)."""
     covers_shape: bool
     """Whether it cannot run any call of that shape. Otherwise the values of the arguments are what does not fit."""
 

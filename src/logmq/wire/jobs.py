@@ -564,10 +564,10 @@ class TaskCounters(Struct, array_like=True):
     """By the `outcome` of their records. A job leaves `acknowledged` when its run is reported."""
     running_counts: list[int]
     running_s: float
-    """As in `QueueCounters`."""
+    """Finished attempts by their duration, in the buckets of `JOB_BUCKETS_S`, and the sum of those durations."""
     waiting_counts: list[int]
     waiting_s: float
-    """The same for the time from when a job was due until its first attempt started."""
+    """Jobs by the time from when they were due until their first attempts started, and the sum of those times."""
     per_minute: float = 0.0
     failures_per_minute: float = 0.0
     """The rates at which attempts have ended, and failed, in the last five minutes."""
@@ -657,7 +657,7 @@ class QueueReport(QueueCounts, frozen=True, array_like=True):
     problems: list[str]
     """What an operator should know: lost state or messages, or dead letters that cannot be stored."""
     version: int = 0
-    """See `QueueState.version`."""
+    """Grows when the queue is created or its offsets are set (`QueueState.version`)."""
     paused: bool = False
     rate_limit: float | None = None
     priorities: dict[int, int] = {}  # noqa: RUF012 - msgspec copies it

@@ -19,9 +19,9 @@ class RefusalCause(IntEnum):
     PLAIN_TOPIC = 2
     """The topic's format is at fault, rather than a message."""
     REPLACED = 3
-    """See `BrokerReplaced`. Nothing was stored."""
+    """The broker refuses writes, because another has taken its backup over (`BrokerReplaced`). Nothing was stored."""
     KEYS_MOVED = 4
-    """See `KeysMoved`."""
+    """The batch was placed by an outdated key layout, and was not stored (`KeysMoved`)."""
 
 
 class BrokerReplaced(RetriableError):

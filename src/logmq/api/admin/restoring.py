@@ -78,7 +78,7 @@ class KeptTopic(NamedTuple):
     group: str | None
     """The group whose queue it is, if any."""
     created_ms: int = 0
-    """That of the topic as it was last seen."""
+    """The creation time of the topic as it was last seen."""
 
 
 class _Found(NamedTuple):

@@ -45,7 +45,7 @@ class Outgoing(msgspec.Struct, gc=False):
     heir: Any = None
     """Becomes the owner if the time is up while the broker may have stored the message. See repeating.py."""
     exclusive_key: bytes | None = None
-    """That of a job, from its headers. It chooses the partition if nothing else does."""
+    """A job's exclusive key, from its headers. It chooses the partition if nothing else does."""
     has_chosen_time: bool = False
     """Whether the caller gave the timestamp."""
     is_follow_up: bool = False

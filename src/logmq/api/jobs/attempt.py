@@ -88,7 +88,7 @@ class Attempt(Struct, eq=False):
     others: Sequence[Record[Any]] = ()
     """In a batch, the messages after `record`."""
     batch_reports: BatchReports = _REPORTS_OF_CHILD
-    """Those of its worker. A child process has its own."""
+    """Limits how often the worker logs failed batches. A child process has its own."""
     is_cut_short: bool = False
     """Whether its handler may have returned early because of `is_cancelled`. A batch is then not done."""
 
@@ -118,7 +118,7 @@ class Attempt(Struct, eq=False):
     bookmark: bytes | None = None
     """The JSON that this run or an earlier one has saved last."""
     is_interrupted: bool = False
-    """See `Ack`."""
+    """Whether the job had started, and is given back because its worker is stopping."""
     stop_at_bookmark: BaseException | None = None
     """What a save has raised to end the run. If the program swallows it and returns, the job is still unfinished."""
 

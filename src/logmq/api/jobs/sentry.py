@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from logmq.api.jobs.attempt import Attempt
 
 _FRAME = re.compile(r'^  File "(?P<path>.+)", line (?P<line>\d+) in (?P<function>.+)$', re.MULTILINE)
-"""As `faulthandler` writes it. Python offers the stack of a crash in no other form."""
+"""A line of a stack as `faulthandler` writes it. Python offers the stack of a crash in no other form."""
 _WORKER_DIRECTORY = Path(__file__).parents[1] / "worker"
 
 

@@ -65,7 +65,7 @@ class Route:
         self._known: dict[bytes, int] = {}
         self._known_size = 0
         self._left_behind: dict[bytes, int] = {}
-        """As `_known`, for keys that are not where the hash leads. Another producer may move them at any time."""
+        """The partitions of keys that are not where the hash leads. Another producer may move them at any time."""
         self.layout_version = 0
         """That by which keys are placed; 0 if there are none, or if the broker does not tell."""
         self._refused_version: int | None = None

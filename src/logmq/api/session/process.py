@@ -11,7 +11,7 @@ from logmq.runtime.threads import Closing, delays_exit
 
 _WAITER = "logmq-exit-clients"
 _ANY_WAITER = "logmq-exit"
-"""That of `embedded/at_exit.py` waits for the one here, so brokers are closed after their clients."""
+"""The thread of `embedded/at_exit.py` waits for ours, so brokers are closed after their clients."""
 
 
 _OPEN: WeakSet[Closing] = WeakSet()

@@ -41,7 +41,7 @@ class Key(NamedTuple):
 
     own: bytes
     line: bytes
-    """The same as `own` for the usual spelling."""
+    """The hash that the value would have in its usual spelling."""
 
 
 class _Variant(str):

@@ -49,7 +49,7 @@ class TaskRunner:
     _handlers: Mapping[tuple[str, str], EventHandler] = {}
     """By group and topic. A parent process of an earlier release passes none."""
     _instance = 0
-    """That of the worker's profile. Such a parent has none either."""
+    """The instance number in the worker's profile. A parent process of an earlier release passes none."""
 
     def __init__(self, tasks: Mapping[str, TaskDefinition], handlers: Sequence[EventHandler], instance: int) -> None:
         self._instance = instance

@@ -57,7 +57,7 @@ class Driver(Generic[S]):
         self._call_soon = sources[0].call_soon
         self._machine = Machine(options, self.slots, sources)
         self._context = copy_context()
-        """That of the caller of `work`. A callback may run in the context of whichever job has caused it."""
+        """The context of the caller of `work`. A callback may run in that of whichever job has caused it."""
         self._posted_events: deque[Callable[[float], None]] = deque()
         """The events from other threads and from signal handlers. Each takes the time."""
         self._is_busy = True

@@ -21,7 +21,7 @@ class JobRules(NamedTuple):
     attempts_max: int = JOB_ATTEMPTS_MAX
     backoff_ms: int | None = None
     handler: str = ""
-    """See `Attempt.handler`."""
+    """The name of the declared handler that runs the job, if the job is an event."""
     is_resumable: bool = False
 
     @property

@@ -35,7 +35,7 @@ NO_APPEND_TIME = -1
 _RECORD_OVERHEAD_SIZE = 64
 """An upper bound on what a record without key and headers adds to its value."""
 _BATCH_OVERHEAD_SIZE_MAX = 4 * MIB
-"""The same for a whole batch. It limits decompression, since a few kilobytes can expand to gigabytes."""
+"""An upper bound on what a batch adds to its values. It limits decompression: kilobytes can expand to gigabytes."""
 
 
 class NoTransactions(InvalidBatch):

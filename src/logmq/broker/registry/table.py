@@ -118,7 +118,7 @@ class RegistryTable(Table[Row]):
         self.retired: dict[int, Retired] = {}
         self.settings: dict[tuple[SettingKind, str], Setting] = {}
         self.next_id, self.place = 1, ""
-        """As in `NextId`."""
+        """The lowest id that was never given out, and where a cluster kept its objects then (`NextId`)."""
         self.uses: dict[int, dict[Version, None]] = {}
         """The versions that each schema is, including the softly deleted ones."""
         self.ids_by_content: dict[Content, tuple[int, ...]] = {}

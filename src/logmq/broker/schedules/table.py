@@ -103,7 +103,7 @@ class Entry:
     next_ms: int
     last_ms: int | None
     size: int
-    """As `size_of` returns it."""
+    """The bytes with which the schedule counts against the limits, from `size_of`."""
     precedes_gap: bool = False
     """Whether unreadable rows follow its definition. They may have changed or deleted it, or recorded its ticks."""
     wake_ms: int | None = None
@@ -132,7 +132,7 @@ class ScheduleTable(Table[Row]):
         """The sum of the sizes of all entries."""
         self.owner_counts: Counter[str] = Counter()
         self.owner_sizes: Counter[str] = Counter()
-        """As `count` and `size`, for each principal that owns schedules."""
+        """The number and the size of the schedules of each principal that owns any."""
 
     def __iter__(self) -> Iterator[Entry]:
         return (entry for entries in self.topics.values() for entry in entries.values())

@@ -96,7 +96,7 @@ class TransactionCoordinator:
         self._doubtful_ids = {row.producer_id for row in table if is_doubtful}
         """Producer ids whose later epochs may have been given out already. Their next epoch is a new id instead."""
         self._doubtful_end = max([block.producer_ids[1] + 1 for block in table.archive if is_doubtful], default=0)
-        """The same goes for all below this one, which saves reading the archive."""
+        """All producer ids below this one count as doubtful too, which saves reading the archive."""
         self._first_producer_id = table.store.epochs.loss.first_producer_id
         self._timer: asyncio.TimerHandle | None = None
         self._sweeps = Tasks()

@@ -40,7 +40,7 @@ class PartitionData(Struct, frozen=True):
     original_size: int = 0
     """The size of the records before LogMQ's client compressed them; 0 for other clients."""
     layout_version: int = 0
-    """See `LAYOUT_TAG`; 0 for other clients, and for records without keys."""
+    """The version of the key layout that chose the partition; 0 for other clients, and for records without keys."""
 
 
 class TopicData(Struct, frozen=True):
@@ -50,7 +50,7 @@ class TopicData(Struct, frozen=True):
     partitions: list[PartitionData]
     topic_id: bytes = b""
     has_chosen_times: bool = False
-    """See `CHOSEN_TIMES_TAG`; False for other clients."""
+    """Whether the caller of LogMQ's client has chosen some of the timestamps (`CHOSEN_TIMES_TAG`)."""
 
 
 class ProduceRequest(Struct, frozen=True):
@@ -65,7 +65,7 @@ class ProduceRequest(Struct, frozen=True):
     fencing_tokens: frozenset[bytes] | None = None
     """Only the relay of an outbox has them."""
     is_follow_up: bool = False
-    """See `FOLLOW_UP_TAG`."""
+    """Whether a running job is waiting for this request (`FOLLOW_UP_TAG`)."""
     has_layout_versions: bool = False
 
 

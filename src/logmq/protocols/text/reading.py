@@ -376,7 +376,7 @@ class MessageReading:
         self._found: ChunkMessages | None = None
         """The last chunk, until all of its messages are in the answer."""
         self.done = False
-        """See `Reading.done`."""
+        """Whether the whole answer has been returned."""
 
     @property
     def size(self) -> int:

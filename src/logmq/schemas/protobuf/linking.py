@@ -26,7 +26,7 @@ class Linker:
         self.files: dict[str, tree.File] = {}
         """The linked files by their paths."""
         self.registered: dict[str, tree.File] = {}
-        """The same without the well-known files, which need no reference."""
+        """The linked files without the well-known ones, which need no reference."""
         self.types: Declared = {}
         """What all files declare, by full names."""
         self.missing: list[str] = []

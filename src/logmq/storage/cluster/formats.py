@@ -235,7 +235,7 @@ class ProducerMark(msgspec.Struct, frozen=True, array_like=True):
     role: int = 0
     """A `Role`; 0 in objects of older versions."""
     decision: int = 0
-    """See `ProducerBatch`; 0 in objects of older versions."""
+    """The number that ties the batch to one transaction (`ProducerBatch.decision`); 0 in objects of older versions."""
 
     @classmethod
     def of(cls, log_id: int, batch: ProducerBatch, appended: Appended) -> ProducerMark:
@@ -285,7 +285,7 @@ class LogSnapshot(msgspec.Struct, frozen=True, array_like=True):
     producers: list[tuple[int, int, list[Remembered]]]
     transactions: LogTransactions | None = None
     decisions: dict[int, int] = {}
-    """See `Producers.decisions`; empty in objects of older versions."""
+    """The number of each producer's last decision on a transaction; empty in objects of older versions."""
     compacted: Compacted | None = None
     """The state of the log's compaction; None if it has had none, and in objects of older versions."""
     paged: PagedIndex | None = None

@@ -90,7 +90,7 @@ class Committer:
         self._loop = asyncio.get_running_loop()
         self._waiting: list[Item] = []
         self._joining: list[Callable[[], None]] = []
-        """See `before_next_commit`."""
+        """The callbacks to call before the next commit, so that what they append shares it."""
         self._gathering_count = 0
         """How many more commits first gather the requests that have arrived."""
         self._given_count = 0

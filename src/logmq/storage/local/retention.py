@@ -41,7 +41,7 @@ _log = logger(__name__)
 PAUSE_S = 1.0
 """The least time between two checks of the same log."""
 PAUSE_WITH_PRODUCERS_S = 5.0
-"""The same for a log with idempotent producers: deleting its latest records takes a checkpoint."""
+"""The least time between two checks of a log with idempotent producers: deleting its end takes a checkpoint."""
 _LOGS_AT_ONCE = 1_000
 """Logs after which other tasks may run, if none of them needs anything."""
 

@@ -57,7 +57,7 @@ _SETS = {
 }  # fmt: skip
 """For each scheme the sets of variables of which one is enough."""
 _HOSTS = {"amazonaws.com": _AWS, "cloudflarestorage.com": _AWS, "windows.net": _AZURE, "fabric.microsoft.com": _AZURE}
-"""The same for addresses that begin with https://."""
+"""For the hosts of addresses that begin with https://, the sets of variables of which one is enough."""
 _EXAMPLES: Mapping[_Sets, str] = {
     _AWS: "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
     _GOOGLE: "GOOGLE_APPLICATION_CREDENTIALS",

@@ -12,7 +12,7 @@ from logmq.wire.http.records import Base64
 
 NO_TEXT = Raw(b"null")
 NO_RECORD = "none"
-"""As `if_last`: the key has no record, or was deleted."""
+"""The value of `if_last` which means that the key has no record, or was deleted."""
 
 # pandas writes the integers of a column with missing values as 7.0.
 _Partition = Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX)]

@@ -58,7 +58,7 @@ class TypePlan:
         self.exact_classes = frozenset(kind for member in self._members for kind in _exact_classes(member))
         """The classes whose values may arrive as they are, if the whole annotation is lossless."""
         self.safe_classes = _SAFE_CLASSES & (_JSON_SCALARS if Any in self._members else self.classes)
-        """Those of them whose values always do."""
+        """The classes whose values always arrive as they are."""
         self.safe_classes -= set(map(type, self.choices))
 
     # -- parts ---------------------------------------------------------------------------------------------------------

@@ -88,7 +88,7 @@ class KafkaSource:
 
     @property
     def delivery_lag_s(self) -> float:
-        """That of the stream, if there is one."""
+        """How long after the answer to an outcome the stream may still deliver the next job; 0 without a stream."""
         return 0 if self._stream is None else self._stream.delivery_lag_s
 
     # -- taking ------------------------------------------------------------------------------------------------------

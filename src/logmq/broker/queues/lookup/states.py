@@ -114,7 +114,7 @@ def _with_runs(queue: Queue, job: JobReport) -> JobReport:
 
 
 def _snooze_reason(queue: Queue, id: JobId) -> str:
-    """That of a parked job is what the worker would have said."""
+    """The reason for which a job is snoozing. For a parked job, it is what the worker would have said."""
     if (key := queue.parking.find(id)) is not None:
         return queue.parking.refusals.reason_for(id, key) if key.shape else waiting_for_code(missing_task(key.task))
     return queue.state.snooze_reasons.get(id, "")

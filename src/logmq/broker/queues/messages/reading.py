@@ -93,7 +93,7 @@ class Selection(Struct):
     """Whether a message was left out."""
     pieces: list[bytes | _Payloads] = []
     size: int = 0
-    """That of `data` without compression, or a little more."""
+    """The size of `data` without compression, or a little more."""
     inline_size_left: int = _INLINE_SIZE_MAX
     """How much more may be decompressed on the event loop."""
     found: list[int] = []

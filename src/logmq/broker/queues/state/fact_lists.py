@@ -78,7 +78,7 @@ class BatchLimit(NamedTuple):
     """What has happened to a job while it used no attempts. The fields are the value and the attempts of its entry."""
 
     size: int = NEVER
-    """That of the largest batch which the job may be in."""
+    """The size of the largest batch that the job may be in."""
     losses: int = 0
     """How many workers it has lost. Earlier releases store 0."""
 
@@ -111,7 +111,7 @@ class ReturnCounts(JobList):
         return Returns.of(self.get(offset))
 
     def without_progress(self, offsets: list[int], count_min: int) -> list[int]:
-        """Those of these ascending offsets whose `Returns.no_progress` is at least `count_min`."""
+        """The jobs at these ascending offsets whose `Returns.no_progress` is at least `count_min`."""
         return [offset for offset, _, no_progress in self.get_many(offsets).entries() if no_progress >= count_min]
 
 
@@ -145,5 +145,5 @@ class LastFailures(JobList):
         return None if entry is None else LastFailure(*entry)
 
     def failures(self, start: int = 0) -> Iterator[LastFailure]:
-        """Those of the jobs from the offset `start` on. The list must not change meanwhile."""
+        """The last failures of the jobs from the offset `start` on. The list must not change meanwhile."""
         return map(tuple.__new__, repeat(LastFailure), self.entries(start))  # quicker than its constructor

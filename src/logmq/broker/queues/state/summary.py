@@ -114,7 +114,7 @@ class Slot(NamedTuple):
     task: str
     release: str | None
     chain_id: str | None
-    """That of failed attempts."""
+    """The id of the chain of exceptions, for failed attempts."""
 
 
 class Kind(Struct, frozen=True, array_like=True, gc=False):

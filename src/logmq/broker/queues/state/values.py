@@ -148,7 +148,7 @@ class ParkingKey(NamedTuple):
 
     task: str
     shape: str = ""
-    """That of its call, if a worker has refused this job or that shape."""
+    """The shape of its call, if a worker has refused this job or that shape."""
     refused_by: tuple[int, ...] = ()
     """The instances of the workers that have refused the values of its arguments."""
 
@@ -177,7 +177,7 @@ class Lock(Struct, array_like=True, eq=False, gc=False):
     keeps_attempts: bool = False
     """Whether losing the lock costs its jobs no attempt, because they are prefetched or a batch."""
     after: dict[int, int] = {}
-    """See `Taken.after`."""
+    """For some jobs, the offset of a job with the same key that has to succeed first, at the same worker."""
     is_batch: bool = False
     """Whether its jobs share a slot and an outcome. Earlier releases take a batch for prefetched jobs."""
 

@@ -107,19 +107,19 @@ class StoredEnd(msgspec.Struct, gc=False):
 
     @property
     def version(self) -> int:
-        """That of the queue when the job ended."""
+        """The version that the queue had when the job ended."""
         match = _KEY.fullmatch(self.key)
         assert match is not None
         return int(match[3])
 
     @property
     def outcome(self) -> RecordOutcome | None:
-        """That of its record, if it has one."""
+        """The outcome in the job's record, if the job has one."""
         return None if self.record is None else self.record.outcome
 
     @property
     def duplicate_of(self) -> str | None:
-        """That of its record, if it has one."""
+        """The original job that the record names, if the job has a record and was a duplicate."""
         return None if self.record is None else self.record.duplicate_of
 
     @property

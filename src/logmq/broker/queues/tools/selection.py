@@ -18,7 +18,7 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     """An earlier broker would ignore these fields and select too many jobs, so they are sent in a call of their own."""
 
     release: str | None = None
-    """That of the worker that made the last attempt of a job that has ended."""
+    """The release of the worker that made the last attempt of a job that has ended."""
     failures: frozenset[str] | None = None
     """One of these is the id of the `Cause` or the `Chain` of a failed or retrying job."""
     schedule: str | None = None

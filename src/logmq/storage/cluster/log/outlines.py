@@ -40,7 +40,7 @@ class ExtentPart(Struct, frozen=True, gc=False):
     size: int
     crc: int
     header: BatchHeader | None
-    """That of the batch whose records it has; None if it has whole batches."""
+    """The header of the batch whose records this part has; None if it has whole batches."""
 
     def batches_of(self, data: bytes) -> bytes | None:
         """Its downloaded bytes as batches; None if they are damaged, or if a producer has misnumbered its records."""

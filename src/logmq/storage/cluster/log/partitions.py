@@ -36,7 +36,7 @@ class Partitions:
         self.leader_epoch = 0
         """What new batches are marked with. It is 0 until the cluster loses data (metadata/epochs.py)."""
         self.lost_from: Mapping[int, int] = {}
-        """See `Producers.lost_from`; by log id."""
+        """By log id, the offset from which the log may once have had other records, as before a restore."""
         self._specs: dict[TopicPartition, LogSpec] = {}
         self._copies: dict[TopicPartition, CopySpec] = {}
         """The logs that are to replace those of these partitions, see switching.py."""

@@ -65,7 +65,7 @@ class JointCommits(NamedTuple):
 
     kv: KVWithObjects
     wait_for_catalog: Callable[[], Awaitable[None]]
-    """See `FencedObjects.put`."""
+    """Awaited before an object is written, since the object may depend on a new topic or setting in the catalog."""
 
 
 class Pipeline:

@@ -113,7 +113,7 @@ class ClusterMeta:
         self._on_drop: Callable[[], None] = _nothing
         self._on_silence: Callable[[str], None] | None = None
         self.has_earlier = False
-        """See `View.has_earlier`. Such a broker fails at a topic whose settings it cannot parse."""
+        """Whether there are brokers from before compaction, which fail at a topic whose settings they cannot parse."""
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call `callback` after any broker's change of topics or entries, and before this broker's next one."""

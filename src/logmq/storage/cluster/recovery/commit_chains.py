@@ -123,7 +123,7 @@ class Chains(NamedTuple):
     gaps: list[str]
     """The acknowledged commits that are missing, in words."""
     used: Note
-    """See `numbers_in_use`."""
+    """The version and the next log id that the metadata had at least, from `numbers_in_use`."""
     has_unversioned_data: bool
     """Whether the metadata may have been newer than `used` says, since an earlier release wrote to a lane last."""
 

@@ -61,7 +61,7 @@ class Record(msgspec.Struct, frozen=True):
     """What the database knows of its own past."""
 
     identity: str
-    """See `KVStore.identity`. Only the operator's recovery changes it, so it survives a failover."""
+    """Tells the KV store from a copy. Only the operator's recovery changes it, so it survives a failover."""
     run: str
     timeline: str
     """The timeline of the last run which brokers were allowed to join."""

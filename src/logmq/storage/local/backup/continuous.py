@@ -37,7 +37,7 @@ _log = logger("logmq.backup")
 _FIRST_POINT_S = 3.0
 """How long a start waits for the first point, so that a second broker on the same path is refused at its start."""
 _TAKEOVER_S = 30.0
-"""The same after a restore with `backup_fence`, even if requests fail."""
+"""How long a start waits for the first point after a restore with `backup_fence`, even if requests fail."""
 _CONNECT_S = 10.0
 """How long a directory that has been backed up before waits for the store at a start."""
 _REJOIN_S = 60.0
@@ -45,7 +45,7 @@ _REJOIN_S = 60.0
 _IDLE_CHECK_INTERVAL_S = 60.0
 """How often a broker with nothing to upload checks that the backup is still there, and still its own."""
 _FENCING_CHECK_INTERVAL_S = 5.0
-"""The same with `backup_fence`, since what a replaced broker acknowledges before it notices is lost."""
+"""How often an idle broker checks with `backup_fence`: what a replaced broker acknowledges meanwhile is lost."""
 _LATE_S = 10.0
 """The lag, beyond the interval, from which the state is `behind`."""
 _LAST_TIDYING_S = 5.0

@@ -28,7 +28,7 @@ class Hole(NamedTuple):
     start: int
     end: int
     next_offset: int
-    """See `Piece.offset`, for the position `end`."""
+    """The offset of the record at the position `end`; -1 if none is known to begin there."""
 
 
 class _Target(Struct):

@@ -86,7 +86,7 @@ class StoredSegment(Struct, frozen=True, array_like=True):
     since: int
     """The position of the last boundary before `end`, from which the checksum in `end` counts."""
     is_first: bool
-    """See `Index.is_first`."""
+    """Whether everything before the segment is known to be deleted."""
     records: tuple[Run, ...]
     entries: tuple[Run, ...]
     entries_crc: int
@@ -129,7 +129,7 @@ class StoredLog(Struct, frozen=True, array_like=True):
     base_revision: int | None = None
     """The revision to which these changes apply; None if this is the whole log."""
     was_compacted: bool = False
-    """See `LogStatistics.was_compacted`."""
+    """Whether compaction is known to have worked on the log, whatever its policy is now."""
 
     @classmethod
     def of(

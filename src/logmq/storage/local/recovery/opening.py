@@ -47,7 +47,7 @@ class Opener:
         self._torn: set[str] = set()
         """The segments whose indexes have damaged entries."""
         self._log_id = 0
-        """That of the log that is being opened, as the checkpoint knows it."""
+        """The id of the log that is being opened, as the checkpoint knows it."""
         self._segments: dict[int, Segment] = {}
         """The segments of that log."""
         self._last_entries: dict[Segment, IndexEntry] = {}

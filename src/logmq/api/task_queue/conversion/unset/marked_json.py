@@ -28,7 +28,7 @@ class Mark(Enum):
     OWN = msgspec.Raw(b'"\t: ')
     """The value is the instance's own: a factory has made it, or it was changed in place."""
     INEXACT = msgspec.Raw(b'"\t:\t')
-    """The same, but validating the JSON would not give it back, as with a secret."""
+    """The value is the instance's own, but validating the JSON would not give it back, as with a secret."""
     DEFAULT = msgspec.Raw(b'"\t:')
     """The value is the default. Release 0.2.0 writes this mark for all unset fields, and reads the others as this."""
 

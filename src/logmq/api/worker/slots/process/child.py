@@ -98,7 +98,7 @@ class ChildPlan(NamedTuple):
     inherited_files: files.Inherited | None = None
     """Set if the child is a copy of its parent."""
     load_program: Callable[[], object] | None = None
-    """See `WorkOptions.load_program`."""
+    """Imports the program as the parent has done, for a child that needs Django before it can import the handler."""
 
 
 @pickled_in("logmq.api.work.child")

@@ -34,7 +34,7 @@ from logmq.values.pickles import pickled_in
 CLEAN_UP_S = 3.0
 """How long an interrupted job has to end before it is killed."""
 RELEASE_S = 1.0
-"""The same after the grace period, which leaves little time until the worker itself is killed."""
+"""How long a job has to end after the grace period, which leaves little time until the worker itself is killed."""
 _QUERY_SHARE = 0.5
 """The share of either time for which the exception waits for the end of a query."""
 _READ_SIZE_MAX = 65536

@@ -46,7 +46,7 @@ class Database:
         self.revision = 0
         """The highest that this process has seen."""
         self.is_broken = False
-        """See `DatabaseKV`."""
+        """Whether the database may have gone back in time, so that all requests are refused."""
         self.on_break: Callable[[], None] = lambda: None
         self._creates = creates
         self._kept = kept

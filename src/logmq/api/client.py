@@ -116,7 +116,9 @@ class Client(Log):
         return f"Client({str(self._connector)!r})"
 
     def _runner(self) -> SessionThread:
+        """The thread with this process's session, on which the client's calls run. Raises: ClientClosed."""
         return self._runners.current()
 
     def _time_source(self) -> Callable[[], int]:
+        """The function that dates new messages, which is the system's clock."""
         return SYSTEM_CLOCK.now_ms

@@ -63,6 +63,7 @@ class ServingClock:
             self._timer.cancel()
 
     def _check(self) -> None:
+        """On a timer, note progress unless appends are waiting and no commit has finished since the last check."""
         commit_count = self._store.metrics.commits
         if commit_count != self._commit_count or not self._store.has_waiting_appends():
             self._commit_count = commit_count
@@ -70,6 +71,7 @@ class ServingClock:
         self._timer = asyncio.get_running_loop().call_later(_CHECK_INTERVAL_S, self._check)
 
     def _note_progress(self) -> None:
+        """Note that the broker is running, and leave any stall that has just ended out of the clock's time."""
         now_s = SYSTEM_CLOCK.monotonic()
         stall_s = max(0.0, now_s - self._runs_until_s)
         self._stalled_s += stall_s

@@ -22,7 +22,7 @@ class KeyedWaiters(Generic[K, E]):
         self.by_key.setdefault(key, {})[waiter] = None
 
     def remove(self, key: K, waiter: Callable[[E], None]) -> None:
-        """Undo `add`."""
+        """Stop calling `waiter` with the events of this key."""
         del self.by_key[key][waiter]
         if not self.by_key[key]:
             del self.by_key[key]
@@ -43,6 +43,7 @@ class KeyedWaiters(Generic[K, E]):
         first: asyncio.Future[E] = asyncio.get_running_loop().create_future()
 
         def resolve(event: E) -> None:
+            """Complete the future with the first event, and ignore later ones."""
             if not first.done():
                 first.set_result(event)
 

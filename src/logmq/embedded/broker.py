@@ -177,6 +177,7 @@ class Broker(Log):
         return running
 
     def _new_host(self) -> ProgramHost:
+        """A new host, which gives the broker its clock and its limits within this program."""
         return ProgramHost()
 
     def _new_loop(self) -> asyncio.AbstractEventLoop:
@@ -230,12 +231,18 @@ class Broker(Log):
         running.call(running.direct.create(name, partitions, settings, exist_ok=exist_ok))
 
     def _runner(self) -> SessionThread:
+        """The thread with the session of the broker's own client, on which calls of the API run."""
         return self._own_clients().runners.current()
 
     def _time_source(self) -> Callable[[], int]:
+        """The function that dates new messages, which is the clock of the broker's host."""
         return self._new_host().clock.now_ms  # without a start: a handle may be about to replace an earlier broker's
 
     def _own_clients(self) -> OwnClients:
+        """The clients by which this process talks to its own broker.
+
+        The first call makes them, and starts the broker.
+        """
         if self._clients is None or self._closed or os.getpid() != self._process:
             if (clients := self._parent_clients()) is not None:
                 return clients

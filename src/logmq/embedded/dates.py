@@ -15,7 +15,7 @@ from logmq.storage.engine import Append
 
 
 def date_by_arrival(clock: Clock, appends: Sequence[Append]) -> None:
-    """Make up for how far the program's date is behind that of `clock`."""
+    """Move the timestamps of appends forward by as much as the program's date is behind that of `clock`."""
     now_ms = clock.now_ms()
     behind_ms = now_ms - time.time_ns() // 1_000_000
     if behind_ms >= DATE_CHANGE_MIN_MS:

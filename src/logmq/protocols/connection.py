@@ -197,6 +197,7 @@ class ClientConnection(asyncio.BaseProtocol):
         self._slow_reader_timeout_s = max(self._slow_reader_timeout_s, timeout_s)
 
     def _is_open(self) -> bool:
+        """Whether the client is still there, and the connection is not being closed."""
         return not self._is_gone and not self.transport.is_closing()
 
     def _close(self) -> None:

@@ -107,7 +107,7 @@ class BatchHeader(NamedTuple):
 
     @property
     def size(self) -> int:
-        """All bytes of the batch."""
+        """The size of the whole batch in bytes, including its header."""
         return LENGTH_SIZE + self.length
 
     @property
@@ -209,6 +209,7 @@ def matches_checksum(data: Octets, position: int) -> bool:
 
 
 def _matches(data: Octets, position: int, header: BatchHeader) -> bool:
+    """Whether the batch at `position` matches the checksum in its header."""
     end = position + LENGTH_SIZE + header.length
     return crc32c(memoryview(data)[position + _ATTRIBUTES_POSITION : end]) == header.crc
 
@@ -259,6 +260,10 @@ def check(data: Octets, size_max: int | None = None) -> list[tuple[int, BatchHea
 
 
 def _check_header(header: BatchHeader, available: int) -> None:
+    """Check that the header of a produced batch is consistent, and that its batch fits into `available` bytes.
+
+    Raises: CorruptBatch, UnsupportedMagic, InvalidBatch.
+    """
     size = LENGTH_SIZE + header.length
     record_count = header.record_count
     attributes = header.attributes

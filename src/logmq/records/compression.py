@@ -70,7 +70,7 @@ class ExpandsTooMuch(CannotDecompress):
 
 
 def decompress(compression: int, data: bytes, size_max: int) -> bytes:
-    """The decompressed bytes. Raises: CannotDecompress."""
+    """Decompress the records of a batch with the codec that its header names. Raises: CannotDecompress."""
     if compression == Compression.NONE:
         return data
     try:

@@ -44,6 +44,7 @@ def encode(payloads: Sequence[bytes]) -> tuple[bytes, Sequence[int]]:
 
 
 def _headers(sizes: list[int]) -> list[bytes]:
+    """The header of a frame for each of these sizes of payloads. Those for small sizes come from a table."""
     try:
         return list(map(_HEADERS.__getitem__, sizes))
     except IndexError:

@@ -127,6 +127,10 @@ def headers_at(body: bytes, position: int, end: int) -> tuple[tuple[tuple[str, b
 
 
 def _bytes(body: bytes, position: int, end: int) -> tuple[bytes | None, int]:
+    """The key, value or header field at `position`, or None for null, and the position after it.
+
+    Raises: MalformedRecord, if the field reaches beyond `end`.
+    """
     size = body[position]
     if size < 0x80:  # most fields are short, and a call costs more than all the rest
         size = (size >> 1) ^ -(size & 1)

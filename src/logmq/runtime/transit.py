@@ -131,6 +131,7 @@ class Line:
             self._admit_waiting()
 
     def _enter(self, share: Share, size: int, *, has_place: bool) -> None:
+        """Record the new size of a share. With `has_place`, also give it a place in the line and a new deadline."""
         if self._placed.pop(share, None) is not None:
             self._placed_size -= share.size
         self.transit.count(size - share.size)

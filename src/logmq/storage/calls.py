@@ -34,6 +34,7 @@ class PendingCall(AppendCall):
     __slots__ = ("_callbacks", "_done", "size")
 
     def __init__(self, appends: Sequence[Append], size: int, *, atomic: bool) -> None:
+        """Begin a call whose appends have `size` bytes in all, and no results yet."""
         self.appends = appends
         self.atomic = atomic
         self.results = []

@@ -212,7 +212,10 @@ class Chunk(Struct, frozen=True):
     """The format of `data`; None if there is no data, or if a broker of an earlier version was asked."""
 
     def is_plain(self, topic: TopicMetadata) -> bool:
-        """Whether it has frames, not batches. Its topic may have been converted since the caller looked it up."""
+        """Whether the chunk has frames, not batches.
+
+        Its topic may have been converted since the caller looked it up.
+        """
         return (self.format or topic.format) is Format.PLAIN
 
 

@@ -182,6 +182,10 @@ class Producers:
         return None
 
     def _check_sequence(self, batch: ProducerBatch, producer: ProducerState) -> Appended | LogMQError | None:
+        """Check the sequence of a known producer's batch.
+
+        Returns None if the batch may be stored, its place if it is stored already, and an error if it must not be.
+        """
         if batch.epoch > producer.epoch:
             if batch.base_sequence == 0:
                 return None
@@ -244,7 +248,7 @@ class Producers:
         self._by_id[batch.producer_id] = ProducerState(batch.epoch, batches, decision)
 
     def before(self, producer_id: int) -> Before:
-        """What is known now, for `restore`."""
+        """What is known of a producer now, so that `restore` can undo a batch that is not stored after all."""
         return Before(producer_id, self._by_id.get(producer_id), self.transactions)
 
     def restore(self, before: Before) -> None:
@@ -293,4 +297,5 @@ def _place_of_marker(producer: ProducerState, marker: ProducerBatch) -> Appended
 
 
 def _last_sequence(batch: ProducerBatch) -> int:
+    """The sequence number of a batch's last record. Sequence numbers wrap around."""
     return (batch.base_sequence + batch.record_count - 1) & _SEQUENCE_MASK

@@ -95,6 +95,7 @@ class Waiters:
         self._call_watchers(partition)
 
     def _call_watchers(self, partition: TopicPartition) -> None:
+        """Call each watcher of a partition. An exception in a watcher is logged, and does not stop the others."""
         for watcher in list(self._watchers.get(partition, ())):
             try:
                 watcher(partition)

@@ -114,7 +114,7 @@ def identity_in(value: bytes | None, headers: _Headers = ()) -> JobIdentity:
 
 
 def task_in(value: bytes | None) -> str | None:
-    """Only the task, from the value of a message."""
+    """The name of the task that the value of a message calls; None if the value is not a call."""
     call = _json_call(value)
     return None if call is None else call[0][:TASK_NAME_LENGTH_MAX]
 
@@ -130,6 +130,7 @@ def is_own_call(message: BatchRecord) -> bool:
 
 
 def _json_call(value: bytes | None) -> tuple[str, object] | None:
+    """The task's name and the job's id, if this value is the JSON of a call; otherwise None."""
     if not value or b'"task"' not in value:
         return None
     try:

@@ -312,7 +312,7 @@ class Taken(Struct, frozen=True, array_like=True):
 
 
 def credit_used(taken: Iterable[Taken]) -> int:
-    """How many jobs these count as."""
+    """How much of a worker's credit these jobs use: one for each job, and one for a whole batch."""
     count = 0
     for one in taken:
         count += 1 if one.is_batch else len(one.offsets)
@@ -494,18 +494,18 @@ class JobReport(Struct, frozen=True, array_like=True):
 
     @property
     def has_ended(self) -> bool:
-        """Whether it is finished or failed."""
+        """Whether the job is finished or failed."""
         return self.state in ENDED_STATES
 
     @property
     def outcome(self) -> Literal["done", "cancelled"] | None:
-        """How it has ended, if that is known. A running job may already be cancelled."""
+        """How the job has ended, if that is known. A running job may already be cancelled."""
         if self.is_cancelled:
             return "cancelled"
         return None if self.result is None else "done"
 
     def identity(self) -> JobIdentity:
-        """Its task and its uuid. They come from its message, or from its record once the message is gone."""
+        """The job's task and uuid. They come from its message, or from its record once the message is gone."""
         if self.record is None and self.ended is not None:
             return JobIdentity(self.ended.task, self.ended.uuid)
         return identity_of(self.record)

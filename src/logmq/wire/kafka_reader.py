@@ -33,7 +33,10 @@ class KafkaReader:
     __slots__ = ("_item_count", "_items_max", "data", "flexible", "position")
 
     def __init__(self, data: bytes | bytearray, position: int, items_max: int, *, flexible: bool = True) -> None:
-        """`items_max` limits the items of all arrays and the tagged fields together, and with them time and memory."""
+        """Read `data` from `position` on.
+
+        `items_max` limits the items of all arrays and the tagged fields together, and with them time and memory.
+        """
         self.data = data
         self.position = position
         self.flexible = flexible
@@ -41,7 +44,7 @@ class KafkaReader:
         self._item_count = 0
 
     def unpack(self, layout: struct.Struct) -> tuple[Any, ...]:
-        """Fields of a fixed size."""
+        """Read fields of a fixed size with this layout. Raises: MalformedMessage."""
         try:
             values = layout.unpack_from(self.data, self.position)
         except struct.error:
@@ -58,7 +61,7 @@ class KafkaReader:
         return start
 
     def uvarint(self) -> int:
-        """An unsigned number of up to five bytes."""
+        """Read an unsigned number of up to five bytes."""
         number = 0
         try:
             if (byte := self.data[self.position]) < 0x80:  # nearly all have one byte
@@ -75,7 +78,7 @@ class KafkaReader:
         raise MalformedMessage("a number has too many bytes")
 
     def length(self, *, of_string: bool = False) -> int:
-        """The length in front of bytes or a string; negative for null."""
+        """Read the length in front of bytes or a string. It is negative for null."""
         if self.flexible:
             return self.uvarint() - 1
         length: int = self.unpack(_I16 if of_string else _I32)[0]
@@ -87,7 +90,7 @@ class KafkaReader:
         return bytes(self.data[start : self.position])
 
     def string(self) -> str | None:
-        """A string or null."""
+        """Read a string, or None for null."""
         length = self.length(of_string=True)
         if length < 0:
             return None
@@ -140,6 +143,7 @@ class KafkaReader:
         return found
 
     def _add_items(self, count: int) -> None:
+        """Count the items of an array against the limits. Raises: MalformedMessage, ItemLimitExceeded."""
         # Each item takes at least one byte, so a larger count is refused before anything is allocated for it.
         if count > len(self.data) - self.position:
             raise MalformedMessage(f"{count} items reach beyond the end of the message")

@@ -17,7 +17,7 @@ def count_of(count: int, flexible: bool = True) -> bytes:
 
 
 def string_of(text: str | None, flexible: bool = True) -> bytes:
-    """A string or null, with its length in front."""
+    """Encode a string or null, with its length in front."""
     if text is None:
         return b"\x00" if flexible else b"\xff\xff"
     data = text.encode()
@@ -39,7 +39,7 @@ def array_of(write_item: Callable[[Any], bytes], items: Sequence[Any] | None, fl
 
 
 def uvarint(number: int) -> bytes:
-    """An unsigned varint."""
+    """Encode a number as an unsigned varint."""
     if number < 0x80:
         return _SHORT[number]
     encoded = bytearray()

@@ -139,7 +139,10 @@ class QueueAdmin:
     """The calls of `Queue`. All of them retry until the client's deadline."""
 
     def __init__(self, admin: Admin, group: str, topic: str, *, decodes_results: bool = True) -> None:
-        """Without `decodes_results`, the result of a job is a `msgspec.Raw` with its JSON as it was stored."""
+        """Make requests about one group's queue for one topic.
+
+        Without `decodes_results`, the result of a job is a `msgspec.Raw` with its JSON as it was stored.
+        """
         self._admin = admin
         self._decodes_results = decodes_results
         self._group = group_name(group)
@@ -467,6 +470,10 @@ class QueueAdmin:
             raise ServerError("UNKNOWN_QUEUE", str(UnknownQueue(self._group, self._topic))) from None
 
     def _id_of(self, job: JobReference) -> str:
+        """The id or the uuid that names a job in a request, from any way of referring to it.
+
+        Raises: TypeError, ValueError, InvalidJobId.
+        """
         message = job.message if isinstance(job, JobInfo) else job
         if isinstance(message, Record) and message.topic != self._topic:
             raise ValueError(f"the job is from topic {message.topic!r}, not from {self._topic!r}")
@@ -542,7 +549,7 @@ def job_info_of(topic: str, job: JobReport, *, decodes_result: bool) -> JobInfo[
 
 
 def job_record_of(record: job_records.JobRecord) -> JobRecord:
-    """A record as programs see it."""
+    """Convert a job's stored record to the public `JobRecord`, which has datetimes."""
     return JobRecord(
         outcome=record.outcome,
         enqueued=time_or_none(record.enqueued_ms),
@@ -568,7 +575,7 @@ def _checked_states(states: Sequence[str], action: str) -> list[str]:
 
 
 def time_or_none(time_ms: int | None) -> datetime | None:
-    """The time, if there is one."""
+    """Convert milliseconds since 1970 to a datetime. None stays None."""
     return None if time_ms is None else time_of(time_ms)
 
 

@@ -210,7 +210,7 @@ class Attempt(Struct, eq=False):
         self.error = refusal
 
     def may_start(self, now_s: float) -> bool:
-        """False if it was cancelled, or if another worker may have the job by now."""
+        """Whether this job may still start. False if it was cancelled, or if another worker may have it by now."""
         return self.error is None and now_s <= self.locked_until_s and not self.is_cancelled
 
     def awaits_renewal(self, now_s: float) -> bool:
@@ -304,7 +304,10 @@ class Attempt(Struct, eq=False):
         return self.ack is ack
 
     def ack_for(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Ack:
-        """What tells the broker of an outcome. The policy may give a retry its delay, or turn it into a rejection."""
+        """The acknowledgement that tells the broker of an outcome.
+
+        The policy may give a retry its delay, or turn it into a rejection.
+        """
         offsets = self.offsets if self.others else [self.record.offset]
         if self.others and outcome in {Outcome.RETRY, Outcome.REJECT}:
             reason = reason or "the handler has failed its batch"  # without a reason, a delay would mean a snooze

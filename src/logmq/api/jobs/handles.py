@@ -431,6 +431,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         raise stop
 
     def _check_broker(self, action: str) -> None:
+        """Raise an error that names `action` if the job came from a broker that is too old for results."""
         if not self._attempt.result_size_max:
             raise too_old(action)
 
@@ -453,6 +454,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         raise TypeError("a job cannot be pickled, since it belongs to its worker; pass job.value instead")
 
     def __del__(self) -> None:
+        """Give back a job that the program has dropped without an outcome, so that it is retried, and log a warning."""
         attempt = self._attempt
         handle = self._handle
         if attempt is not None and attempt.ack is None and handle.worker.plan.topics:

@@ -289,6 +289,7 @@ class JobWorker:
         self.advance()
 
     def _send_soon(self) -> None:
+        """Have the pending outcomes sent: with the stream if there is one, or else by a background task."""
         if self._update_stream is not None:
             self._update_stream()
         elif self.state.pending and (self._sending is None or self._sending.done()):
@@ -446,6 +447,7 @@ class JobWorker:
         self.advance()
 
     def _settle(self) -> None:
+        """Do the work that an answer has left, renew locks sooner if necessary, and send what is pending."""
         if self.state.needs_settling:
             lock_ms = self.state.lock_ms
             self.state.settle()

@@ -394,6 +394,7 @@ def keep_ms(left_s: float) -> int | None:
 
 
 def _attempt_of(taken: Taken, number: int, record: Record[Any], plan: WorkPlan) -> Attempt:
+    """The attempt for one delivered job: its message `record`, under the lock `taken`, with the attempt's `number`."""
     return Attempt(
         taken.topic,
         taken.partition,

@@ -187,6 +187,7 @@ class DirectLink:
         return connection
 
     def _write(self, connection: socket.socket, data: bytes | memoryview, wait: Wait) -> None:
+        """Send all of `data`, blocking while the socket's buffer is full."""
         while True:
             try:
                 size = self._stream.send(data)
@@ -201,6 +202,7 @@ class DirectLink:
             wait.since_s = monotonic()
 
     def _read(self, correlation: int, wait: Wait) -> bytes:
+        """Block until the whole response with this correlation id has arrived, and return its body. Raises: OSError."""
         received = bytearray()
         end = RESPONSE_HEAD.size
         while len(received) < end:
@@ -279,6 +281,10 @@ class DirectLinks:
             self._turn.release()
 
     def _usable_link(self, twin: KafkaLink, keeps_locks: bool) -> DirectLink | None:
+        """The direct link to the broker of `twin`, or None if this call has to use the event loop.
+
+        A link that has been idle for long is replaced, and the first calls after that do not use it.
+        """
         now_s = monotonic()
         if (link := self._links.get(twin.address)) is None:
             link = self._links[twin.address] = DirectLink(twin, self._watchdog, self._loop)

@@ -109,7 +109,7 @@ class KafkaLink(asyncio.Protocol):
 
     @property
     def is_stale(self) -> bool:
-        """Whether it has been idle for too long to be relied on. For any thread."""
+        """Whether the connection has been idle for too long to be relied on. For any thread."""
         return not self._waiting and monotonic() > self.used_s + IDLE_MAX_S
 
     @property
@@ -200,7 +200,7 @@ class KafkaLink(asyncio.Protocol):
             release_after_fork(self, self._socket.fileno())
 
     def data_received(self, data: bytes) -> None:
-        """Called by the loop for each chunk."""
+        """Process bytes that have arrived from the broker. The event loop calls this for each chunk."""
         received = self._received
         received += data
         while len(received) >= RESPONSE_HEAD.size:

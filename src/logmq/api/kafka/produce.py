@@ -132,7 +132,7 @@ class PreparedProduce:
 
 
 def _place_of(base_offset: int, append_time_ms: int, log_start_offset: int) -> tuple[int, int | None]:
-    """The first offset and the append time.
+    """The first offset and the append time of a stored batch, from the fields of a Produce response.
 
     For a plain topic, `pack_stored` in protocols/kafka/produce_response.py hides the offset in the log start offset.
     """

@@ -43,6 +43,10 @@ class DirectWatch(DirectReader):
         return self._wait_briefly(partial(self._look_up, KeyRequest(topic, key, _WAIT_MS)), wait_s)
 
     def _wait_briefly(self, wait: Callable[[DirectLink], T | None], wait_s: float | None) -> T | None:
+        """Run `wait` on this thread.
+
+        Returns None if the caller's timeout is too short, or direct waits are being skipped.
+        """
         if wait_s is not None and wait_s < 2 * _FALL_BACK_AFTER_S:  # two late responses must not make the caller late
             return None
         if self._waits_to_skip > 0:

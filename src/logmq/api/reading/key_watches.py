@@ -202,6 +202,7 @@ class JobWatch:
     __slots__ = ("began_s", "group", "job", "look_up", "outcome", "pause_s", "topic")
 
     def __init__(self, group: str, topic: str, job: JobId, look_up: Callable[[], Awaitable[JobAnswer | None]]) -> None:
+        """Begin to wait for one job. `look_up` asks for the job if the broker does not keep the watch."""
         self.group = group
         self.topic = topic
         self.job = job
@@ -309,12 +310,14 @@ class KeyWatches:
     # -- watching in the broker --------------------------------------------------------------------------------------
 
     def _send_soon(self, id: int) -> None:
+        """Queue a new watch for the next request, and start the task with the connection if there is none."""
         self._unsent[id] = None
         self._work.notify()
         if self._connection is None:
             self._connection = abandonable(asyncio.create_task(self._stay_connected()))
 
     async def _stay_connected(self) -> None:
+        """Stay connected to any broker while there are watches, and send them all again after a reconnect."""
         retry = Retry("wait for a key or a job", self._cluster.timeout_s)  # the connect timeout must not end a wait
         while self._watches:
             # A new connection has no watches.
@@ -382,9 +385,14 @@ class KeyWatches:
         self._tail_tasks.cancel_nowait()
 
     def _watches_in_broker(self) -> bool:
+        """Whether the broker may have any of this client's watches, or has yet to hear that one is closed."""
         return len(self._watches) > len(self._dropped) or bool(self._closed)
 
     def _send(self, link: KafkaLink, wait_s: float) -> tuple[WatchRequest, asyncio.Future[bytes]]:
+        """Send the watches that were opened and closed since the last request.
+
+        Returns the request and its future response.
+        """
         opened: list[NewWatch] = []
         jobs: list[NewJobWatch] = []
         while self._unsent and len(opened) + len(jobs) < WATCH_CHANGES_MAX:
@@ -405,10 +413,12 @@ class KeyWatches:
         return request, response
 
     def _note_answer(self, response: asyncio.Future[bytes]) -> None:
+        """Wake the task that talks to the broker, since a response has arrived or failed."""
         response.exception()  # marks it as retrieved, since nobody reads it once the connection has ended
         self._work.notify()
 
     def _receive(self, link: KafkaLink, request: WatchRequest, data: bytes) -> None:
+        """Pass the news in a response on to the watches of keys, and end the watches of the jobs that have ended."""
         try:
             response = _DECODER.decode(data)
         except msgspec.DecodeError:
@@ -458,6 +468,7 @@ class KeyWatches:
     # -- looking up instead ------------------------------------------------------------------------------------------
 
     def _drop(self, ids: Iterable[int]) -> None:
+        """Note that the broker does not keep these watches, so that their keys and jobs are looked up at intervals."""
         for id in ids:
             if (watch := self._watches.get(id)) is not None:
                 self._dropped[id] = monotonic() + watch.pause_s

@@ -64,6 +64,10 @@ class DirectSender(Sender):
         return self.links.attempt(twin, partial(self._send_on, attempt, partition))
 
     def _send_on(self, attempt: DirectAttempt, partition: int, link: DirectLink) -> Receipt | None:
+        """Send one message on a direct link, with the partition's next sequence number, and return its receipt.
+
+        Returns None if the partition is in use or has no producer yet, or if the attempt has failed.
+        """
         attempt.began_s = monotonic()
         queue = self._queues.get((attempt.topic, partition))
         if queue is None or queue in self._busy:

@@ -30,11 +30,14 @@ class Numbering:
         return self._claim.get("user")
 
     def claim(self, user: object) -> object:
-        """Become the user unless there is one; returns who it is now. For any thread."""
+        """Make `user` the only user of these sequence numbers, unless they have one.
+
+        Returns their user. For any thread.
+        """
         return self._claim.setdefault("user", user)
 
     def release(self) -> None:
-        """Let others claim it."""
+        """Let another user claim these sequence numbers."""
         self._claim.clear()
 
     def advance(self, count: int) -> None:

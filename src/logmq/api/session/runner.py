@@ -51,11 +51,13 @@ class _ThreadSignal:
     __slots__ = ("_lock", "set")
 
     def __init__(self) -> None:
+        """Make a signal from a lock that is held. Setting the signal releases the lock."""
         self._lock = _thread.allocate_lock()
         self._lock.acquire()
         self.set = self._lock.release
 
     def wait(self, timeout_s: float) -> bool:
+        """Block until the signal is set. Returns False if `timeout_s` has passed first."""
         return self._lock.acquire(True, timeout_s)
 
 
@@ -112,6 +114,7 @@ class SessionThread:
         tasks = list[asyncio.Task[T]]()
 
         def begin() -> None:
+            """On the loop, start the coroutine as a task that signals its end to the waiting thread."""
             tasks.append(self._loop.create_task(work))
             tasks[0].add_done_callback(lambda _: done.set())
 
@@ -221,6 +224,7 @@ class SessionThread:
                 raise self._failure
 
     def _wait(self, signal: Signal) -> None:
+        """Block until the signal is set. If the session's thread ends first, raise its failure or ClientClosed."""
         while not signal.wait(_POLL_S):
             if self._has_ended:
                 raise self._failure or self._closed()

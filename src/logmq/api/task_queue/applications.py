@@ -39,7 +39,7 @@ def queue_topic(queue: str, group: str = DEFAULT_GROUP) -> str:
 
 
 def group_of(topic: str) -> str:
-    """The application that the topic of a queue belongs to."""
+    """The group of the application that the topic of a queue belongs to."""
     return topic.partition(_QUEUE)[0]
 
 

@@ -103,6 +103,7 @@ class AttemptLog:
             thread.join(_CLOSE_S)
 
     def _write_pending(self) -> None:
+        """Write a log entry for each pending attempt, and a warning if some were dropped for lack of room."""
         if (dropped := self._added_count - self._taken_count - _PENDING_MAX) > 0:
             self._taken_count += dropped
             _log.warning("%d attempts were not logged, because the log could not keep up", dropped)

@@ -134,7 +134,10 @@ class LostAttempts:
         self._errors[job._attempt] = error
 
     def on_ended(self, attempt: Attempt) -> None:
-        """Call this when an attempt has its outcome. It does not block."""
+        """Report on a thread that a job has failed for good, if its attempt was interrupted or killed.
+
+        Call this when an attempt has its outcome. It does not block.
+        """
         error = self._errors.pop(attempt, None)
         if error is not None and _has_failed_for_good(attempt) and not attempt.is_cancelled and attempt.claim_failure():
             thread = threading.Thread(target=self._report, args=(attempt, error), name="task-failure", daemon=True)

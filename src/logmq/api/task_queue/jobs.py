@@ -197,7 +197,7 @@ class TaskFailed(LogMQError):
 
 class _JobOfTask(Generic[R_co]):
     def __init__(self, task: DefinedTask[..., Any], id: str | UUID, uuid: str | None = None) -> None:
-        """`id` may be the uuid, if the job's place is not known."""
+        """Make a handle for a job of `task`. `id` is the job's place, or its uuid if the place is not known."""
         self._task = task
         self._id: str = str(id) if isinstance(id, UUID) else checked(id, str, "id")
         self._uuid = uuid or as_uuid(self._id)
@@ -229,6 +229,7 @@ class _JobOfTask(Generic[R_co]):
 
     @property
     def _definition(self) -> TaskDefinition:
+        """The definition of the task that this job calls."""
         return self._task._definition
 
     @property
@@ -342,6 +343,7 @@ class _JobOfTask(Generic[R_co]):
         return await self._sighting_of(admin, job)
 
     def _queue(self, admin: Admin) -> QueueAdmin:
+        """The object for requests about the job's queue, which leaves results undecoded."""
         topic = self._definition.topic if self._place is None else self._place[0]
         return QueueAdmin(admin, group_of(topic), topic, decodes_results=False)
 
@@ -459,7 +461,10 @@ class _JobOfTask(Generic[R_co]):
             warning.cancel()
 
     async def _wait(self, admin: Admin, wait_s: float | None, uuids: list[str], spent_s: float = 0.0) -> JobInfo[bytes]:
-        """Without a timeout, this adds to `uuids` each job that it waits for: this one, and then its original."""
+        """Wait until the job has ended, and return it. For a duplicate, wait for its original and return that.
+
+        Without a timeout, this adds to `uuids` each job that it waits for.
+        """
         if wait_s is None and self._uuid is not None:
             uuids.append(self._uuid)
         began_s = monotonic() - spent_s
@@ -547,12 +552,14 @@ class _JobOfTask(Generic[R_co]):
         return status._with_runs(job.bookmark, job.runs, (job.ended or job).snoozes)
 
     def _decoded(self, result: Raw) -> R_co:
+        """Convert the JSON of the job's result to the task's return type. Raises: TypeError."""
         try:
             return cast(R_co, self._definition.signature.decode_result(result))
         except TypeError as misfit:
             raise TypeError(f"job {self.id} is done, but {misfit}") from None
 
     def _result_of(self, job: JobInfo[bytes]) -> R_co:
+        """The return value of a job that has ended. Raises: TaskFailed, if the job has no result; TypeError."""
         if task_state(job) == "done":
             return self._decoded(job.result)
 
@@ -580,6 +587,7 @@ def _warn_once_of_deadlock(awaited_task: str) -> None:
 
 
 def _is_in_task() -> bool:
+    """Whether the caller is part of a task that a worker is running."""
     return task_context.get(None) is not None
 
 
@@ -645,6 +653,7 @@ class TaskJob(_JobOfTask[R_co]):
         return self._run(self._cancel)
 
     def _run(self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
+        """Run a request about the job on the client's event loop, and block until it has its result."""
         runner = self._definition.client.runner()
         return runner.call(call(runner.session.admin))
 

@@ -69,6 +69,7 @@ class TaskRunner:
         vars(self).update(state, _tasks={name: definition_of(task) for name, task in state["_tasks"].items()})
 
     def _handler_of(self, attempt: Attempt) -> EventHandler | None:
+        """The declared handler for the group and the topic of an attempt; None if the job calls a task."""
         return self._handlers.get((attempt.group, attempt.topic))
 
     def rules_of(self, attempt: Attempt) -> JobRules:
@@ -135,6 +136,10 @@ class TaskRunner:
         return self._call(job, handler, [event], {})
 
     def _call(self, job: AnyJob, task: Definition, args: list[Any], kwargs: dict[str, Any]) -> Awaitable[None] | None:
+        """Call a task's function with decoded arguments, inside any middleware, and keep its result.
+
+        For an async task, this returns what the worker has to await instead.
+        """
         is_async = task.options.rules.is_async
         if task.client.registry.middleware or task.options.provided:
             call_in_middleware = self._await_in_middleware if is_async else self._call_in_middleware
@@ -229,6 +234,10 @@ async def _nothing() -> None:
 
 @contextmanager
 def _in_context(job: AnyJob, task: Definition) -> Iterator[TaskContext]:
+    """Run a block with `job` as the current job, and note what an exception in the block means for the job.
+
+    The job is snoozed if the exception asks for that. An exception outside the task's `retry_on` rules out a retry.
+    """
     context = TaskContext(job)
     token = task_context.set(context)
     try:

@@ -191,6 +191,7 @@ class TaskSignature:
     def _convert(
         self, convert: Callable[[str, Any], T], args: Sequence[object], kwargs: Mapping[str, object]
     ) -> tuple[list[T], dict[str, T]]:
+        """Apply `convert` to each argument of a call, together with the name of the parameter that takes it."""
         names = self._parameters_for(len(args), *kwargs)
         positional = list(map(convert, names, args))
         if not kwargs:  # which saves `enqueue_many` some time
@@ -212,9 +213,14 @@ class TaskSignature:
         return self._positional + [self._other_positional] * (positional_count - len(self._positional))
 
     def _type(self, parameter: str) -> ValueType:
+        """The converter for the type of a parameter, or of the return value."""
         return self._return_type if parameter == _RETURN else self._types[parameter]
 
     def _encode(self, parameter: str, value: object) -> Raw:
+        """The JSON of one argument, or of the return value. Raises: TypeError.
+
+        If the value would change in JSON, a strict task refuses it, and any other task logs one warning.
+        """
         kind = self._type(parameter)
         try:
             stored, change = kind.encode(value)
@@ -237,6 +243,7 @@ class TaskSignature:
         raise TypeError(f"{problem}: {reason(error)}") from error
 
     def _decode(self, parameter: str, stored: bytes, *, hides_secrets: bool = False) -> Any:
+        """Convert JSON to the type of a parameter, or of the return value. Raises: TypeError."""
         kind = self._type(parameter)
         try:
             return kind.decode(stored)
@@ -246,6 +253,11 @@ class TaskSignature:
             raise TypeError(f"{self._describe(parameter)} has the wrong type: {problem}") from None
 
     def _decode_argument(self, parameter: str, raw: Raw, *, hides_secrets: bool = False) -> Any:
+        """Decode one argument. Raises: TypeError.
+
+        If the argument has a field that this worker's code lacks, a strict task refuses it, and any other task logs one
+        warning.
+        """
         stored = bytes(raw)
         value = self._decode(parameter, stored, hides_secrets=hides_secrets)
         if parameter in self._reported_drops:

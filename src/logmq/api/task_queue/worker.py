@@ -361,6 +361,7 @@ def _with_upkeep(
             await relay.flush()
 
     def on_ended(attempt: Attempt, duration_s: float) -> None:
+        """Pass an attempt that has its outcome on to the log of attempts, and to the reports of lost attempts."""
         if attempt_log is not None:
             attempt_log.add(attempt, duration_s)
         if lost is not None:

@@ -66,7 +66,7 @@ def _share_a_job(one: Attempt, other: Attempt) -> bool:
 
 
 def _claims_of(attempt: Attempt) -> dict[Hashable, int]:
-    """Each with the number of jobs that may share it."""
+    """What a running job occupies, such as its own id and its keys, each with how many jobs may share it."""
     record = attempt.record
     partition = (attempt.group, attempt.topic, attempt.partition)
     # After a loss of data, a new job may have the offset of one that is still running.

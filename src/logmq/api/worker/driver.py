@@ -185,7 +185,7 @@ class Driver(Generic[S]):
     # -- events on the loop ------------------------------------------------------------------------------------------
 
     def on_delivered(self, attempts: list[Attempt]) -> None:
-        """Jobs have arrived."""
+        """Tell the machine that jobs have arrived from the broker, and carry out what it decides."""
         now_s = SYSTEM_CLOCK.monotonic()
         if self._posted_events or self._options.stop is not None:
             self._notice_events(now_s)
@@ -197,7 +197,7 @@ class Driver(Generic[S]):
         self.step()
 
     def on_ended(self, *attempts: Attempt) -> None:
-        """The handlers of jobs have ended, and the jobs have their outcomes."""
+        """Tell the machine that the handlers of these jobs have ended, and carry out what it decides."""
         machine = self._machine
         now_s = SYSTEM_CLOCK.monotonic()
         for attempt in attempts:
@@ -301,6 +301,7 @@ class Driver(Generic[S]):
             self._set_timer(machine.deadlines.next_s, now_s)
 
     def _notice_events(self, now_s: float) -> None:
+        """Tell the machine of the events that have been posted, and of the program's `stop` event if that is set."""
         while self._posted_events:
             self._posted_events.popleft()(now_s)
         if (stop := self._options.stop) is not None and stop.is_set():
@@ -314,6 +315,7 @@ class Driver(Generic[S]):
         self._timer = loop.call_later(max(0, at_s - now_s), self._on_timer, context=self._context.copy())
 
     def _carry_out(self, command: commands.Command) -> None:
+        """Carry out one command of the machine, with the slots or the sources."""
         match command:
             case commands.Start():
                 self.slots.start(command.attempt, command.rules)
@@ -339,6 +341,7 @@ class Driver(Generic[S]):
                     self.report(command)
 
     def _finish(self, attempt: Attempt, duration_s: float) -> None:
+        """Give the outcome of an attempt to its source, which sends it to the broker, and call `on_ended`."""
         self._sources[attempt.group].submit(attempt)
         if self._options.on_ended is not None:
             self._options.on_ended(attempt, duration_s)

@@ -356,12 +356,14 @@ class Machine:
     # -- running -----------------------------------------------------------------------------------------------------
 
     def _start(self, attempt: Attempt, now_s: float) -> None:
+        """Run a job, or block it if it has to wait for the end of another."""
         if self._claims.acquire(attempt):
             self._run(attempt, now_s)
         else:
             self._block(attempt, now_s)
 
     def _run(self, attempt: Attempt, now_s: float) -> None:
+        """Count a job as running, set the deadline of its time limit, and add the command that starts it."""
         options = self._options
         rules = _NO_RULES
         if options.rules_of is not None:

@@ -26,7 +26,7 @@ class JobRules(NamedTuple):
 
     @property
     def retry_policy(self) -> RetryPolicy:
-        """The back-off doubles up to an hour. One that is longer from the start stays as it is."""
+        """How this job is retried. The back-off doubles up to an hour, unless it is longer from the start."""
         return _policy(self.attempts_max, self.backoff_ms)
 
 

@@ -159,7 +159,10 @@ class Runner:
                 self.decide(attempt, None)
 
     def decide(self, attempt: Attempt, error: BaseException | None) -> BaseException | None:
-        """Set the outcome of a job whose handler has returned or raised, unless it has one. Returns as `run`."""
+        """Set the outcome of a job whose handler has returned or raised, unless it has one.
+
+        Returns the failure that was reported, if any.
+        """
         if error is None:
             error = attempt.stop_at_bookmark
         else:

@@ -209,6 +209,7 @@ class KeyWatcher:
         self.has_news.set()
 
     def _start_lookups(self) -> None:
+        """Start the task that looks up the keys of unread watches, unless it is running or there are none."""
         if self._lookups is None and self._unread:
             self._lookups = asyncio.create_task(self._look_up_unread())
 

@@ -82,7 +82,7 @@ def _batches(chunk: Chunk, offset: int) -> Iterator[BatchRecord]:
 
 
 def size_of(record: BatchRecord) -> int:
-    """Bytes of key, value and headers."""
+    """The bytes of a record's key, value and headers together."""
     size = len(record.key or b"") + len(record.value or b"")
     for name, value in record.headers:
         size += len(name.encode()) + len(value or b"")

@@ -23,6 +23,7 @@ class Allowance:
     __slots__ = ("_count_left", "_is_inline", "_size_left")
 
     def __init__(self, *, is_inline: bool) -> None:
+        """Begin with the allowance for work on the event loop if `is_inline`, or else with that for a thread."""
         self._is_inline = is_inline
         self._size_left = _INLINE_SIZE_MAX if is_inline else _THREAD_SIZE_MAX
         self._count_left = _INLINE_COUNT_MAX

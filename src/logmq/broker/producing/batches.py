@@ -115,6 +115,10 @@ def append_of(
 
 
 def _check_batches(topic: TopicMetadata, found: _Found, original_size: int, *, transactional: bool) -> None:
+    """Check the declared sizes of batches against the topic's limit, and whether they may be transactional.
+
+    Raises: MessageTooLarge, NoTransactions, InvalidBatch.
+    """
     limit = topic.settings.message_size_max_bytes
     size_max = limit + batches.HEADER_SIZE
     for _, header in found:
@@ -137,6 +141,7 @@ def _all_keyed(data: Octets, found: _Found, allowance: Allowance) -> bool:
 
 
 def _producer(data: Octets, found: _Found) -> ProducerBatch | None:
+    """The idempotent producer of the batches with its sequence, or None if they have none. Raises: InvalidBatch."""
     first = found[0][1]
     if len(found) > 1 and any(header.producer_id >= 0 for _, header in found):
         raise InvalidBatch("an idempotent producer may send only one batch per partition in a request")

@@ -77,6 +77,7 @@ def routed(
 
         @wraps(method)
         def call(self: F, /, *arguments: Any, **named: Any) -> Coroutine[Any, Any, T]:
+            """Call the method directly on a single broker, and in a cluster on the broker that leads its table."""
             router = self.coordinators.router
             return method(self, *arguments, **named) if router is None else route(self, router, *arguments, **named)
 

@@ -308,6 +308,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self.resume_reading()
 
     def _process(self, frame: Frame) -> None:
+        """Pass one request to its handler, and begin its response. A malformed request is refused."""
         try:
             self._begin(frame, answer(frame, self._context))
         except (BadFrame, MalformedKafkaRequest) as error:
@@ -387,6 +388,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._continue()
 
     def _continue(self, _: object = None) -> None:
+        """Go on after the task that the connection has waited for: write responses, and process more requests."""
         self._task = None
         self._handler = None
         self._write_answers()
@@ -418,6 +420,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
                 later.add_done_callback(self._answered)
 
     def _enqueue(self, frame: Frame, response: Later | Response | None) -> None:
+        """Keep a request in line until its response is ready and all earlier responses have been written."""
         size = len(frame.data)
         self._in_flight_size += size
         if size > TRANSIT_SMALL_SIZE and frame.key in _WITH_RESULTS:
@@ -426,6 +429,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._in_flight.append(_Pending(frame, size, self._heard_at, response))
 
     def _answered(self, _: object) -> None:
+        """Write the responses that are now ready, and go on with any requests that had to wait."""
         self._write_answers()
         if self._requests or self._is_paused or self._closing:
             self._process_requests()
@@ -464,6 +468,10 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._fail(frame, error)
 
     def _write(self, frame: Frame, began: float, response: Response | None) -> None:
+        """Write one response, and count its request in the metrics.
+
+        Some responses are held to share a write with others.
+        """
         if response is not None and self._is_open():
             outlet = self._context.outlet
             # A cluster's commit answers many requests of a producer, which then share one write.
@@ -482,6 +490,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         requests_of(frame.key, self._context).answered(self._now() - began)  # last, so that the client does not wait
 
     def _send(self, data: bytes) -> None:
+        """Write bytes to the client, unless the connection is closing."""
         if not self.transport.is_closing():
             self.transport.write(data)
 
@@ -495,6 +504,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
     # -- flow --------------------------------------------------------------------------------------------------------
 
     def _may_push(self) -> bool:
+        """Whether the connection can still take deliveries, which the client has not asked for one by one."""
         return not (self._closing or self.transport.is_closing())
 
     def _on_admitted(self) -> None:

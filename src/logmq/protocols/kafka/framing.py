@@ -283,7 +283,7 @@ def _after_header_tags(data: bytes | bytearray, position: int) -> int:
 
 
 def respond(frame: Frame, body: bytes) -> bytes:
-    """A whole response."""
+    """The whole response to a request: its size and header, followed by `body`."""
     if frame.key in OWN_APIS:
         return _RESPONSE.pack(len(body) + 4, frame.correlation_id) + body
     return response_header(frame, len(body)) + body

@@ -157,14 +157,17 @@ class JobStream(Demand):
         self._deliver([taken])
 
     def _deliver(self, taken: list[Taken]) -> None:
+        """Send jobs to the worker, and count them against its credit."""
         self._push(JobsResponse(taken=taken))  # first, so that the worker need not wait for the rest
         self._count_sent(taken)
 
     def _push(self, response: JobsResponse) -> None:
+        """Write a delivery to the worker. A delivery answers no request, so it has a fixed correlation id."""
         body = _encode(response)
         self._context.outlet.write(_HEAD.pack(len(body) + 4, DELIVERY) + body)
 
     def _count_sent(self, taken: list[Taken]) -> None:
+        """Take sent jobs off the worker's credit, let other workers go first, and keep the jobs' locks."""
         count = credit_used(taken)
         self._sent_count += count
         self.request_id += 1
@@ -311,13 +314,20 @@ class JobStream(Demand):
         return session.access, session.access.version, session.rates.produce
 
     def _answer(self, update: Update, outcome: list[LogMQError | None] | LogMQError) -> None:
-        """The new credit may be used at once. Those jobs and the response then share one write."""
+        """Answer an update, once its acknowledgements are stored or have failed.
+
+        The worker's new credit may be used at once. Those jobs and the response then share one write.
+        """
         with self._context.outlet:
             self._note_answer(update, outcome)
             if update.callback is not None:
                 update.callback(update)
 
     def _note_answer(self, update: Update, outcome: list[LogMQError | None] | LogMQError) -> None:
+        """Prepare the response to an update, from the errors of its acknowledgements.
+
+        An error of the whole ends the stream.
+        """
         if isinstance(outcome, LogMQError):
             update.response = self._failure(outcome)
             self.end()
@@ -354,5 +364,6 @@ class JobStream(Demand):
             self._set_limit(limit)
 
     def _set_limit(self, limit: int) -> None:
+        """Set the worker's credit to what remains of `limit`, which counts all jobs since the start of the stream."""
         if not self._has_ended:
             self.set_credit(max(0, min(limit - self._sent_count, JOBS_TAKEN_MAX)))

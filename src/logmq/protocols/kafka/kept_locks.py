@@ -153,6 +153,10 @@ class KeptLocks:
         context: ClientContext,
         on_lapse: Callable[[], None] | None = None,
     ) -> None:
+        """Renew the lock on these jobs for their worker while its connection lives, for `keep_ms` at most.
+
+        Nothing is kept if the connection cannot be watched, or too many jobs are kept already.
+        """
         if not self._watch(context, lock_ms):
             return
         if (kept := self._locks.get(id)) is not None:
@@ -211,6 +215,7 @@ class KeptLocks:
             self._forget(id, list(kept.deadlines_s))
 
     def _forget(self, id: _LockId, offsets: Sequence[int]) -> None:
+        """Stop renewing the lock for these jobs, and forget the lock once it has no job left."""
         if (kept := self._locks.get(id)) is not None:
             self._job_count -= len(kept.deadlines_s)
             for offset in offsets:

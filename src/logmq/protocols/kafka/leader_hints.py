@@ -27,7 +27,7 @@ class LeaderHints:
     """The hints of one response."""
 
     def __init__(self, context: KafkaContext, leader_tag: int) -> None:
-        """`leader_tag` is the tag for the current leader in the API's partitions."""
+        """Collect the leaders that a response names. `leader_tag` is the tag for the leader in the API's partitions."""
         self._context = context
         self._leader_tag = leader_tag
         self._leader_ids: set[int] = set()

@@ -52,6 +52,7 @@ class Outlet:
         self._block_count += 1
 
     def __exit__(self, *_: object) -> None:
+        """End a block that writes a response. After the outermost block, send what is urgent."""
         self._block_count -= 1
         if self._is_urgent and not self._block_count:
             self.flush()

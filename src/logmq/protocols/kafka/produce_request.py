@@ -85,6 +85,10 @@ def read_produce(frame: Frame, items_max: int = KAFKA_REQUEST_ITEMS_MAX) -> Prod
 
 
 def _read_request(reader: KafkaReader, *, has_ids: bool) -> ProduceRequest:
+    """Decode the fields of a Produce request, including LogMQ's own tagged fields.
+
+    With `has_ids`, the request names its topics by id. Raises: MalformedMessage.
+    """
     transactional_id = reader.string()
     acks, timeout_ms = reader.unpack(_ACKS_AND_TIMEOUT)
 
@@ -143,6 +147,7 @@ def _tokens_in(field: bytes, topics: list[TopicData]) -> frozenset[bytes]:
 
 
 def _read_records(reader: KafkaReader) -> Octets:
+    """Read the record batches of one partition as bytes. Large ones are returned as a view, without a copy."""
     size = reader.length()
     if size <= 0:
         return b""

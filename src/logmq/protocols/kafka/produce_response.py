@@ -63,7 +63,10 @@ Topics: TypeAlias = list[tuple[TopicData, list[PartitionResult]]]
 def finish(
     frame: Frame, context: KafkaContext, topics: Topics, wants_answer: bool, results: list[AppendResult]
 ) -> bytes | None:
-    """The response. Raises: BadFrame: an append failed, and the client wants no response."""
+    """Encode the response to a Produce request from the results of its appends; None if the client wants none.
+
+    Raises: BadFrame: an append failed, and the client wants no response.
+    """
     if wants_answer:
         return respond(frame, b"".join(parts(frame, context, topics, results)))
     for _, outcomes in topics:
@@ -76,6 +79,7 @@ def finish(
 
 
 def _result(outcome: PartitionResult, results: list[AppendResult]) -> AppendResult:
+    """The result for one partition: the error of its check, or else the result of its append."""
     return results[outcome.slot] if outcome.error is None else outcome.error
 
 
@@ -130,6 +134,7 @@ def pack_stored(
 
 
 def _log_start_offset(context: KafkaContext, partition: TopicPartition) -> int:
+    """The partition's first offset for the response; -1 if this broker no longer has the partition."""
     try:
         return context.broker.led.bounds(partition).log_start_offset
     except LogMQError:  # it has been deleted or handed over since the commit
@@ -139,6 +144,7 @@ def _log_start_offset(context: KafkaContext, partition: TopicPartition) -> int:
 def _pack_partition(
     frame: Frame, context: KafkaContext, hints: LeaderHints, name: str, outcome: PartitionResult, result: AppendResult
 ) -> bytes:
+    """Encode the part of the response for one partition: where its records were stored, or why they were not."""
     version = frame.version
     tags = b"\x00"
     if isinstance(result, Appended):

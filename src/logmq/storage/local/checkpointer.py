@@ -111,7 +111,7 @@ class Checkpointer:
         self._journal.release(self.last_commit)
 
     def check(self) -> None:
-        """Raise SyncFailed if the checkpoint in progress has met it: bytes of the current commit may be lost."""
+        """Raise SyncFailed if a sync of the checkpoint in progress has failed: bytes of this commit may be lost."""
         if self._running is not None and isinstance(self._running.error, SyncFailed):
             raise self._running.error
 

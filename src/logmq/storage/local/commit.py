@@ -131,7 +131,7 @@ class Commits:
         return self._durable < self.journal.commit
 
     def write(self, calls: Sequence[AppendCall]) -> None:
-        """Write one commit: steps 1 and 2. Afterwards each call has its results.
+        """Write one commit to the journal and to the logs (steps 1 and 2). Afterwards each call has its results.
 
         A sync that was started continues meanwhile and has finished afterwards. Durability: none before `sync`.
         Raises: SyncFailed, OSError (not for a full disk), both final.
@@ -243,7 +243,7 @@ class Commits:
         return appends, size
 
     def _enter_into_journal(self, placed: Sequence[_Stored], timestamp_ms: int, *, atomic: bool) -> bool:
-        """Step 1. Returns False if there is no space."""
+        """Write the commit's record to the journal (step 1). Returns False if there is no space."""
         parts, data = self._parts(placed)
         if atomic and len(placed) > 1:
             parts.append(TOGETHER)
@@ -261,7 +261,10 @@ class Commits:
         return True
 
     def _write_to_logs(self, placed: Sequence[_Stored], timestamp_ms: int, *, atomic: bool) -> None:
-        """Step 2, after which all appends have their results. The journal also learns what found no space."""
+        """Write the appends to their logs (step 2), after which all of them have their results.
+
+        The journal also learns which appends found no space.
+        """
         failed: set[PartitionLog] = set()
         for group, place in placed:
             try:
@@ -473,6 +476,7 @@ class Commits:
 
 
 def _publish(ends: Mapping[PartitionLog, LogEnd], transactions: Mapping[PartitionLog, LogTransactions]) -> None:
+    """Let readers see each log up to its new end, together with the transactions that it now has."""
     for log, known in transactions.items():
         log.transactions = known  # first, so that nobody reads records without knowing that they are undecided
     for log, end in ends.items():

@@ -163,6 +163,10 @@ class Committer:
             self._queue.put(items)
 
     def _may_commit_here(self, items: list[Item]) -> bool:
+        """Whether the event loop may commit these items itself: they are few and small, and the disk has been quick.
+
+        The commit thread must be idle, and atomic calls and jobs always go to that thread.
+        """
         if self._given_count or len(items) > LOOP_COMMIT_CALLS_MAX or self._sync.interval_ms is not None:
             return False
         part_count = size = 0
@@ -185,6 +189,7 @@ class Committer:
             self._owner.committed(calls)
 
     def _calls_done(self, calls: list[PendingCall]) -> None:
+        """On the event loop, pass the calls that the commit thread has finished on to the store, which answers them."""
         self._given_count -= len(calls)
         self._owner.committed(calls)
 
@@ -234,6 +239,10 @@ class Committer:
         return items
 
     def _carry_out(self, items: list[Item]) -> None:
+        """On the commit thread, carry out items in order, and combine consecutive calls into one commit.
+
+        An atomic call has a commit of its own, a job runs between two commits, and a commit ends at `COMMIT_SIZE_MAX`.
+        """
         calls: list[PendingCall] = []
         size = 0
         for item in items:

@@ -236,6 +236,7 @@ class DiskFile:
                 raise OSError(errno.EBADF, os.strerror(errno.EBADF), self.name)
 
     def _sync(self, fd: int) -> None:
+        """Make the file's data durable, unless its directory is temporary. Raises: SyncFailed."""
         self.unsynced = False  # beforehand, so that a write during the sync sets it again
         if self._directory.is_temporary:
             return

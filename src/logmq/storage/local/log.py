@@ -299,7 +299,7 @@ class PartitionLog:
     # -- reading, by any thread ------------------------------------------------------------------------------------
 
     def bounds(self) -> Bounds:
-        """The readable range."""
+        """The range of offsets that readers may read in this log."""
         end = self.committed.offset
         start = min(self.log_start_offset, end)
         transactions = self.transactions

@@ -270,6 +270,7 @@ class LocalStore:
             self._on_failure(error)
 
     def _wake(self, partition: TopicPartition) -> None:
+        """Wake the readers that wait for a partition to grow, or fail them if the partition has been dropped."""
         log = self._logs.get(partition)
         if log is None:
             self._waiters.fail(partition, UnknownPartition(partition.topic, partition.index, 0))
@@ -279,6 +280,7 @@ class LocalStore:
     # -- reading -----------------------------------------------------------------------------------------------------
 
     def _find(self, partition: TopicPartition) -> PartitionLog:
+        """The log of a partition. Raises: UnknownTopic, UnknownPartition."""
         log = self._logs.get(partition)
         if log is not None:
             return log

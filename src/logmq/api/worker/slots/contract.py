@@ -76,7 +76,7 @@ class Slots(ABC):
         return ""
 
     def free_count(self, unused_count: int) -> int:
-        """By default, all can."""
+        """How many of the `unused_count` slots can take a job now. By default, all can."""
         return unused_count
 
     def are_available(self) -> bool:

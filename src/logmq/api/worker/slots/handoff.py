@@ -61,6 +61,7 @@ class Handoff(Generic[T]):
                 self._idle.pop().set()
 
     def _wake_one(self) -> None:
+        """Wake the thread that became idle last, unless a thread is already being woken."""
         while self._woken not in self._sleeping:
             try:
                 signal = self._idle.pop()
@@ -71,6 +72,7 @@ class Handoff(Generic[T]):
                 signal.set()
 
     def _sleep(self) -> None:
+        """Block this thread as an idle one, until it is woken for an item or the handoff is closed."""
         signal = self._new_signal()
         self._sleeping.add(signal)
         try:

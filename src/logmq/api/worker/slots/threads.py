@@ -90,6 +90,7 @@ class ThreadSlots(SupervisedSlots):
         return None if self._has_ended else self._needed_count
 
     def _need_another_thread(self) -> None:
+        """Count one more job that needs a thread, and ask for a new thread if there are too few."""
         self._needed_count += 1
         if self._needed_count > self._thread_count:
             self._changes.notify()
@@ -124,6 +125,7 @@ class ThreadSlots(SupervisedSlots):
         return True
 
     def _on_ended(self, attempt: Attempt) -> None:
+        """Note that a job no longer needs its thread, and tell the driver that the job has ended."""
         self.hooks.pop(attempt, None)
         self._needed_count -= 1
         self._owner.on_ended(attempt)
@@ -145,6 +147,7 @@ class ThreadSlots(SupervisedSlots):
                 self._client.call_soon(partial(self._on_ended, attempt))
 
     def _next(self) -> Attempt | None:
+        """On a job's thread, wait for the next job. Returns None once the slots are closed."""
         try:
             return self._handoff.take()
         except BaseException:  # as from a `gevent.Timeout` that an earlier job has left running
@@ -152,6 +155,7 @@ class ThreadSlots(SupervisedSlots):
             raise
 
     def _call(self, attempt: Attempt) -> None:
+        """Run one job on this thread, and record meanwhile which thread and frame are running it."""
         self._callers[attempt] = threading.get_ident(), sys._getframe()
         try:
             self._runner.run(attempt, self._owner.handles[attempt.group], Job, self._call_handler)

@@ -40,7 +40,10 @@ class Absence:
         self._present_s = now_s
 
     def note_answer(self) -> None:
-        """Call this after an answered request has left the unanswered ones."""
+        """Count an answer to a request that was sent before an absence of the event loop.
+
+        Call this after the answered request has left the unanswered ones.
+        """
         if self._awaited_count:
             self._awaited_count -= 1
 

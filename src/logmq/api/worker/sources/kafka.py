@@ -57,6 +57,10 @@ class KafkaSource:
             listener.on_closed()
 
     def _on_change(self) -> None:
+        """Tell the driver what has changed: the worker was closed, or jobs have arrived.
+
+        Otherwise let it take a step.
+        """
         state = self.worker.state
         if state.is_stopped and not self._was_told_to_stop:
             self.listener.on_closed()

@@ -65,6 +65,7 @@ class _Receiver:
         self.set_exception = on_loss
 
     def done(self) -> bool:
+        """Always False, since a receiver takes any number of responses."""
         return False
 
 
@@ -173,7 +174,10 @@ class JobStream:
         return bool(pending) and pending[-1].is_prefetched and self._source.listener.is_well_stocked()
 
     def _update_or_gather(self) -> None:
-        """This runs after the turn, so that it knows of the jobs that have arrived together with an answer."""
+        """Send an update now, or a moment later if another outcome is about to join it.
+
+        This runs after the turn, so that it knows of the jobs that have arrived together with an answer.
+        """
         if len(self._state.pending) > self._sent_count and self._source.listener.expects_outcome():
             self._is_update_due = False
             self._gathering_timer = self._gathering_timer or self._loop.call_later(QUICK_JOB_S, self._update)
@@ -181,6 +185,7 @@ class JobStream:
             self._update()
 
     def _wanted_limit(self) -> int:
+        """The total number of jobs that the broker may send on this stream: those received so far, plus the credit."""
         if self._prefetch_limit and not self._source.credit:
             return min(self._limit, self._received_count)  # prefetched jobs exceed it, which is worth no request
         return self._received_count + self._source.credit
@@ -195,6 +200,10 @@ class JobStream:
         self._last = self._last or JobsResponse()
 
     def _update(self, *, is_needed: bool = False, is_last: bool = False) -> None:
+        """Send the new outcomes and the wanted limit, in as many requests as they need.
+
+        Nothing is sent if nothing has changed, unless `is_needed`. With `is_last`, the request ends the stream.
+        """
         self._is_update_due = False
         if self._gathering_timer is not None:
             self._gathering_timer.cancel()
@@ -250,12 +259,16 @@ class JobStream:
         return response
 
     def _send_follow_up(self) -> None:
-        """Quick jobs need none, since their outcomes have been sent by now."""
+        """Send an update after a delivery, if none has been sent since, to show the broker that the worker responds.
+
+        Quick jobs need none, since their outcomes have been sent by now.
+        """
         self._follow_up_timer = None
         if self._owes_follow_up:
             self._update(is_needed=True)
 
     def _send(self, exchange: Exchange) -> None:
+        """Send one request on the stream, and keep it until the broker answers."""
         self._owes_follow_up = False
         self._absence.check()
         self._unanswered.append(exchange)
@@ -267,6 +280,7 @@ class JobStream:
     # -- receiving ---------------------------------------------------------------------------------------------------
 
     def _on_answer(self, data: bytes) -> None:
+        """Process the broker's answer to the oldest unanswered request: conclude its outcomes, or end the stream."""
         if (response := self._decoded(data)) is None:
             return
         exchange = self._unanswered.popleft()
@@ -309,6 +323,7 @@ class JobStream:
         self._accept(self._state.answered(exchange, response))
 
     def _on_delivery(self, data: bytes) -> None:
+        """Accept the jobs that the broker has pushed. A delivery without jobs ends the stream."""
         if (response := self._decoded(data)) is None:
             return
         if response.taken:
@@ -319,6 +334,7 @@ class JobStream:
         self._advance()
 
     def _accept(self, attempts: list[Attempt]) -> None:
+        """Put delivered jobs into the buffer for the driver, after telling the broker their time limits."""
         if self._prefetch_limit and (age_s := self._absence.delivery_age_s()):
             for attempt in attempts:
                 attempt.arrived_s = monotonic() - age_s
@@ -326,6 +342,10 @@ class JobStream:
         self._state.add_to_buffer(attempts)
 
     def _count_received(self, response: JobsResponse) -> None:
+        """Count the jobs of a delivery against the limit.
+
+        If credit remains, plan a follow-up that shows the worker is alive.
+        """
         self._next_id += 1
         self._received_count += credit_used(response.taken)
         if response.taken and self._received_count < self._limit:
@@ -333,7 +353,7 @@ class JobStream:
             self._follow_up_timer = self._follow_up_timer or self._loop.call_later(_FOLLOW_UP_S, self._send_follow_up)
 
     def _decoded(self, data: bytes) -> JobsResponse | None:
-        """None if the stream has ended, or ends because the data are not a response."""
+        """Decode a response. Returns None if the stream has ended, or ends because the data are not a response."""
         try:
             return None if self._ended.done() else decoded(data, self._link.address)
         except LogMQError as error:
@@ -341,6 +361,7 @@ class JobStream:
             return None
 
     def _advance(self) -> None:
+        """Do what follows from a response: finish an ended stream, let the worker act, and send any new outcomes."""
         if self._last is not None and not (self._unanswered or self._ended.done()):
             self._finish(self._last)
         self._source.worker.advance()

@@ -64,7 +64,10 @@ class DuplicateKeeper:
         queue.owner.after(Finished, self._note_end)
 
     def _note_end(self, change: Finished) -> None:
-        """The hold must not wait for the periodic work, since the broker may be about to stop for days."""
+        """Start to hold back the retention of the results topic as soon as the first duplicate has a record.
+
+        The hold must not wait for the periodic work, since the broker may be about to stop for days.
+        """
         if change.outcome == "duplicate" and change.records and self._range.is_empty:
             self._holding.start()
 

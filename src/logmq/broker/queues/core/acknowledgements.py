@@ -54,6 +54,7 @@ def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes
 
 
 def _apply(queue: Queue, ack: Ack, held: dict[Lock, list[int]], results: Mapping[int, bytes] | None) -> None:
+    """Apply an acknowledgement's outcome to the jobs of each lock, and wake workers for any jobs that can start."""
     outcomes = queue.outcomes
     for lock, offsets in held.items():
         if ack.ran_ms:

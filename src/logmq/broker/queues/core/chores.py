@@ -42,6 +42,7 @@ class Chore:
             self._task = None
 
     async def _run(self) -> None:
+        """Run the work until it ends without an exception. An exception is a bug, which is reported and retried."""
         has_failed = False
         while True:
             try:

@@ -13,6 +13,7 @@ def counters_of(owner: StateOwner) -> QueueCounters:
     counters = QueueCounters(running_counts=[0] * (len(JOB_BUCKETS_S) + 1))
 
     def count_finished(change: Finished) -> None:
+        """Count finished jobs as done, dead or duplicates."""
         if change.outcome == "done":
             counters.done += len(change.offsets)
         elif change.outcome == "failed":
@@ -24,6 +25,7 @@ def counters_of(owner: StateOwner) -> QueueCounters:
         counters.dead += len(change.failures)
 
     def count_malformed(change: MessagesRead) -> None:
+        """Count the jobs as dead that have failed as soon as their messages were read."""
         counters.dead += len(change.failed)
 
     def count_retried(change: Requeued) -> None:

@@ -69,7 +69,7 @@ class Demand(ABC):
         self.unregister()
 
     def take_last_turn(self) -> None:
-        """Let all others be served before it, since it has got jobs, or has only now become free."""
+        """Let all other workers be served before this one, which has just got jobs or has only now become free."""
         self.turn = next(_turns)
 
     @property
@@ -110,7 +110,7 @@ class Demand(ABC):
             set_outcome(self._woken, None, None)
 
     def set_credit(self, credit: int) -> None:
-        """Change how many jobs it may get."""
+        """Change how many jobs the worker may get. Without credit it leaves the line, and with new credit it joins."""
         had_credit = self.credit > 0
         self.credit = credit
         if not credit:

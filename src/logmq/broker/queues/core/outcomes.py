@@ -147,6 +147,7 @@ class Outcomes:
             self._count_duration(ended_ms - lock.started_ms, len(offsets))
 
     def _count_duration(self, duration_ms: int, count: int) -> None:
+        """Add `count` attempts of this duration to the histogram of running times."""
         duration_s = max(0, duration_ms) / 1000
         self.counters.running_counts[bisect_left(JOB_BUCKETS_S, duration_s)] += count
         self.counters.running_s += count * duration_s

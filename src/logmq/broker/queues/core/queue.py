@@ -296,6 +296,7 @@ class Queue:
         owner.after(Sought, lambda _: self.parking.refusals.forget_jobs())
 
     def _note_read(self, change: MessagesRead) -> None:
+        """Block newly read jobs that wait for their keys, and watch the due times and deadlines of new jobs."""
         if change.ready and self.chains.orders is not None:
             self.chains.block_followers(change.partition, packed_offsets(change.ready))
         if self.chains.orders is not None and self.chains.has_reached_boundary:
@@ -669,7 +670,7 @@ class Queue:
         return self.gate.has_unexamined_jobs or any(jobs.ready.count and jobs.most_urgent()[0] for jobs in partitions)
 
     def note_served(self) -> None:
-        """Let the other queues of its workers go first."""
+        """Note that this queue has handed out jobs, so that the other queues of its workers go first."""
         self.served_turn = next(_turns)
 
     def start_ordinary(self, index: int, messages: Selection, demand: Demand, *, is_plain: bool) -> None:
@@ -860,6 +861,7 @@ class Queue:
         self.apply(ResultsMoved.updating(self.state.number, update))
 
     def _start_lock(self, lock: Lock) -> None:
+        """Set the time at which a lock expires, and move the queue's timer if no other lock expires earlier."""
         lock.expires_s = self._lock_clock.monotonic() + lock.duration_ms / 1000
         if lock.expires_s < self._expiry_s:
             self._expiry_s = lock.expires_s

@@ -112,6 +112,7 @@ class Recorder:
             self._owner.apply(Finished.of(self._state.number, 0, [], records))
 
     def _ends_of(self, lock: Lock, offsets: Iterable[int], outcome: RecordOutcome, error: str) -> list[JobEnd]:
+        """Describe how the attempt of each of these jobs of a lock has ended, for the jobs' records."""
         index = lock.partition
         jobs = self._state.partitions[index]
         revived = jobs.revived

@@ -102,6 +102,7 @@ class Gate(QueueGate):
         served.results.on_stored(self._note_recorded)
 
     def _note_read(self, queue: Queue, change: MessagesRead) -> None:
+        """Examine newly read jobs that have conditions, and tell the dependants of those that have failed."""
         if change.gated:
             self._examine(Source(queue, change.partition), change.gated)
         if self._conditions is None:
@@ -147,6 +148,7 @@ class Gate(QueueGate):
             self._work.start()
 
     def _note_end(self, queue: Queue, change: Finished | Failed) -> None:
+        """Tell the jobs that wait for other jobs, as their parents or for their keys, that these jobs have ended."""
         if self._conditions is None:
             return
         source = Source(queue, change.partition)
@@ -156,6 +158,7 @@ class Gate(QueueGate):
             self._conditions.remove(source, change.offsets, change.outcome)
 
     def _pass_keys_on(self, _change: Finished | Failed) -> None:
+        """Give the exclusive keys that ended jobs have released to the next jobs in line."""
         if self._conditions is not None:
             self._conditions.exclusion.pass_keys_on()
             self._start_if_due()

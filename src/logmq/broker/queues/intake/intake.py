@@ -123,6 +123,7 @@ class Intake:
         return [index for index in range(topic.partition_count) if self._has_capacity(topic, index)]
 
     def _has_capacity(self, topic: TopicMetadata, index: int) -> bool:
+        """Whether to read more of a partition: workers lack jobs, or the limit on reading ahead is not reached."""
         jobs = self._state.partitions[index]
         if self._queue.waiters and (not jobs.ready.count or self._queue.batches.filling.needs_jobs(index)):
             return True  # however many jobs wait for their keys, the next one may have another key
@@ -209,7 +210,7 @@ class Intake:
         return self._catch_up_end_s is not None or bool(self._to_catch_up(range(topic.partition_count), count))
 
     def _has_read_all(self, topic: TopicMetadata) -> bool:
-        """Whether it waits at the end of every partition. This is quicker than looking at each."""
+        """Whether the intake waits at the end of every partition. This is quicker than looking at each."""
         watches_all = self._watch is not None and len(self._watch[1]) == topic.partition_count
         return watches_all and not self._arrived and not self._queue.context.ends.has_pending_commit(topic.name)
 
@@ -475,7 +476,7 @@ class Intake:
 
     @property
     def is_at_end(self) -> bool:
-        """Whether it waits for new messages, and has none to read or to enter."""
+        """Whether the intake waits for new messages, and has none to read or to enter."""
         return self._watch is not None and bool(self._watch[1]) and not self._arrived
 
     def watch_again(self) -> None:

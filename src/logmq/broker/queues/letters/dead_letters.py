@@ -117,6 +117,7 @@ class DeadLetters:
                 await self._context.registry.update(group, topic, has_unique_name=True)
 
     def _note_malformed(self, change: MessagesRead) -> None:
+        """Start to move jobs to the dead-letter topic, if some have failed as soon as their messages were read."""
         if change.failed:
             self._start()
 
@@ -356,6 +357,7 @@ class DeadLetters:
         return dict(sorted(keys.items()))
 
     async def _messages(self, selection: Selection, index: int, offsets: list[int]) -> dict[int, BatchRecord | None]:
+        """Read the messages at these offsets. For one that the topic no longer has, use its dead letter, or None."""
         await self._queue.context.reader.select_into(selection, self._queue.topic(), index, offsets)
         for damaged in selection.damaged:
             self._damage.note(index, damaged)

@@ -117,6 +117,7 @@ class TopicEnds:
         return topic in self._ends and bool(self._ends[topic].changed)
 
     def _on_commit(self, partition: TopicPartition) -> None:
+        """Note a commit to a partition, and tell the waiting queues now, or together with other commits later."""
         end = self._ends[partition.topic]
         end.changed[partition.index] = end.changed.get(partition.index, 0) + 1
         if end.is_gathering:

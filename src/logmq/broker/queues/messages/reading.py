@@ -208,6 +208,7 @@ class Window:
     )
 
     def __init__(self, topic: TopicMetadata, chunk: Chunk, positions: Positions) -> None:
+        """Find where the frames or batches of a chunk begin, without decoding their records."""
         self._positions = positions
         self.chunk = chunk
         self.size = len(chunk.data)
@@ -527,6 +528,7 @@ class JobReader:
     # -- the cache ---------------------------------------------------------------------------------------------------
 
     def _find(self, source: _Source, offset: int) -> Window | None:
+        """The cached window of a partition that has the message at this offset, if any."""
         windows = self._windows.get(source, ())
         number = bisect_right(windows, offset, key=_first_offset) - 1
         if number >= 0 and offset < windows[number].chunk.next_offset:

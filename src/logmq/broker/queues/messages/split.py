@@ -59,7 +59,7 @@ class Split:
     __slots__ = ("body", "header", "offsets", "positions")
 
     def __init__(self, header: BatchHeader, body: bytes, positions: array[int] | None = None) -> None:
-        """`positions` are those of an earlier split of the same batch. Raises: MalformedRecord."""
+        """Find the records of a batch. `positions` are those of an earlier split of it. Raises: MalformedRecord."""
         self.header = header
         self.body = body
         self.positions = _positions(body, header.record_count) if positions is None else positions

@@ -67,6 +67,10 @@ def _check_duration(ack: Ack, duration_ms: int) -> None:
 
 
 def _check_json(ack: Ack, json: bytes) -> None:
+    """Check that the JSON in an acknowledgement belongs to one job, is small enough, and is valid.
+
+    Raises: InvalidJobRequest, MessageTooLarge.
+    """
     what, size_max = _JSON_LIMITS[ack.outcome]
     if len(ack.offsets) != 1:
         raise InvalidJobRequest(f"{what} must belong to exactly one job")

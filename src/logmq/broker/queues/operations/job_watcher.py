@@ -119,6 +119,7 @@ class JobWatcher:
         return allowed
 
     def _is_open(self, watch: _Watch) -> bool:
+        """Whether this watch is still in use, and has been neither closed nor replaced."""
         return self._watches.get(watch.id) is watch
 
     def _fail(self, watches: Iterable[_Watch], error: LogMQError) -> None:
@@ -139,11 +140,13 @@ class JobWatcher:
         self._start_lookups()
 
     def _start_lookups(self) -> None:
+        """Start tasks that look up the jobs of unread watches, up to the limit on concurrent lookups."""
         for _ in range(min(len(self._unread), self._lookups_max - self._lookup_count)):
             self._lookup_count += 1
             self._tasks.start(self._look_up_unread())
 
     async def _look_up_unread(self) -> None:
+        """Look up the jobs of unread watches one after another, while there is room for their reports."""
         try:
             while self._unread and self._lookup_count <= self._lookups_max and self._has_room():
                 _, watch = self._unread.popitem(last=False)
@@ -154,9 +157,14 @@ class JobWatcher:
             self._lookup_count -= 1
 
     def _has_room(self) -> bool:
+        """Whether the reports that the client has yet to take leave room for another."""
         return self._news_size < min(WATCHER_UNSENT_SIZE_MAX, self._transit.answer_size_max)
 
     async def _look_up(self, watch: _Watch) -> None:
+        """Look up a watch's job, and report it if it has ended. Otherwise leave the watch to the poll of its queue.
+
+        The lookup for a connection's only watch is a long poll itself.
+        """
         if watch.queue in self._deferred:
             self._defer(watch)
             return
@@ -173,6 +181,7 @@ class JobWatcher:
             self._report(watch, job)
 
     def _report(self, watch: _Watch, job: JobReport) -> None:
+        """Close the watch of a job that has ended, and keep the job's report for the client to take."""
         size = _NEWS_SIZE + len(job.result or b"") + len(job.error)
         if job.record is not None:
             size += size_of(job.record)

@@ -336,6 +336,10 @@ class Queues:
 
     @routed("queues.job")
     async def _job(self, group: str, topic: str, id: JobId, wait_ms: int = 0, with_history: bool = False) -> JobReport:
+        """On the group's coordinator, wait up to `wait_ms` for a job to end, and return its report.
+
+        Durability: an end is reported only once it is stored.
+        """
         coordinator = self.coordinators.of(group)
         served = coordinator.find(group, topic)
         with Share(self._context.logs.transit.answers) as share:

@@ -176,7 +176,10 @@ class Results:
         return last if last is not None and last.duplicate_of is not None else None
 
     def _unmoved_end(self, id: JobId) -> JobResult | None:
-        """The newest one, cut down to this job if it is one of many that were cancelled together."""
+        """A job's newest record that has not been moved yet, if any.
+
+        A record of many jobs that were cancelled together is cut down to this job.
+        """
         unmoved = self._state.unmoved_results
         keys = self._state.end_keys(id)
         if id in self._queue.cancelled:
@@ -273,6 +276,7 @@ class Results:
         return self.summaries.expired_ms()
 
     def _is_kept(self, end: StoredEnd, expired_ms: int) -> bool:
+        """Whether a record may be shown: it has not expired, and the queue's settings ask for it."""
         return end.time_ms > expired_ms and self._is_wanted(end) and not self._is_only_counted(end)
 
     @property
@@ -281,9 +285,11 @@ class Results:
         return self._state.summary.handler is not None and not self._queue.settings.keeps_records
 
     def _is_only_counted(self, end: StoredEnd) -> bool:
+        """Whether a record has no result, and is stored only so that its job is counted."""
         return end.result is None and self._only_counts
 
     def _is_wanted(self, end: StoredEnd) -> bool:
+        """False for the record of a message that calls no task and has no result, if the queue records only tasks."""
         is_other_message = end.record is not None and end.record.task is None and end.record.enqueued_ms is not None
         return not (is_other_message and end.result is None and self._queue.settings.records_only_tasks)
 
@@ -448,12 +454,17 @@ class Results:
                     await self._has_moved.wait()
 
     def _start(self, _change: object = None) -> None:
+        """Start to move results to their topic if any are waiting, and count the memory that they use meanwhile."""
         if self._state.unmoved_results and self._queue.closed is None:
             self._mover.start()
             if self._state.unmoved_size > self._share.size + TRANSIT_SMALL_SIZE:
                 self._share.hold(self._state.unmoved_size)
 
     async def _run(self) -> None:
+        """Move results to their topic in batches until none is left.
+
+        After a failure, report a problem and try again.
+        """
         pause_s = _GATHER_S
         while self._state.unmoved_results:
             await asyncio.sleep(pause_s)

@@ -38,6 +38,7 @@ class Columns:
     __slots__ = ("attempts", "offsets", "top", "values", "wake")
 
     def __init__(self, offsets: Iterable[int] = (), values: Iterable[int] = (), attempts: Iterable[int] = ()) -> None:
+        """Hold jobs as three parallel arrays: their offsets, their values and their attempts."""
         self.offsets = array("q", offsets)
         self.values = array("q", values)
         self.attempts = array("H", attempts)
@@ -94,7 +95,7 @@ class Columns:
 
     @classmethod
     def unpack(cls, data: bytes) -> Columns:
-        """The opposite of `pack`."""
+        """Decode jobs from the stored form that `pack` makes."""
         size = 8 * (len(data) // _ENTRY_SIZE)
         columns = cls(data[:size], data[size : 2 * size], data[2 * size :])  # an array takes bytes as its memory
         return columns if sys.byteorder == "little" else columns._swapped()
@@ -273,7 +274,7 @@ class JobList:
         return _pieces(self._frozen)
 
     def _changing(self, number: int) -> Columns:
-        """A block that is about to be changed."""
+        """The block with this number, for a change. If a snapshot still needs its contents, they are copied first."""
         block = self._blocks[number]
         if self._frozen and self._frozen.get(block) is block:
             self._frozen[block] = Columns().extend(block)
@@ -332,7 +333,7 @@ class JobList:
         return number, bisect_left(blocks[number].offsets, offset)
 
     def _added(self, number: int, values: Sequence[int]) -> None:
-        """Called after a block has received these values."""
+        """Update the count and the bounds after a block has received these values, and split it if it is too big."""
         block = self._blocks[number]
         self.count += len(values)
         block.top = max(block.top, max(values))  # noqa: PLW3301 - unpacking them takes longer
@@ -346,6 +347,7 @@ class JobList:
             self._lower(second, min(second.values))
 
     def _lower(self, block: Columns, value: int) -> None:
+        """Lower a block's `wake` to this value, unless it is lower already."""
         block.wake = min(block.wake, value)
 
     # -- removing ------------------------------------------------------------------------------------------------------
@@ -407,6 +409,7 @@ class JobList:
             self._delete(number, first, stop)
 
     def _delete(self, number: int, start: int, stop: int) -> None:
+        """Remove the jobs `[start, stop)` from the block with this number, and the block itself if it is then empty."""
         block = self._changing(number)
         block.delete(start, stop)
         self.count -= stop - start

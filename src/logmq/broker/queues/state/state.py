@@ -141,7 +141,7 @@ class QueueState:
         return self.move is not None and self.move.partition == index and offset in self.move.offsets
 
     def apply(self, change: Change) -> None:
-        """Make a change."""
+        """Apply one change to the queue's state in memory, both while the queue runs and while it is loaded."""
         match change:
             case Locked():
                 lock = change.lock
@@ -201,6 +201,7 @@ class QueueState:
                     self._note_snooze(id, reason)
 
     def _add_lock(self, jobs: PartitionState, lock: Lock) -> None:
+        """Mark the jobs of a lock as running, and remember that the lock's token has been used."""
         jobs.running.update(dict.fromkeys(lock.attempts, lock))
         if self.tokens and self.tokens[-1].end == lock.token:
             self.tokens[-1] = Range(self.tokens[-1].start, lock.token + 1)
@@ -231,6 +232,7 @@ class QueueState:
                 self._note_snooze(JobId(change.partition, offset), change.snooze_reason)
 
     def _add_jobs(self, jobs: PartitionState, change: MessagesRead) -> None:
+        """Enter newly read jobs as ready, delayed, gated or failed, and move the partition's cursor past them."""
         jobs.cursor = change.cursor
         if change.gaps is not None:
             jobs.gaps = change.gaps
@@ -273,6 +275,7 @@ class QueueState:
         blocks.append(block)
 
     def _add_results(self, results: list[JobResult]) -> None:
+        """Keep results and records until they are moved to their topic. Each replaces an earlier one with its key."""
         for result in results:
             if result.key in self.unmoved_results:
                 self._forget_results([result.key])
@@ -328,6 +331,10 @@ class QueueState:
             self.snooze_reasons.pop(JobId(index, offset), None)
 
     def _finish(self, jobs: PartitionState, change: Finished) -> None:
+        """Remove finished jobs, and keep their results and records.
+
+        Jobs that have not been read yet count as cancelled.
+        """
         offsets = change.offsets
         if self.snooze_reasons:
             self._forget_snoozes(change.partition, offsets)

@@ -118,7 +118,7 @@ class JobResult(Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def size(self) -> int:
-        """About how many bytes it takes."""
+        """About how many bytes this result takes."""
         size = len(self.value or b"") + _RESULT_OVERHEAD
         if (end := self.end) is None:
             return size

@@ -219,6 +219,7 @@ class StateLog:
         return sum([len(state.dedup_ids) for state in self.queues.values()])
 
     def _write_soon(self) -> None:
+        """Make sure that the pending rows are written after `QUEUE_WRITE_DELAY_S`, even if nobody waits for them."""
         if self._timer is None and not self.is_closed:
             self._timer = self._loop.call_later(QUEUE_WRITE_DELAY_S, self._write_late)
 
@@ -268,16 +269,19 @@ class StateLog:
             self._sharing_timer = self._loop.call_later(QUEUE_SHARING_DELAY_S, self._stop_sharing)
 
     def _join_commit(self) -> None:
+        """Add the pending rows to a commit that is about to be made anyway, if anybody is waiting for them."""
         self._joins_commit = False
         if self._waiting:
             self._write(at_once=False)
 
     def _stop_sharing(self) -> None:
+        """Stop waiting for a commit to share, and request one if anybody is still waiting."""
         self._sharing_timer = None
         if self._waiting:
             self._request_write()
 
     def _write_late(self) -> None:
+        """Request a write, since the pending rows have waited for `QUEUE_WRITE_DELAY_S`."""
         self._timer = None
         self._request_write()
 
@@ -289,6 +293,7 @@ class StateLog:
                 self._store.request_commit(self._write_if_due)
 
     def _write_if_due(self) -> None:
+        """Write the pending rows now, unless another write has taken them since this one was requested."""
         if self._is_write_due:
             self._write(at_once=True)
 
@@ -322,6 +327,7 @@ class StateLog:
         return size > 2 * MIB and 3 * size > self._weight
 
     def _appended(self, appending: Appending) -> None:
+        """End the write in progress with the result of its append."""
         (result,) = appending.result()
         self._end_write(result if isinstance(result, LogMQError) else None)
 
@@ -343,6 +349,7 @@ class StateLog:
             del rows[:count]
 
     def _end_write(self, error: LogMQError | None) -> None:
+        """Tell all who wait for a write how it has ended. Allow the next write, or start to recover from the error."""
         if self.is_closed:
             return
         waiting = self._writing or ()
@@ -373,6 +380,7 @@ class StateLog:
         )
 
     def _allow_write(self) -> None:
+        """Note that no write is in progress, and request a commit if the next write is due."""
         if not self.is_closed:
             self._writing = None
             if self._is_write_due:
@@ -422,6 +430,7 @@ class StateLog:
         return all_stored(await self._start_append(rows, at_once=True))[0].first_offset
 
     def _start_append(self, rows: list[bytes], *, at_once: bool) -> Appending:
+        """Encode rows as frames, and start to append them to the state log's partition."""
         data, starts = frames.encode(rows)
         return self._store.append([Append(self._partition, data, starts, starts, len(data))], at_once=at_once)
 

@@ -66,7 +66,7 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
 
     @classmethod
     def of(cls, message: BatchRecord | None) -> Enqueued:
-        """It is empty if the message has been deleted."""
+        """What a job's message says about the job, such as its task and its times. Empty for a deleted message."""
         if message is None:
             return cls()
         task, uuid = identity_in(message.value, message.headers)
@@ -144,7 +144,7 @@ class StoredEnd(msgspec.Struct, gc=False):
 
     @property
     def has_next_attempt(self) -> bool:
-        """Whether it is about an attempt after which the same job has gone on."""
+        """Whether this record is about an attempt after which the same job has gone on."""
         return self.outcome == "retried" and not self.is_reported
 
     @property
@@ -279,6 +279,7 @@ def _provisional(record: JobRecord) -> JobRecord:
 
 
 def _waited_ms(record: JobRecord, message: Enqueued) -> int | None:
+    """For how long a job was due before its first attempt started; None for a later attempt, or if that is unknown."""
     if record.attempts != 1 or record.started_ms is None or message.due_ms is None:
         return None
     return max(0, record.started_ms - message.due_ms)  # the producer's clock may be ahead

@@ -35,6 +35,7 @@ class UnstoredEnds:
                 self._include_from(change, 0)
 
     def _include_from(self, change: Scanned | Purged | Sought, offset: int) -> None:
+        """Note that a change may have ended any job of its partition from this offset on."""
         key = change.queue, change.partition
         self._starts[key] = min(offset, self._starts.get(key, NEVER))
 

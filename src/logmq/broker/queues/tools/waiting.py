@@ -43,6 +43,10 @@ async def wait_for_job(served: ServedQueue, id: JobId, wait_ms: int, share: Shar
 async def _current_report(
     served: ServedQueue, id: JobId, message: BatchRecord | None, share: Share, *, with_history: bool
 ) -> JobReport:
+    """The report on a job as it is now, with its memory counted in `share`.
+
+    The queue is first brought up to date, unless the job is known to have finished.
+    """
     if with_history or not has_unmoved_result(served, id):  # no background work changes a job that is done
         if not (served.queue.context.logs.alone and is_finished(served, id)):  # in a cluster, bounds may be stale
             await bring_up_to_date(served)  # first, since this may take so long that the share would be overdue
@@ -52,6 +56,7 @@ async def _current_report(
         return job
 
     async def find(_size_max: int) -> JobReport:
+        """Look the job up, by the quick way if the queue still has its result."""
         if not with_history and has_unmoved_result(served, id):
             return await find_done_job(served, id, message)
         return await find_job(served, id, with_history=with_history)
@@ -62,6 +67,7 @@ async def _current_report(
 
 
 def _size_of(job: JobReport) -> int:
+    """The bytes of a job's value and result, which make up most of its report."""
     value = None if job.record is None else job.record.value
     return len(value or b"") + len(job.result or b"")
 

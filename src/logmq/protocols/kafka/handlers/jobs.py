@@ -149,7 +149,10 @@ def _end_stream(context: KafkaContext) -> None:
 
 
 def _request(frame: Frame, ack_count_max: int) -> JobsRequest:
-    """A request, without what only brokers may set or a long poll would keep in vain. Raises: InvalidJobRequest."""
+    """Decode and check a worker's request. Raises: BadFrame, InvalidJobRequest.
+
+    The result leaves out what only brokers may set, and what a long poll would keep in vain.
+    """
     body = memoryview(frame.data)[frame.position :]
     try:
         if len(body) > TRANSIT_SMALL_SIZE:

@@ -117,10 +117,12 @@ async def watch_keys_frame(frame: Frame, context: KafkaContext) -> bytes:
 
 
 def _may_read(context: KafkaContext, topic: str) -> bool:
+    """Whether the client may read this topic."""
     return context.access.may(Operation.READ, ResourceType.TOPIC, topic)
 
 
 def _may_read_jobs(context: KafkaContext, group: str, topic: str) -> bool:
+    """Whether the client may see a queue's jobs: it must be allowed to describe the group and read the topic."""
     return context.access.may(Operation.DESCRIBE, ResourceType.GROUP, group) and _may_read(context, topic)
 
 
@@ -146,6 +148,7 @@ def _watcher_of(context: KafkaContext) -> KeyWatcher:
 
 
 def _request(frame: Frame, decoder: msgspec.msgpack.Decoder[R]) -> R:
+    """Decode the MessagePack body of one of LogMQ's own requests. Raises: BadFrame."""
     try:
         return decoder.decode(memoryview(frame.data)[frame.position :])
     except (msgspec.DecodeError, ValueError, RecursionError) as error:

@@ -132,6 +132,7 @@ def _named(topic: TopicData, context: KafkaContext) -> TopicData:
 
 
 def _needs_opening(request: ProduceRequest, data: TopicData, context: KafkaContext) -> bool:
+    """Whether a topic of the request may have to be created, looked up or converted before its batches are stored."""
     needs_keys = partial(_needs_keys, request, data, context)
     return needs_opening(context, data.name, needs_keys, auto_create=context.config.auto_create_topics)
 
@@ -221,6 +222,7 @@ class _Appending:
     __slots__ = ("_finish", "add_done_callback", "appending", "done")
 
     def __init__(self, appending: Appending, finish: Callable[[list[AppendResult]], bytes | None]) -> None:
+        """Wrap appends in progress. `finish` makes the response from their results."""
         self.appending = appending
         self._finish = finish
         self.done = appending.done
@@ -249,6 +251,11 @@ def _append(
 
 
 def _store(request: ProduceRequest, context: KafkaContext, appends: list[Append]) -> Appending:
+    """Start to store the checked appends of a request.
+
+    Appends that an outdated key layout has placed are refused, and those of a relay are checked against its fencing
+    tokens.
+    """
     if request.has_layout_versions and (refusals := _misplaced(request, context)):
         # Only the engine knows which of the batches an earlier attempt has stored.
         other = Throttled("another partition of the request was refused")
@@ -330,7 +337,7 @@ def _charge_for_compressed(request: ProduceRequest, context: KafkaContext) -> No
 
 
 def _request_error(request: ProduceRequest, context: KafkaContext) -> LogMQError | None:
-    """An error that affects the whole request."""
+    """The error that refuses the whole request, if any: an invalid `acks`, or no right to its transactional id."""
     if request.acks not in _ACKS:
         return InvalidRequiredAcks(request.acks)
     if request.transactional_id is not None:
@@ -367,6 +374,7 @@ async def _checked_on_thread(
 def _outcome(
     appends: list[Append], name: str, data: PartitionData, context: KafkaContext, checked: EncodedBatches | LogMQError
 ) -> PartitionResult:
+    """Note the outcome of one partition's check. If its batches are valid, add their append to `appends`."""
     if isinstance(checked, EncodedBatches):
         appends.append(checked.append)
         return PartitionResult(data.partition, len(appends) - 1, checked.append_time_ms, None, checked.plain_count)

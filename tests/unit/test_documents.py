@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import tomllib
 from pathlib import Path
@@ -75,6 +76,32 @@ def test_the_files_that_documents_name_exist() -> None:
     ]:
         for name in re.findall(r"`([\w/]+\.py)`", document.read_text()):
             assert any(file.endswith(f"/{name}") for file in files), f"{document.name}: {name}"
+
+
+def functions_in(file: Path) -> set[str]:
+    """The names of a module's functions, and of its methods as `Class.method`."""
+    module = ast.parse(file.read_text())
+    scopes = [("", module), *[(f"{node.name}.", node) for node in module.body if isinstance(node, ast.ClassDef)]]
+    return {
+        prefix + node.name
+        for prefix, scope in scopes
+        for node in scope.body
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+    }
+
+
+def test_each_step_of_a_job_begins_at_a_function_that_exists() -> None:
+    """ARCHITECTURE.md names a function as "`Class.method` in `file.py`", with the path below src/logmq."""
+    section = (ROOT / "ARCHITECTURE.md").read_text().partition("## The path of a job\n")[2].partition("\n## ")[0]
+    named_function = r"`([\w.]+)`\s+in\s+`([\w/]+\.py)`"
+
+    steps = re.findall(r"^\d+\. .*", section, re.MULTILINE)
+    assert steps
+    for step in steps:
+        assert re.search(f"Begin at {named_function}", step), step
+
+    for function, path in re.findall(named_function, section):
+        assert function in functions_in(ROOT / "src" / "logmq" / path), f"{path} has no {function}"
 
 
 def test_every_promise_has_its_tests() -> None:

@@ -170,7 +170,7 @@ class Channel(base.StdChannel):
 
     @translating_errors
     def queue_unbind(self, queue: str, exchange: str, routing_key: str = "", **_: Any) -> None:
-        """Undo `queue_bind`."""
+        """Remove the binding of a queue to an exchange with this routing key."""
         if (temporary := self._temporary_part(queue)) is not None:
             temporary.unbind(exchange, self._matching_of(exchange), routing_key or "")
         if queue not in self._temporary:

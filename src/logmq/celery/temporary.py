@@ -154,7 +154,7 @@ class TemporaryQueue:
         return copy
 
     def unbind(self, exchange: str, exchange_type: str, routing_key: str) -> None:
-        """Undo `bind`."""
+        """Stop receiving the messages of an exchange that match this routing key."""
         if exchange in self._sources:
             self._sources[exchange].bindings -= {(exchange_type, routing_key)}
 
@@ -166,7 +166,7 @@ class TemporaryQueue:
         self.notify()
 
     def remove_consumer(self, wake: Callable[[], None]) -> None:
-        """Undo `add_consumer`."""
+        """Remove a consumer. After the last one, the queue stops reading its sources."""
         with self.changed:
             self.consumers.remove(wake)
             self.changed.notify_all()

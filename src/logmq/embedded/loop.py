@@ -58,7 +58,7 @@ class _SharedThread(selectors.SelectSelector):
         asyncio.events._set_running_loop(loop)
 
     def leave(self) -> None:
-        """Undo `enter`."""
+        """Hide our event loop from asyncio, and restore the running loop of the other greenlets."""
         asyncio.events._set_running_loop(self._others_loop)
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:

@@ -100,6 +100,7 @@ class DateChanges:
         return change_ms if abs(change_ms) >= DATE_CHANGE_MIN_MS else 0
 
     def _passed_ms(self) -> int:
+        """A monotonic time in milliseconds that includes the time for which the machine was suspended."""
         return int((self._clock.monotonic() + _asleep_s()) * 1000)
 
 

@@ -150,6 +150,7 @@ class Watchdog:
         await self._probes.cancel()
 
     def _wake_at(self, due_s: float) -> None:
+        """Set the timer for the next check, in place of any earlier one. An infinite time sets none."""
         if self._timer is not None:
             self._timer.cancel()
         self._due_s = due_s

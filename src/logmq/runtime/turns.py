@@ -95,7 +95,7 @@ class Turns:
         self._count = self._left = count
 
     async def next(self) -> None:
-        """To be called before each item."""
+        """Count one item, and first let the event loop run if the turn is used up. Call this before each item."""
         if not self._left:
             self._left = self._count
             await asyncio.sleep(0)

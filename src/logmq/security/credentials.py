@@ -101,7 +101,7 @@ class Credential(Struct, frozen=True):
 
     @classmethod
     def from_fields(cls, mechanism: Mechanism, fields: dict[str, Any]) -> Credential:
-        """The opposite of `to_fields`."""
+        """Rebuild a credential from the stored fields that `to_fields` has made."""
         salt, stored_key, server_key = [b64decode(fields[name]) for name in ("salt", "stored_key", "server_key")]
         return cls(mechanism, salt, fields["iterations"], stored_key, server_key)
 

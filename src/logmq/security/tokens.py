@@ -56,7 +56,7 @@ class Token(Struct, frozen=True):
 
     @classmethod
     def from_entry(cls, key: str, entry: str) -> Token:
-        """The opposite of `to_entry`."""
+        """Rebuild a token from its entry in `Meta`."""
         user, _, name = key.partition("/")
         kept = json.loads(entry)
         return cls(user, name, kept["hash"], kept["created_ms"], kept["expires_ms"])

@@ -66,7 +66,7 @@ class User(Struct, frozen=True):
 
     @classmethod
     def from_entry(cls, name: str, entry: str) -> User:
-        """The opposite of `to_entry`."""
+        """Rebuild a user from its entry in `Meta`."""
         kept = json.loads(entry)
         credentials = _from_fields(kept["scram"])
         previous = _from_fields(kept.get("previous", {}))

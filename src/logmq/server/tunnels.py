@@ -198,7 +198,10 @@ class _ServedTunnel(Tunnel):
         self._loop.call_soon(self._continue)
 
     def write_eof(self) -> None:
-        """Also close our side of TCP, after which a router closes at once, even if its client is not reading."""
+        """End the tunnel's output, and close our side of TCP.
+
+        A router then closes at once, even if its client is not reading.
+        """
         super().write_eof()
         if self._outer.can_write_eof():
             self._outer.write_eof()

@@ -62,7 +62,10 @@ def copy_partition(original: TopicPartition, log_id: int) -> TopicPartition:
 
 
 def original_of(copy: TopicPartition) -> tuple[TopicPartition, int] | None:
-    """The reverse of `copy_partition`; None if this is not a copy, or if its name may have been shortened."""
+    """The original partition and the log id that a copy is named after.
+
+    None if this is not a copy, or if its name may have been shortened.
+    """
     topic, sign, log_id = copy.topic.partition(_COPY_SIGN)
     if sign and len(topic) < _NAME_SIZE:
         return (TopicPartition(topic, copy.index), int(log_id, 16))

@@ -423,7 +423,7 @@ class LedRecords(RecordStore, Protocol):
         ...
 
     def unwatch(self, partition: TopicPartition, watcher: Callable[[TopicPartition], None]) -> None:
-        """Undo `watch`. A call for a commit that is being announced right now may still follow."""
+        """Stop calling a watcher. A call for a commit that is being announced right now may still follow."""
         ...
 
 

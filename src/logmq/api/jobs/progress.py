@@ -38,6 +38,7 @@ async def report_progress(cluster: ClusterClient, worker: JobWorker, tasks: Task
 
 
 async def _report_forever(links: JobLinks, worker: JobWorker, watch: CancellationWatch) -> None:
+    """At intervals, send the progress of running jobs, and watch for the cancellation of jobs that last."""
     earlier: set[Attempt] = set()
     while True:
         await asyncio.sleep(INTERVAL_S * max(1, len(earlier) / _JOBS_PER_INTERVAL))

@@ -138,6 +138,7 @@ class JobLinks:
                     link.exchange(TAKE_JOBS, 0, encoded(request), self.attempt_s).cancel()
 
     async def _use_link(self, group: str, timeout_s: float, use: UseLink) -> JobsResponse:
+        """Run `use` on a connection to the group's coordinator, or to any broker if that is not known."""
         self._retire_stale()
         try:
             if (address := self._coordinators.get(group)) is not None:
@@ -205,6 +206,7 @@ class JobLinks:
             link.close()
 
     async def _use_link_to(self, address: Address, group: str, timeout_s: float, use: UseLink) -> JobsResponse:
+        """Run `use` on an idle or a new connection to this broker, and keep the connection if all goes well."""
         link = self._idle_link(address) or await open_link(address, CLIENT_ID, timeout_s, self._cluster.watchdog)
         self._busy.add(link)
         try:
@@ -240,7 +242,7 @@ class JobLinks:
         return response
 
     async def _stream(self, run: UseLink, link: KafkaLink) -> JobsResponse:
-        """The watchdog ends a stream if the cluster no longer lists its broker, as it ends a long poll."""
+        """Run a stream of jobs under the watchdog, which ends it if the cluster no longer lists its broker."""
         lost = partial(connection_lost, link.address)
         async with self._cluster.watchdog.watching(link.address, inf, lost, hold_s=inf):
             response = await run(link)

@@ -54,11 +54,15 @@ class BrokerWatchdog(Watchdog):
         await self._investigation.cancel()
 
     def _warn_siblings(self, _: Address) -> None:
-        """Also those to other brokers, or a call that needs several would wait for each in turn."""
+        """Make the sibling watchdogs doubt their waits, also those for other brokers.
+
+        Otherwise a call that needs several brokers would wait for each in turn.
+        """
         for sibling in list(self._siblings):
             sibling.doubt()
 
     def _check(self) -> None:
+        """Check all waits, and start to investigate those that have been silent for `SUSPICION_S`."""
         super()._check()
         now_s = monotonic()
         suspect = [wait for wait in self._waits if now_s >= wait.since_s + SUSPICION_S]
@@ -72,4 +76,5 @@ class BrokerWatchdog(Watchdog):
             self._wake_at(due_s)
 
     async def _give_up_if_in_vain(self, suspect: Sequence[Wait]) -> None:
+        """Investigate these silent waits, and give up those that turn out to be in vain."""
         self._give_up(await self._investigate(suspect))

@@ -31,7 +31,7 @@ class KeyTail:
         self._reports.setdefault(key, {})[id] = report
 
     def remove(self, id: int, key: bytes) -> None:
-        """Undo `add`."""
+        """Stop reporting a key's messages to the watch with this id."""
         del self._reports[key][id]
         if not self._reports[key]:
             del self._reports[key]

@@ -113,7 +113,7 @@ class KeyFeed:
             self._is_urgent.set()
 
     def remove(self, key: bytes, waiter: Waiter, *, is_follower: bool) -> None:
-        """Undo `add`."""
+        """Stop telling a waiter or a follower about the records of a key."""
         (self.followers if is_follower else self.waiters).remove(key, waiter)
         if not self.waiters.by_key:
             self._is_urgent.clear()
@@ -275,7 +275,7 @@ class KeyFeeds:
         return feed
 
     def remove(self, feed: KeyFeed, key: bytes, waiter: Waiter, *, is_follower: bool) -> None:
-        """Undo `add`. A feed ends with its last waiter."""
+        """Remove a waiter from a feed, and release its memory. A feed ends with its last waiter."""
         self._size -= _WAITER_SIZE + len(key)
         feed.remove(key, waiter, is_follower=is_follower)
         if not (feed.waiters.by_key or feed.followers.by_key):

@@ -298,7 +298,7 @@ class CommittedOffsets(Table[OffsetsRow]):
         return row.line or f'{{"group":{quoted(row.group)},"membership":null}}'.encode()
 
     def decode(self, data: bytes) -> OffsetsRow:
-        """The opposite of `encode`."""
+        """Parse a stored row: offsets, a group's members, a transaction's decision, or the uptime."""
         fields = json.loads(data)
         if "uptime_ms" in fields:
             return Uptime(fields["uptime_ms"], fields["unused"])

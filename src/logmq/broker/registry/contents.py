@@ -110,7 +110,7 @@ def json_text(fields: dict[str, Any]) -> str:
 
 
 def object_of(text: str | None) -> dict[str, Any]:
-    """The opposite of `json_text`."""
+    """Parse the JSON text of an object. None stands for an empty object."""
     return {} if text is None else msgspec.json.decode(text, type=dict[str, Any])
 
 

@@ -147,7 +147,10 @@ class ScheduleTable(Table[Row]):
         return msgspec.json.encode(row)
 
     def decode(self, data: bytes) -> Row:
-        """The opposite of `encode`. Brokers of earlier versions let clients write anything to the table's topic."""
+        """Parse a stored row. An invalid row is logged, and becomes one that changes nothing.
+
+        Brokers of earlier versions let clients write anything to the table's topic.
+        """
         try:
             row: Row = _ROWS.decode(data)
         except (msgspec.DecodeError, UnicodeError) as error:

@@ -88,7 +88,7 @@ class StreamTable(Table[Row | ProducerRow]):
         return msgspec.json.encode(row)
 
     def decode(self, data: bytes) -> Row | ProducerRow:
-        """The opposite of `encode`."""
+        """Parse a stored row of a stream or of one of its producers."""
         row: Row | ProducerRow = _ROWS.decode(data)
         return row
 

@@ -93,7 +93,7 @@ class Table(ABC, Generic[Row]):
 
     @abstractmethod
     def decode(self, data: bytes) -> Row:
-        """The opposite of `encode`."""
+        """Parse a row from the bytes that `encode` has made."""
 
     @abstractmethod
     def key(self, row: Row) -> Hashable:

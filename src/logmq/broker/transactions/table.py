@@ -59,7 +59,7 @@ class TransactionTable(Table[TransactionState | Forgotten]):
         return _ENCODER.encode(row)
 
     def decode(self, data: bytes) -> TransactionState | Forgotten:
-        """The opposite of `encode`."""
+        """Parse a stored row: the state of a transactional id, or the note that the id is forgotten."""
         row = _FORGOTTEN.decode(data)
         return row if row.forgotten else _STATE.decode(data)
 

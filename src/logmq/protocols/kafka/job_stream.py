@@ -302,6 +302,7 @@ class JobStream(Demand):
         return not self.is_waiting and self._offer is None and not self._is_prefetching
 
     def _on_heartbeat(self) -> None:
+        """Wake the stream for a take if a queue has asked for one, or if what a take depends on has changed."""
         if self.is_take_due or self._terms() != self._checked_terms:
             self.is_take_due = False
             if self.credit:  # otherwise no take follows

@@ -113,7 +113,7 @@ class _Writer:
 
 
 class _ComparableWriter(_Writer):
-    """Also makes the changes that Java's parser makes. Stored texts lack them, and have to stay as they are."""
+    """Writes a schema with the changes that Java's parser makes. Stored texts lack those, and must stay as they are."""
 
     def _field(self, field: dict[str, Any], space: str) -> dict[str, Any]:
         if "default" in field:

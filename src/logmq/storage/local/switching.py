@@ -85,7 +85,10 @@ class Switch:
                 maintenance.erasure.watch(log)
 
     def _prepare(self) -> bool:
-        """Step 1. Returns whether there are records. Raises: RetriableError."""
+        """Check that each copy ends where its original does, and prepare the switch (step 1).
+
+        Returns whether there are records. Raises: RetriableError.
+        """
         self._commits.sync()
         for copy in self._copies:
             old = self._logs[copy.original]

@@ -53,5 +53,6 @@ class Absence:
         return self._present_s - self._began_s if self._awaited_count else 0
 
     def _on_timer(self) -> None:
+        """Note that the event loop runs, and set the timer for the next check."""
         self.check()
         self._timer = self._loop.call_later(_CHECK_S, self._on_timer)

@@ -138,6 +138,7 @@ class KafkaSource:
         return self._wants_jobs() or (self._streams_when_busy and self.worker.state.is_idle)
 
     async def _supply(self, outlasts_outages: bool, stop: asyncio.Future[None]) -> list[Attempt]:
+        """Ask the broker for jobs until `stop` is done, by a stream or by long polls, and pause after a failure."""
         worker = self.worker
         topics = worker.topics
         now_s = asyncio.get_running_loop().time
@@ -177,6 +178,7 @@ class KafkaSource:
             self._streams_when_busy = True
 
         async def run(link: KafkaLink) -> JobsResponse:
+            """Run a stream on this connection, and let it carry the worker's outcomes and renewals meanwhile."""
             nonlocal is_busy
             if stop.done() or not self._wants_stream():  # that has changed while the connection was opened
                 return JobsResponse()

@@ -45,7 +45,7 @@ async def encode(membership: ClassicMembership) -> dict[str, Any]:
 
 
 def decode(fields: Mapping[str, Any], now_ms: int) -> ClassicMembership:
-    """The opposite of `encode`. The members' sessions begin at `now_ms`."""
+    """Rebuild a classic group's membership from its stored fields. The members' sessions begin at `now_ms`."""
     members = tuple(_decode_member(one, now_ms) for one in fields["members"])
     return ClassicMembership(
         fields["generation"], fields["protocol_type"], fields["protocol_name"], fields["leader"], members

@@ -41,7 +41,7 @@ def encode(group: ConsumerGroup) -> dict[str, Any]:
 
 
 def decode(name: str, fields: Mapping[str, Any], session_timeout_ms: int, now_ms: int) -> ConsumerGroup:
-    """The opposite of `encode`. The members' sessions begin at `now_ms`."""
+    """Rebuild a consumer group from its stored fields. The members' sessions begin at `now_ms`."""
     members = [_decode_member(one, now_ms, session_timeout_ms) for one in fields["members"]]
     target = {one["member_id"]: _owned(one["target"]) for one in fields["members"]}
     return ConsumerGroup.restored(name, session_timeout_ms, fields["epoch"], fields["assignor"], members, target)

@@ -372,6 +372,7 @@ class QueueCoordinator:
             return not served.queue.awaits_topic
 
     async def _forget_if_stale(self, group: str, topic: str) -> None:
+        """Delete a queue if its topic has been deleted."""
         served = self._queues.get((group, topic))
         if served is not None and self._is_stale(served):
             await self._logs.topics.refresh()

@@ -135,6 +135,7 @@ class ParentKeeper:
 
 
 def _versions_of(queues: Sequence[ServedQueue]) -> list[tuple[ServedQueue, int]]:
+    """Each queue with its current version."""
     return [(served, served.queue.state.version) for served in queues]
 
 

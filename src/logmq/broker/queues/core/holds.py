@@ -92,6 +92,7 @@ class StoredStarts:
         return {index: min(start, stored.get(index, 0)) for index, start in starts.items()}
 
     def _note(self, starts: dict[int, int], error: LogMQError | None) -> None:
+        """Remember the start offsets of the queue, once the state that they follow from is stored."""
         # If the disk of a single broker is full, only retention can make room for the state.
         if error is None or self._queue.context.logs.alone:
             self._stored = starts

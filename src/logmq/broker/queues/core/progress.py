@@ -66,6 +66,7 @@ class QueueProgress:
         self._drop(list(self._reports))
 
     def _drop(self, ids: list[JobId]) -> None:
+        """Forget the reported progress of these jobs, and release its memory."""
         for id in ids:
             _, progress = self._reports.pop(id)
             self._grow(-len(progress) - _OVERHEAD)

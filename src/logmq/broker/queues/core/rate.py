@@ -37,7 +37,7 @@ class StartRate:
         self._bucket.tokens -= count
 
     def refund(self, count: int) -> None:
-        """Undo `spend`, for jobs that have not started after all."""
+        """Give back the tokens of `count` jobs that have not started after all."""
         self._bucket.tokens = min(self._bucket.capacity, self._bucket.tokens + count)
 
     def wait_s(self) -> float:
@@ -64,7 +64,7 @@ class StartRate:
         self._batched_count += count
 
     def refund_batched(self, count: int) -> None:
-        """Undo `spend` and `note_batch` for some jobs of the last batch."""
+        """Give back the tokens of `count` jobs of the last batch, and count that batch as smaller."""
         self.refund(count)
         if self._batches:
             started_s, batched_count = self._batches.pop()

@@ -164,6 +164,7 @@ class Gate(QueueGate):
             self._start_if_due()
 
     def _note_recorded(self, uuids: Iterable[str]) -> None:
+        """Tell the jobs that wait for parents that the jobs with these uuids now have records."""
         if self._conditions is not None:
             self._conditions.dependencies.watch.note_recorded(uuids)
             self._start_if_due()

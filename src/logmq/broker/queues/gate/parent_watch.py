@@ -63,7 +63,7 @@ class ParentWatch(Generic[C]):
         return deadline_ms
 
     def remove(self, child: C, uuids: Iterable[str]) -> None:
-        """Undo `add`."""
+        """Stop watching these parents for a child. A parent without children is forgotten."""
         for uuid in uuids:
             if (children := self._children.get(uuid)) is not None:
                 children.pop(child, None)

@@ -105,8 +105,10 @@ class UnreadChildren:
         return {one.index: self._logs.records.bounds(one).high_watermark for one in topic.partitions()}
 
     def _has_read(self, mark: _Mark) -> bool:
+        """Whether the queue has read every partition up to where it ended at this mark."""
         return all(self._first_unread(index) >= end for index, end in mark.ends.items())
 
     def _first_unread(self, index: int) -> int:
+        """The first offset of a partition that the queue has not read."""
         jobs = self._partitions[index]
         return jobs.gaps[0].start if jobs.gaps else jobs.cursor

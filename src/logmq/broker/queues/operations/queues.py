@@ -295,6 +295,7 @@ class Queues:
         return counts
 
     def _here(self) -> list[ServedQueue]:
+        """All queues that this broker coordinates."""
         return [one for coordinator in self.coordinators.all().values() for one in coordinator]
 
     async def jobs(
@@ -571,12 +572,14 @@ class Queues:
             await coordinator.tidy(topic)
 
     async def _tidy_forever(self) -> None:
+        """At intervals, do the periodic work of the queues and update their holds on retention."""
         while True:
             await asyncio.sleep(_TIDY_INTERVAL_S)
             await self.tidy()
             await self._holds.update()
 
     async def _all_start_offsets(self, topics: list[str]) -> Starts:
+        """Ask all brokers from which offsets their queues still need these topics."""
         found = await self._start_offsets(topics)
         router = self.coordinators.router
         for answer in [] if router is None else await router.call_others(self._start_offsets, topics):

@@ -153,6 +153,7 @@ class Activity:
         merged: dict[tuple[int, Slot], Cell] = {}
 
         def known(start_ms: int, slot: Slot) -> Cell | None:
+            """The cell for this interval and slot: the merged one if there is one, or else that of the summary."""
             return merged.get((start_ms, slot)) or intervals.get(start_ms, {}).get(slot)
 
         for start_ms, own_slot, cell in cells:
@@ -313,6 +314,7 @@ def _mostly_fail(failure_count: int, count: int) -> bool:
 
 
 def _cell_of(all_ends: list[StoredEnd], *, has_waits: bool) -> Cell:
+    """Sum up some ended attempts into one cell of the summary: their outcomes, running times and waiting times."""
     ends = [end for end in all_ends if not end.key.endswith(PREFETCHED)]
     failed_batch_count = sum([end.key.endswith(FAILED_BATCH) for end in all_ends]) if len(ends) < len(all_ends) else 0
     records = [end.record for end in ends if end.record is not None]

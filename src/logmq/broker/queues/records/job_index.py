@@ -54,10 +54,12 @@ class IndexedLog(NamedTuple):
 
 
 def _uuid_hashes(uuids: Sequence[str | None]) -> bytes:
+    """A hash of four bytes for each uuid, or 0 for None."""
     return struct.pack(f"<{len(uuids)}I", *[0 if uuid is None else crc32(uuid.encode()) for uuid in uuids])
 
 
 def _id_hashes(ids: Sequence[JobId | None]) -> bytes:
+    """A hash of four bytes for each job's id, or 0 for None."""
     return struct.pack(f"<{len(ids)}I", *[0 if id is None else crc32(b"%d-%d" % id) for id in ids])
 
 
@@ -82,6 +84,7 @@ class _OpenBlock:
         self._offsets = bytearray()
 
     def add(self, offsets: Sequence[int], keys: list[JobKeys]) -> None:
+        """Add the messages at these offsets to the block, each with the uuid and the id of its job."""
         uuids = [uuid for uuid, _ in keys]
         ids = [id for _, id in keys]
         self.count += len(keys)

@@ -34,7 +34,7 @@ class Returns(NamedTuple):
 
     @classmethod
     def of(cls, entry: Entry | None) -> Returns:
-        """The opposite of `entry`."""
+        """Unpack the fields from an entry of a `JobList`. None stands for a job without any such run."""
         if entry is None:
             return cls()
         _, value, no_progress = entry
@@ -65,7 +65,7 @@ class Setbacks(NamedTuple):
 
     @classmethod
     def of(cls, entry: Entry | None) -> Setbacks:
-        """The opposite of `entry`."""
+        """Unpack the fields from an entry of a `JobList`. None stands for a job without setbacks."""
         if entry is None:
             return cls()
         _, value, overcome = entry

@@ -58,7 +58,7 @@ class Destination(NamedTuple):
         return not self.topic_id
 
     def lost(self) -> Destination:
-        """The counterpart that `is_lost`."""
+        """A copy of this destination that is marked as lost."""
         return self._replace(topic_id=0)
 
 

@@ -113,7 +113,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
             self.server = own_address(self.server)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Also notify the running request of the disconnect."""
+        """Drop the input, tell the running request that its client has gone, and release the connection."""
         self._unfed = b""
         if self._running is not None and not self._running.response_complete:
             self._disconnect(self._running)

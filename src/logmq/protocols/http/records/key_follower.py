@@ -51,7 +51,7 @@ def key_of(text: str, *, is_base64: bool) -> bytes:
 
 
 def tagged_record(key: bytes, tag: str) -> LastIs:
-    """The inverse of `tag_of`."""
+    """Parse a tag from `tag_of` into the place of the key's record that the client has seen."""
     head, seen = split_seen(tag)
     partition, offset, *time = map(int, head.split("-"))
     return LastIs(key, partition, offset, time[0] if time else None, seen)

@@ -168,5 +168,5 @@ def _integer(key: str, value: float) -> int:
 
 
 def _entity_of(principal: Principal | None) -> list[Fields]:
-    """The opposite of `user_of`."""
+    """Kafka's quota entity for a principal. None stands for the default user."""
     return [{"entity_type": USER, "entity_name": None if principal is None else principal.name}]

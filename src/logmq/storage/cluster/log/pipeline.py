@@ -141,7 +141,7 @@ class Pipeline:
             await quiet
 
     def resume(self, lanes: Collection[int]) -> None:
-        """Undo `quiesce`."""
+        """Accept appends for these lanes again, after `quiesce`."""
         self._plan.open(lanes)
 
     def end(self, lanes: Collection[int]) -> None:

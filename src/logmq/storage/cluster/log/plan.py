@@ -141,7 +141,7 @@ class CommitPlan:
         self._retired -= set(lanes)
 
     def open(self, lanes: Collection[int]) -> None:
-        """Undo `retire` and `close`."""
+        """Let these lanes take part in commits, also if they were retired or closed."""
         self._open |= set(lanes)
 
     def end(self, lanes: Collection[int]) -> None:

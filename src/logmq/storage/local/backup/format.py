@@ -101,7 +101,10 @@ def difference(before: Mapping[K, V | None], after: Mapping[K, V | None]) -> dic
 
 
 def _updated(entries: dict[K, V | None], changes: dict[K, V | None], *, is_whole: bool) -> dict[K, V | None]:
-    """The reverse of `difference`. If the entries are changes themselves, they keep what was removed as None."""
+    """Apply the changes that `difference` has found to some entries.
+
+    If the entries are changes themselves, they keep what was removed as None.
+    """
     if not changes:
         return entries
     updated = entries | changes

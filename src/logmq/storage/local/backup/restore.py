@@ -246,7 +246,10 @@ def _problems(found: Found, damaged: set[str]) -> list[str]:
 
 
 def _begin(files: Files, opened: OpenFiles, logs: Mapping[TopicPartition, StoredLog], path: Path) -> dict[str, int]:
-    """Step 1, and create the files. Returns the sizes of those that an interrupted restore has left."""
+    """Reserve the directory and create the files of a restore (step 1).
+
+    Returns the sizes of the files that an interrupted restore has left.
+    """
     names = [
         name(partition, segment.base_offset)
         for partition, log in logs.items()

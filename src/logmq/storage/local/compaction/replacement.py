@@ -81,7 +81,10 @@ def announce(files: Files, replacement: Replacement) -> None:
 
 
 def carry_out(files: Files, replacement: Replacement) -> None:
-    """Step 3. Raises: OSError, after which only a start can finish it; SyncFailed."""
+    """Rename the new files into place, and remove the obsolete ones (step 3).
+
+    Raises: OSError, after which only a start can finish it; SyncFailed.
+    """
     files.rename(COMPACTION_RECORDS, replacement.log)
     files.rename(COMPACTION_BOUNDARIES, replacement.index)
     _remove_obsolete(files, replacement)
@@ -95,7 +98,10 @@ def _remove_obsolete(files: Files, replacement: Replacement) -> None:
 
 
 def conclude(files: Files) -> None:
-    """Step 4. Raises: OSError, SyncFailed."""
+    """Make the renames durable, and delete the file that describes the replacement (step 4).
+
+    Raises: OSError, SyncFailed.
+    """
     files.sync_names()
     files.unlink(COMPACTION)
     files.sync_names_later()  # if it comes back, the new segment is there already

@@ -212,7 +212,7 @@ def message_for(attempt: Attempt, *, as_tuple: bool, with_bookmark: bool = False
 
 
 def attempt_in(message: tuple[Any, ...] | Hold | Batch, default_group: str) -> Attempt:
-    """The reverse of `message_for`. An earlier release may have sent fewer fields."""
+    """Rebuild an attempt from the message that `message_for` has made. An earlier release may send fewer fields."""
     if isinstance(message, Batch):
         return replace(attempt_in(message.first, default_group), others=[Record(*one) for one in message.others])
 

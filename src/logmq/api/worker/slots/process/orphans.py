@@ -51,7 +51,7 @@ class Family(NamedTuple):
 
     @classmethod
     def decode(cls, text: str) -> Family:
-        """The reverse of `encode`."""
+        """Parse a family from the text that `encode` has made."""
         group_id, began_tick, mark = text.split(" ")
         return cls(int(group_id), mark, int(began_tick))
 

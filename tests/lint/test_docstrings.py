@@ -15,6 +15,8 @@ _POINTER = re.compile(
     | (As|As\ in|As\ for|Like)\ `     # As `read`, for async code.
     | The\ same\b | Likewise\b        # The same, for async code.
     | (That|Those)\ of\b              # That of the stream.
+    | Undo\ `                         # Undo `add`.
+    | The\ (opposite|reverse|inverse)\ of\ `
     | Raises:                         # Raises: TypeError.
     """,
     re.VERBOSE,
@@ -53,6 +55,8 @@ def test_no_docstring_begins_with_a_pointer():
         "The same, for async code.",
         "Likewise, the text of each argument.",
         "That of the stream, if there is one.",
+        "Undo `add`.",
+        "The opposite of `encode`.",
         "Raises: TypeError.",
     ],
 )

@@ -75,6 +75,13 @@ ROUND_TRIP_BUDGET = {
     "test: calls": 250,
 }
 
+GROUP_COUNT = 10
+GROUP_BUDGETS = {
+    None: {"broker: takes": 0, "broker: writes": 2.15, "broker: calls": 191},
+    500: {"broker: takes": 0, "broker: writes": 2.15, "broker: calls": 209},
+}
+"""For each group and message, by the handlers' `batch_size`."""
+
 
 def application(simulation: Simulation, on_job: Callable[[int], object] = int) -> tuple[logmq.AsyncClient, Any]:
     mq = simulation.client()
@@ -178,6 +185,42 @@ async def test_live_jobs_need_no_takes_although_their_worker_is_often_busy(simul
 
     per_job = await steps_per_job(enqueue_from_four_callers())
     assert per_job.get("broker: takes", 0) < 0.02
+
+
+@pytest.mark.parametrize("batch_size", GROUP_BUDGETS)
+@on_one_broker
+async def test_a_message_for_many_idle_groups_stays_within_its_budget(
+    simulation: Simulation, batch_size: int | None
+) -> None:
+    stop = asyncio.Event()
+    options = {} if batch_size is None else {"batch_size": batch_size}
+    topic = simulation.client().topic("t")
+    handled = []
+
+    async def handle(job_or_batch: object) -> None:
+        handled.append(job_or_batch)
+
+    async def work() -> None:
+        own = simulation.client().topic("t")
+        groups = [f"g{number}" for number in range(GROUP_COUNT)]
+        await asyncio.gather(*[own.work(handle, group, concurrency=4, stop=stop, **options) for group in groups])
+
+    async def send(count: int) -> None:
+        for _ in range(count):
+            await topic.send(b"event")
+            await asyncio.sleep(0.01)
+
+    await send(1)
+    worker = simulation.party("worker").start(work())
+    await asyncio.sleep(1)
+    await send(5)
+    handled.clear()
+
+    message_count = JOB_COUNT // 4
+    check_budget(await steps_per_job(send(message_count), message_count * GROUP_COUNT), GROUP_BUDGETS[batch_size])
+    assert len(handled) == message_count * GROUP_COUNT
+    stop.set()
+    await worker
 
 
 @on_one_broker

@@ -159,21 +159,23 @@ class KeptLocks:
         """
         if not self._watch(context, lock_ms):
             return
+        loop = asyncio.get_running_loop()
+        now_s = loop.time()
+        deadlines_s = dict.fromkeys(offsets, inf if keep_ms is None else now_s + keep_ms / 1000)
         if (kept := self._locks.get(id)) is not None:
             self._detach(id, kept)
+            self._job_count += len(deadlines_s.keys() - kept.deadlines_s.keys())
+            kept.deadlines_s |= deadlines_s
+            kept.context = context
+            kept.lock_ms = lock_ms
         elif self._job_count < JOBS_KEPT_MAX:
-            kept = self._locks[id] = _Kept(context, lock_ms, {}, on_lapse)
+            self._job_count += len(deadlines_s)
+            self._locks[id] = _Kept(context, lock_ms, deadlines_s, on_lapse)
         else:
             return
-        loop = asyncio.get_running_loop()
-        deadline_s = inf if keep_ms is None else loop.time() + keep_ms / 1000
-        self._job_count -= len(kept.deadlines_s)
-        kept.deadlines_s |= dict.fromkeys(offsets, deadline_s)
-        self._job_count += len(kept.deadlines_s)
-        kept.context = context
-        kept.lock_ms = lock_ms
+
         context.kept_locks.add(id)
-        self._young[id] = loop.time() + lock_ms / 2000
+        self._young[id] = now_s + lock_ms / 2000
         if not self._is_arming:
             self._is_arming = True
             loop.call_later(_YOUNG_S, self._arm)

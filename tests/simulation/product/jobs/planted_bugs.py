@@ -220,11 +220,11 @@ def the_receipt_of_an_earlier_attempt_is_accepted(patch: Patch) -> None:
 def _shortcut_without(patch: Patch, *, pauses: bool) -> None:
     hand_out = ServedQueue._hand_out
 
-    def serve(self: ServedQueue) -> None:
+    def serve(self: ServedQueue, topic) -> None:
         with Patch.context() as meanwhile:
             if self.queue.state.is_paused == pauses:
                 meanwhile.setattr(Queue, "capacity", lambda _, **__: 1000)
-            hand_out(self)
+            hand_out(self, topic)
 
     patch.setattr(ServedQueue, "_hand_out", serve)
 

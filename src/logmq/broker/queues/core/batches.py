@@ -43,11 +43,12 @@ class Ceiling(NamedTuple):
 
 def ceiling_of(settings: QueueSettings) -> Ceiling:
     """The limits of a queue count single jobs. A rate limit allows a batch the jobs of one second."""
-    return min(
-        Ceiling(settings.partition_locks_max, "share.partition.max.record.locks"),
-        Ceiling(settings.running_max or NEVER, "queue.max.in.progress"),
-        Ceiling(ceil(settings.rate_max) if settings.rate_max else NEVER, "queue.rate.limit"),
-    )
+    ceiling = Ceiling(settings.partition_locks_max, "share.partition.max.record.locks")
+    if settings.running_max:
+        ceiling = min(ceiling, Ceiling(settings.running_max, "queue.max.in.progress"))
+    if settings.rate_max:
+        ceiling = min(ceiling, Ceiling(ceil(settings.rate_max), "queue.rate.limit"))
+    return ceiling
 
 
 class Batches:
@@ -72,6 +73,11 @@ class Batches:
         if self._limit_of(index, first, tried) != NEVER:
             return 0
         return self.filling.wait_left_s(index, batching.wait_ms, full_count)
+
+    def may_choose(self, index: int) -> bool:
+        """Whether keys, failed batches or bookmarks may make a partition's next batch differ from its next jobs."""
+        jobs = self._state.partitions[index]
+        return bool(self._chains.orders is not None or jobs.batch_limits.count or jobs.bookmarks.size)
 
     def choose(self, index: int, ready: dict[int, int], count: int) -> Batch:
         """Up to `count` of these jobs and their followers, the oldest first. Empty if the first cannot be in a batch.

@@ -643,22 +643,24 @@ class Queue:
             self._set_timer(max(_TIMER_MIN_S, wait_s))
         return wait_s > 0
 
-    def next_ordinary_jobs(self, index: int, demand: Demand) -> list[int]:
+    def next_ordinary_jobs(self, index: int, demand: Demand, batching: Batching | None) -> list[int]:
         """The jobs of a partition that a waiting worker gets next; empty if any of them needs the care of a take.
 
-        A take forms batches, compares priorities, offers parked jobs, and sends a job alone that may crash its worker.
-        It also waits for a commit if a job has passed the gate, or follows another job with the same key.
+        A take compares priorities, offers parked jobs, and sends a job alone that may crash its worker. It also waits
+        for a commit if a job has passed the gate, or follows another job with the same key. With `batching`, the jobs
+        are one batch, unless a take has to choose the jobs of that batch or its time.
         """
-        request = demand.request
-        partitions = request.topics[self.state.topic]
-        if self.state.topic in request.batching or (partitions is not None and index not in partitions):
+        partitions = demand.request.topics[self.state.topic]
+        if partitions is not None and index not in partitions:
+            return []
+        if batching is not None and (self._may_delay(batching) or self.batches.may_choose(index)):
             return []
         if self.settings.is_ordered or (self.state.has_priorities and self._may_have_ranked_jobs()):
             return []
         if self.parking.is_in_use and self._demand_for_parked() is not None:
             return []
 
-        offsets, attempts = self.next_jobs(index, demand.credit)
+        offsets, attempts = self.next_jobs(index, demand.credit if batching is None else batching.size)
         conditional = self.state.partitions[index].conditional
         if any(attempts) or (conditional.count and any(map(conditional.get, offsets))):
             return []
@@ -673,10 +675,19 @@ class Queue:
         """Note that this queue has handed out jobs, so that the other queues of its workers go first."""
         self.served_turn = next(_turns)
 
-    def start_ordinary(self, index: int, messages: Selection, demand: Demand, *, is_plain: bool) -> None:
+    def start_ordinary(
+        self, index: int, messages: Selection, demand: Demand, batching: Batching | None, *, is_plain: bool
+    ) -> None:
         """Lock the jobs from `next_ordinary_jobs`, and send them to a waiting worker, whose turn then ends."""
         lock = self._new_lock(index, demand.request, demand.request_id, demand.credit, dict.fromkeys(messages.found, 1))
+        if batching is not None:
+            lock.keeps_attempts = lock.is_batch = True
         self.apply(Locked(self.state.number, lock))
+        if batching is not None:
+            self.batches.failures.note_started(lock)
+            self.batches.filling.note_locked(index, is_full=len(messages.found) == batching.size)
+            self.batches.filling.note_delivered(index, len(messages.found), messages.size)
+
         self.note_served()
         self.waiters[demand] = self.waiters.pop(demand)
         demand.receive(self.taken(lock, messages, demand.request, is_plain=is_plain))

@@ -60,7 +60,7 @@ def _read_ahead_count(topic: TopicMetadata) -> int:
 class Intake:
     """Follows a queue's topic, and decides which of its messages to read when. Not thread-safe."""
 
-    def __init__(self, queue: Queue, damage: Damage, hand_out: Callable[[], None]) -> None:
+    def __init__(self, queue: Queue, damage: Damage, hand_out: Callable[[TopicMetadata], None]) -> None:
         """`hand_out` serves the waiting workers, after a commit has brought new jobs."""
         self.lock = asyncio.Lock()
         """Held while messages are read, and by whoever else moves a cursor or adds jobs."""
@@ -423,8 +423,9 @@ class Intake:
         self._arrived.update(indexes)
         if queue.waiters:
             queue.advance()
-            if self._enter(read):
-                self._hand_out()
+            topic = queue.topic()
+            if self._enter(topic, read):
+                self._hand_out(topic)
                 return True
         elif queue.registered:  # its workers are connected, but busy
             if self._pause is None:
@@ -447,13 +448,12 @@ class Intake:
 
         If any of them is not ordinary, the background task reads them from the log instead.
         """
-        if self._arrived and not self._enter(self._queue.context.ends.read):
+        if self._arrived and not self._enter(self._queue.topic(), self._queue.context.ends.read):
             self._interrupt()
 
-    def _enter(self, read: ReadArrival) -> bool:
+    def _enter(self, topic: TopicMetadata, read: ReadArrival) -> bool:
         """Enter the new messages of all partitions that have had commits. Returns False if some need the log."""
         queue = self._queue
-        topic = queue.topic()
         if self._watch is None or self.lock.locked() or queue.settings.is_ordered or queue.chains.orders is not None:
             return False
         if self._pause is not None:

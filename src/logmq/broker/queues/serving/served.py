@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -179,7 +178,7 @@ class ServedQueue:
         self.queue.advance()
         self.intake.enter_arrivals()
         if self.queue.context.logs.alone and len(demand.request.topics) == 1:
-            self._hand_out()
+            self._hand_out(self.queue.topic())
         else:  # a take chooses among the worker's queues, and in a cluster it stores the lock first
             self.queue.wake()
         self.intake.watch_again()
@@ -191,17 +190,17 @@ class ServedQueue:
         if not is_in_order:
             self.queue.waiters = dict.fromkeys(sorted(waiters, key=attrgetter("turn")))
 
-    def _hand_out(self) -> None:
+    def _hand_out(self, topic: TopicMetadata) -> None:
         """Send ready jobs from memory to the waiting workers, and wake workers for the jobs that need a take.
 
-        Workers and partitions take turns, as they do in takes. Only for a single broker. Raises: UnknownTopic.
+        Workers and partitions take turns, as they do in takes. Only for a single broker.
         """
         queue = self.queue
-        topic = queue.topic()
         partitions = queue.state.partitions
-        ready = sorted([index for index, jobs in partitions.items() if jobs.ready.count])
-        first = bisect_left(ready, self._turn)
-        for index in ready[first:] + ready[:first]:
+        ready = [index for index, jobs in partitions.items() if jobs.ready.count]
+        if len(ready) > 1:
+            ready.sort(key=lambda index: (index < self._turn, index))
+        for index in ready:
             while queue.waiters and partitions[index].ready.count:
                 if not self._send_from_memory(topic, index, next(iter(queue.waiters))):
                     queue.wake()
@@ -214,9 +213,13 @@ class ServedQueue:
         """Send a worker the next jobs of a partition. If that needs a take, it returns False, and no job has moved."""
         queue = self.queue
         request = demand.request
-        if not (offsets := queue.next_ordinary_jobs(index, demand)):
+        batching = queue.batching_of(request) if request.batching else None
+        if not (offsets := queue.next_ordinary_jobs(index, demand, batching)):
             return False
-        if self.intake.may_have_urgent_jobs(topic, demand.credit) or not demand.may_receive():
+        if batching is not None and len(offsets) < batching.size and not self.intake.is_at_end:
+            return False  # a take reads more jobs for the batch
+        wanted_count = demand.credit if batching is None else batching.size
+        if self.intake.may_have_urgent_jobs(topic, wanted_count) or not demand.may_receive():
             return False
 
         size_max = min(request.size_max, queue.context.logs.transit.answer_size_max)
@@ -227,7 +230,7 @@ class ServedQueue:
             return False
 
         self.intake.note_take()
-        queue.start_ordinary(index, messages, demand, is_plain=topic.format is Format.PLAIN)
+        queue.start_ordinary(index, messages, demand, batching, is_plain=topic.format is Format.PLAIN)
         return True
 
     def remove_demand(self, demand: Demand) -> None:

@@ -301,6 +301,18 @@ class JobList:
             self._added(number, jobs.values[start:stop].tolist())
             start = stop
 
+    def add_packed(self, packed: bytes) -> None:
+        """Add jobs that the list does not have, and that are packed as they are stored."""
+        jobs = Columns.unpack(packed)
+        if self.count or not 0 < len(jobs.offsets) <= _BLOCK_COUNT:
+            self.add(jobs)
+            return
+
+        # While workers keep up, new jobs find the list empty. They become its only block without being copied.
+        self._blocks.append(jobs)
+        self._firsts.append(jobs.offsets[0])
+        self._added(0, jobs.values)
+
     def update(self, jobs: Columns) -> None:
         """Add jobs, or replace them."""
         if jobs.offsets and self.first_offset(jobs.offsets[0]) <= jobs.offsets[-1]:
@@ -354,10 +366,16 @@ class JobList:
 
     def remove(self, offsets: list[int]) -> list[int]:
         """Remove jobs, and return the offsets of those that the list does not have."""
+        total = len(offsets)
+        if 0 < total == self.count and self._blocks[0].offsets.tolist() == offsets:  # its only block goes whole
+            self._blocks.pop().wake = NEVER
+            self._firsts.pop()
+            self.count = 0
+            return []
+
         missing: list[int] = []
         position = 0
-        total = len(offsets)
-        tries_runs = len(offsets) > 1
+        tries_runs = total > 1
         while position < total and self.count:
             number, index = self._find(offsets[position])
             length = 1

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
+from operator import attrgetter
 from typing import TypeAlias
 
 from logmq.broker.queues.state.facts import JobFacts, Lifetime
@@ -20,6 +21,7 @@ from logmq.wire.jobs import JobState
 Jobs: TypeAlias = JobList | RankedList
 
 _LIVING = (Lifetime.UNTIL_FAILED, Lifetime.UNTIL_BURIED)
+_has_values = attrgetter("count")
 
 
 class PartitionState(JobFacts):
@@ -209,9 +211,8 @@ class PartitionState(JobFacts):
         self.take_out(offsets)
         for copies in self.revived.values():
             copies.remove(offsets)
-        for values in self._other_facts:
-            if values.count:
-                values.remove(offsets)
+        for values in filter(_has_values, self._other_facts):
+            values.remove(offsets)
 
     def fail(self, failures: dict[int, Failure]) -> None:
         """Let jobs wait for their move to the dead-letter topic."""

@@ -108,6 +108,10 @@ class RankedList:
             self._levels[priority].add(by_priority, start, start + len(some))
             start += len(some)
 
+    def add_packed(self, packed: bytes) -> None:
+        """Add jobs that the list does not have, and that are packed as they are stored."""
+        self.add(Columns.unpack(packed))
+
     def put(self, offset: int, value: int, attempts: int) -> None:
         """Add a job that the list does not have."""
         self.count += 1

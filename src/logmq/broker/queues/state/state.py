@@ -243,12 +243,13 @@ class QueueState:
             self._rank(jobs)
             jobs.priorities.add(Columns.unpack(change.priorities))
         if change.ready:
-            jobs.ready.add(Columns.unpack(change.ready))
+            jobs.ready.add_packed(change.ready)
         if change.delayed:
-            jobs.delayed.add(Columns.unpack(change.delayed))
+            jobs.delayed.add_packed(change.delayed)
         if change.gated or change.conditional or change.deadlines:
             _add_conditions(jobs, change)
-        jobs.failed.update(change.failed)
+        if change.failed:
+            jobs.failed.update(change.failed)
         if jobs.cancelled.count:
             if change.ready or change.delayed or change.failed:
                 jobs.forget(jobs.cancelled.offsets_in(0, jobs.cursor))
@@ -338,7 +339,10 @@ class QueueState:
         offsets = change.offsets
         if self.snooze_reasons:
             self._forget_snoozes(change.partition, offsets)
-        self._add_results(change.records if change.result is None else [change.result, *change.records])
+        if change.result is not None:
+            self._add_results([change.result])
+        if change.records:
+            self._add_results(change.records)
 
         jobs.forget(offsets)
         if offsets and offsets[-1] >= jobs.cursor:

@@ -188,8 +188,7 @@ class StateLog:
             _apply(self.queues, change)
         else:
             state = self.queues.get(change.queue)
-            cursor_of = _no_cursor if state is None else state.cursor_of
-            row = row_of(change, cursor_of) if isinstance(change, Untagged) else change
+            row = row_of(change, state.cursor_of if state else _no_cursor) if isinstance(change, Untagged) else change
             rows = list(map(_encode, row.rows())) if isinstance(row, Finished) else [_encode(row)]
             if state is not None:
                 if not isinstance(row, Locked):

@@ -26,11 +26,11 @@ class UnstoredEnds:
         match change:
             case Finished():
                 self._named[change.queue, change.partition].update(change.offsets)
-            case Failed():
-                self._named[change.queue, change.partition].update(change.failures)
             case Scanned() if not change.cancellations:  # a message that it has read may be a duplicate, or malformed
                 jobs = state.partitions[change.partition]
                 self._include_from(change, jobs.gaps[0].start if jobs.gaps else jobs.cursor)
+            case Failed():
+                self._named[change.queue, change.partition].update(change.failures)
             case Scanned() | Purged() | Sought():
                 self._include_from(change, 0)
 

@@ -522,6 +522,7 @@ class Intake:
         self._forget_old_ids(topic, _IDS_AT_ONCE)
 
     def _forget_old_ids(self, topic: TopicMetadata, count_max: int) -> None:
+        """Forget about `count_max` of the deduplication ids that no unread message can repeat within the window."""
         behind = self._behind(range(topic.partition_count))
         oldest_unread_ms = min([self.admission.read_ms.get(index, 0) for index in behind], default=self._clock.now_ms())
         self._state.dedup_ids.forget(oldest_unread_ms - self._queue.settings.dedup_window_ms, count_max)

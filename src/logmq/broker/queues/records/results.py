@@ -307,6 +307,7 @@ class Results:
         return (end.record.enqueued_ms, end.record.uuid) == (message.timestamp_ms, identity_of(message).uuid)
 
     def _index_of(self, topic: TopicMetadata) -> JobIndex:
+        """The index of the results topic. A new index replaces it if the topic has been recreated."""
         if self._index is None or self._index.log.generation != topic.id:
             if self._index is not None:
                 self._index.is_replaced = True
@@ -507,7 +508,7 @@ class Results:
         return max(self._charge(moved), 0 if has_more else _GATHER_S)
 
     async def _append(self, batches: list[list[StoredEnd]]) -> Range:
-        """Returns their offsets."""
+        """Append batches of results to the results topic, and return their offsets."""
         topic = await self._open_topic()
         partition = TopicPartition(topic.name, 0)
         batches_per_turn = ceil(len(batches) / _TURNS_PER_PHASE)
@@ -540,6 +541,7 @@ class Results:
         return chosen
 
     async def _batches_of(self, results: list[JobResult]) -> list[list[StoredEnd]]:
+        """Complete results with what the messages of their jobs say, and divide the wanted ones into batches."""
         batches: list[list[StoredEnd]] = []
         size = 0
         count_per_turn = max(_BATCH_COUNT, len(results) // _TURNS_PER_PHASE)
@@ -567,7 +569,7 @@ class Results:
             self._unreported.popitem(last=False)
 
     async def _messages(self, results: Sequence[JobResult]) -> Messages:
-        """What the messages of their jobs say, or else their dead letters."""
+        """What the messages of these results' jobs say, or else their dead letters."""
         if self._only_counts:  # the summary has the handler's name, so events that were handled need not be read again
             results = [one for one in results if one.end is not None and one.end.outcome != "done"]
         ids = jobs_of(*results)
@@ -610,6 +612,7 @@ class Results:
                 await asyncio.sleep(0)
 
     def _forget(self, results: list[JobResult], counts: SummaryUpdate) -> None:
+        """Remove moved results from the queue's state, in one change with their counts for the summary."""
         keys = [result.key for result in results]
         for key in self._unreported.keys() & keys:
             del self._unreported[key]
@@ -651,6 +654,7 @@ class Results:
         return max([users.charge_produce(user, size) for user, size in sizes.items() if users], default=0)
 
     async def _open_topic(self) -> TopicMetadata:
+        """The results topic, which is created if it does not exist."""
         topics = self._logs.topics
         with suppress(UnknownTopic):
             return await topics.find(self._name)

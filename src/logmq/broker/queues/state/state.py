@@ -181,6 +181,7 @@ class QueueState:
                 jobs.update_zones(change.zones)
 
     def _note(self, change: QueueNote) -> None:
+        """Apply a change that concerns the queue as a whole, such as a pause or a move of results."""
         match change:
             case Paused():
                 self.is_paused = change.is_paused
@@ -284,6 +285,7 @@ class QueueState:
             self.unmoved_size += result.size
 
     def _note_moved(self, change: ResultsMoved) -> None:
+        """Forget the results that have been moved to their topic, and add their counts to the summary."""
         self._forget_results(change.keys)
         if change.duplicates_start is not None:
             self.duplicates_start = change.duplicates_start
@@ -293,6 +295,7 @@ class QueueState:
             self.summary.coverage = replace(self.summary.coverage, is_outdated=True)
 
     def _update_summary(self, update: SummaryUpdate) -> None:
+        """Apply an update to the summary, and to the kinds of failure that are kept for single jobs."""
         self.summary.apply(update)
         for index, fate, packed in update.jobs:
             self.partitions[index].failure_kinds[fate].update_packed(packed)
@@ -300,6 +303,7 @@ class QueueState:
             self.partitions[index].finished_kinds.remove(offsets)
 
     def _forget_results(self, keys: list[bytes]) -> None:
+        """Remove the unmoved results with these keys, if the queue has them."""
         for key in keys:
             if (result := self.unmoved_results.pop(key, None)) is not None:
                 self.unmoved_size -= result.size

@@ -172,12 +172,12 @@ class StoredEnd(msgspec.Struct, gc=False):
         return self.id != earlier.id or not earlier.is_final(version)
 
     def keys(self) -> JobKeys:
-        """By which it is found."""
+        """The uuid and the id by which the index finds this record."""
         return None if self.record is None else self.record.uuid, self.id
 
 
 def headers_of(ends: Iterable[StoredEnd]) -> list[tuple[tuple[str, bytes], ...]]:
-    """The headers of their messages."""
+    """The headers of the messages in which these records are stored."""
     return [() if end.record is None else ((HEADER, _encode(end.record)),) for end in ends]
 
 

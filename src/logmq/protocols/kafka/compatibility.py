@@ -127,12 +127,13 @@ class Difference(NamedTuple):
 
 DIFFERENCES: Mapping[str, Difference] = {
     "fenced_init": Difference(
-        "InitProducerId with an old epoch arrives while a transaction is open",
+        "InitProducerId with an old producer epoch arrives while a transaction is open",
         "refuses it, but aborts the transaction first",
         "refuses it and leaves the transaction open",
     ),
     "late_init": Difference(
-        "a copy of an InitProducerId request arrives after its producer has run a transaction with the new epoch",
+        "a copy of an InitProducerId request arrives after its producer has run a transaction with the new"
+        " producer epoch",
         "repeats the answer",
         "PRODUCER_FENCED",
     ),
@@ -152,7 +153,7 @@ DIFFERENCES: Mapping[str, Difference] = {
         "stores it",
     ),
     "added_partitions": Difference(
-        "a topic grows in which a group has committed offsets",
+        "partitions are added to a topic in which a group has committed offsets",
         "has no offsets for the new partitions, so `auto.offset.reset=latest` skips their first messages",
         "commits the offset 0 in them",
     ),
@@ -168,15 +169,15 @@ DIFFERENCES: Mapping[str, Difference] = {
         "such a group does not exist; members mostly get UNKNOWN_MEMBER_ID or ILLEGAL_GENERATION, and join again",
     ),
     "epoch_before_rejoin": Difference(
-        "a member of a consumer group joins again, then sends a request with its epoch from before",
+        "a member of a consumer group joins again, then sends a request with its member epoch from before",
         "may accept it",
         "refuses it",
     ),
     "former_member": Difference(
-        "a member whose group a single broker does not know, as after a restore, then commits without a member id"
-        " (OffsetCommit up to version 8)",
+        "a single broker has lost a group, as in a restore, and has told a member so. That client then commits"
+        " without a member id (OffsetCommit up to version 8)",
         "accepts it",
-        "UNKNOWN_MEMBER_ID for 30 seconds on that connection, as the offset may be from the lost time",
+        "UNKNOWN_MEMBER_ID for 30 seconds on that connection, as the offset may refer to lost messages",
     ),
     "producer_ids": Difference(
         "a producer gets its id",
@@ -184,7 +185,7 @@ DIFFERENCES: Mapping[str, Difference] = {
         "ids are large numbers derived from the clock, so that none is reused after a restore",
     ),
     "epoch_after_restart": Difference(
-        "a transactional id needs a new epoch for the first time after a single broker has restarted",
+        "a transactional id needs a new producer epoch for the first time after a single broker has restarted",
         "the same producer id with the next epoch",
         "a new producer id, because the data directory may be a restored copy",
     ),

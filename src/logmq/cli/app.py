@@ -14,7 +14,7 @@ import click
 from logmq.cli import shell_completion
 from logmq.cli.exits import reported
 from logmq.cli.options.typed_names import suggestions
-from logmq.errors import NotAuthorized, StartupError, UnknownGroup, UnknownQueue, UnknownTopic
+from logmq.errors import NotAuthorized, StartupError, UnknownGroup, UnknownQueue, UnknownSchedule, UnknownTopic
 from logmq.runtime.loading import loading
 from logmq.version import __version__
 
@@ -93,7 +93,8 @@ class LazyGroup(CommandGroup):
                 return super().invoke(ctx)
             except click.Abort:  # Ctrl-C at a prompt
                 raise KeyboardInterrupt from None
-            except (UnknownTopic, UnknownGroup, UnknownQueue, NotAuthorized) as error:  # rights are given by name
+            except (UnknownTopic, UnknownGroup, UnknownQueue, UnknownSchedule, NotAuthorized) as error:
+                # A typo can also look like a missing right, since rights are given by name.
                 for line in suggestions(ctx):
                     error.add_note(line)
                 raise

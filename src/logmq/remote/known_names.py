@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from logmq.client.address import Address
+from logmq.client.listings import listed_schedules
 from logmq.errors import LogMQError, UnknownGroup
 from logmq.remote import admin
 from logmq.remote.calls import call
@@ -18,18 +19,20 @@ from logmq.wire.http.tasks import LIST_TASKS, ApplicationQuery, queue_name
 def corrections(server: Address, typed: Sequence[tuple[str, str]]) -> list[str]:
     """A line for each name that seems misspelled. `typed` has pairs such as `("topic", "ordrs")`.
 
-    Queues and tasks are looked up in the group among them. It raises no error, since a hint must not fail its command.
+    Queues and tasks are looked up in the group among them, and schedules in the topic. It raises no error, since a
+    hint must not fail its command.
     """
     group = dict(typed).get("group")
+    topic = dict(typed).get("topic")
     lines = []
     for kind, name in dict.fromkeys(typed):
         with suppress(LogMQError, OSError):
-            if question := did_you_mean(name, _known_names(server, kind, group)):
+            if question := did_you_mean(name, _known_names(server, kind, group, topic)):
                 lines.append(visible_line(f"found no {kind} {name}; {question}"))
     return lines
 
 
-def _known_names(server: Address, kind: str, group: str | None) -> set[str]:
+def _known_names(server: Address, kind: str, group: str | None, topic: str | None) -> set[str]:
     """All that a user could have meant by a name of this kind. Raises: ClientError."""
     if kind == "group":
         return {one["name"] for one in admin.list_groups(server)}
@@ -37,6 +40,8 @@ def _known_names(server: Address, kind: str, group: str | None) -> set[str]:
         return {one["name"] for one in admin.list_topics(server, internal=False)} | _queue_names(server, group)
     if kind == "queue":
         return _queue_names(server, group)
+    if kind == "schedule":
+        return {one.name for one in call(server, lambda link: listed_schedules(link, topic))}
 
     assert kind == "task" and group is not None
     return {one.task for one in call(server, LIST_TASKS(ApplicationQuery(group))).tasks}

@@ -21,8 +21,8 @@ def did_you_mean(name: str, known: Collection[str]) -> str | None:
 
 
 def _similar_names(name: str, known: Collection[str]) -> list[str]:
-    """The names that end with a dot and `name`, or else the name with the closest spelling."""
-    if full_names := sorted(one for one in known if one.endswith(f".{name}")):
+    """The names that are `name` with a prefix such as `shop.` or `task:`, or else the most similar name."""
+    if full_names := sorted(one for one in known if one.endswith((f".{name}", f":{name}"))):
         return full_names[:_NAMED_MAX]
 
     # Names such as orders-1 and orders-2 are a series, and no misspellings of each other.

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import json
 import pickle
 import re
+import select
+import socket
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from decimal import Decimal
 
 import pytest
@@ -126,7 +131,7 @@ def test_enqueue_passes_exact_json_and_prints_the_uuid(mq, run):
 
     arguments = "task", "enqueue", "shop.charge", "--args", "[7]", "--kwargs", '{"price": 1.10}', "--queue", "billing"
     code, printed = run(*arguments)
-    uuid, note = printed.splitlines()
+    uuid, note, _reason = printed.splitlines()
     assert (code, note) == (0, "enqueued shop.charge in queue billing, as job 0-0")
     mq.work(timeout=0)
     assert mq.job(uuid).result() == "7 costs 1.10"
@@ -161,6 +166,10 @@ def test_waiting_for_a_new_job_has_the_exit_codes_of_wait(mq, run, logmq_own_bro
         ("--args", "{}"),
         ("--args", "[1"),
         ("--kwargs", "[]"),
+        ("--args", "[1e999]"),
+        ("--args", f"[{'9' * 5000}]"),
+        ("--args", "[" * 5000 + "]" * 5000),
+        ("--kwargs", '{"sizes": [-1e999]}'),
         ("--timeout", "5s"),
         ("--queue", "no good"),
         ("--application", "celery"),
@@ -206,6 +215,109 @@ def test_an_ended_job_runs_again_with_its_secrets_masked(mq, run):
     assert "**********" in (shown := run("task", "job", copy, "--format", "json")[1]) and "hunter2" not in shown
 
 
+def test_enqueue_does_not_create_an_application_that_nobody_has_named(mq, run, monkeypatch, logmq_own_broker):
+    monkeypatch.delenv("LOGMQ_APPLICATION")
+    mq.task(name="shop.make_invoice")(make_invoice).enqueue(1)
+    code, printed = run("task", "enqueue", "anything")
+    assert code == 2 and "pass --application shop," in printed
+
+    assert run("task", "enqueue", "blog.publish", "--application", "blog")[0] == 0
+    code, printed = run("task", "enqueue", "blog.publish")
+    assert code == 2 and "pass --application blog," in printed
+    assert "tasks" not in run("group", "list")[1]
+
+    assert run("task", "enqueue", "anything", "--application", "tasks")[0] == 0
+    assert run("task", "enqueue", "blog.publish")[0] == 0
+
+
+def test_a_job_runs_again_without_its_parents_only_after_a_confirmation(mq, run, monkeypatch):
+    task = mq.task(make_invoice)
+    child = task.using(after=[task.enqueue(1)]).enqueue(2)
+    mq.work(timeout=0)
+
+    code, printed = run("task", "rerun", child.uuid)
+    assert code == 2 and "had parents" in printed and "--yes" in printed
+    for answer, expected_code in ("n", 1), ("y", 0):
+        terminal = io.StringIO(f"{answer}\n")
+        terminal.isatty = lambda: True
+        monkeypatch.setattr(sys, "stdin", terminal)
+        assert run("task", "rerun", child.uuid)[0] == expected_code
+    code, printed = run("task", "rerun", child.uuid, "--yes")
+    assert code == 0 and "had parents" in printed
+    assert len(mq.search_jobs(state="ready")) == 2
+
+
+@contextmanager
+def proxy_that_loses_answers(broker: str, instead: bytes):
+    """Yield the address of a proxy that passes a POST on, and then sends `instead` of the answer and hangs up."""
+    host, _, port = broker.rpartition(":")
+
+    def serve():
+        with suppress(OSError):  # the listener was shut down
+            while True:
+                with listener.accept()[0] as client, socket.create_connection((host, int(port))) as upstream:
+                    relay(client, upstream)
+
+    def relay(client, upstream):
+        is_post = False
+        while True:
+            sender = select.select([client, upstream], [], [])[0][0]
+            if not (data := sender.recv(65536)):
+                return
+            if sender is client:
+                is_post |= data.startswith(b"POST")
+                upstream.sendall(data)
+            elif is_post:
+                client.sendall(instead)
+                return
+            else:
+                client.sendall(data)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=serve, daemon=True).start()
+        yield f"127.0.0.1:{listener.getsockname()[1]}"
+        with suppress(OSError):
+            listener.shutdown(socket.SHUT_RDWR)
+
+
+@pytest.mark.parametrize("instead", [b"", b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n<hi>"])
+def test_after_a_lost_answer_a_command_says_how_to_look_for_the_job(mq, run, logmq_own_broker, instead):
+    job = mq.task(name="shop.nightly", cron="0 3 29 2 *")(lambda: None).enqueue()
+    mq.work(timeout=0)
+    with proxy_that_loses_answers(logmq_own_broker.address, instead) as proxy:
+        for command in ("run", "shop.nightly"), ("rerun", job.uuid):
+            code, printed = run("task", *command, "--server", proxy)
+            assert code != 0 and "the job may already have been created" in printed
+    search = printed.rpartition(": logmq ")[2].split()
+    assert run(*search)[1].count(" ready ") == 2
+
+
+@pytest.mark.parametrize("command", ["run", "enqueue"])
+def test_a_command_says_why_its_job_cannot_start(mq, run, command):
+    mq.task(name="shop.nightly", cron="0 3 29 2 *")(lambda: None)
+    mq.work(timeout=0)
+    run("group", "pause", "shop", "default")
+    code, printed = run("task", command, "shop.nightly")
+    assert code == 0 and "has not started: it is ready, but its queue is paused, and no worker serves" in printed
+
+
+def test_a_user_who_may_not_read_a_queue_is_told_so(stage, run, monkeypatch):  # noqa: F811
+    with logmq.Client(stage.broker.address, user="root", password=PASSWORD, application="shop") as mq:
+        job = mq.task(name="shop.nightly", cron="0 3 29 2 *")(lambda: None).enqueue()
+        mq.remote_task("shop.pay").using(queue="hidden").enqueue()
+        mq.work(timeout=0)
+    stage.allow("write topic:shop.queue.default", "describe group:shop")
+    monkeypatch.setenv("LOGMQ_SERVER", stage.broker.address)
+    monkeypatch.setenv("LOGMQ_USER", "ada")
+    monkeypatch.setenv("LOGMQ_PASSWORD", PASSWORD)
+
+    code, printed = run("task", "run", "shop.nightly")
+    assert code == 0 and "only its id is shown: User:ada may not read topic:shop.queue.default" in printed
+    code, printed = run("task", "rerun", job.uuid)
+    assert code == 1 and "you lack the right to read topic:shop.queue.default" in printed
+    assert "hidden" not in printed and "expired" not in printed
+
+
 # -- names that do not exist -------------------------------------------------------------------------------------------
 
 
@@ -218,6 +330,10 @@ def test_an_ended_job_runs_again_with_its_secrets_masked(mq, run):
         ("topic delete ordesr --yes", 1, "orders"),
         ("topic copy shop.queue.default ordrs --append", 1, "orders"),
         ("schedule list ordrs", 1, "orders"),
+        ("schedule run shop.queue.default shop.nightly", 1, "task:shop.nightly"),
+        ("schedule delete shop.queue.default task:shop.nigthly", 1, "task:shop.nightly"),
+        ("group settings shop --set queue.rate.limit:shop.queue.defalt=5", 0, "shop.queue.default"),
+        ("group settings shop --set queue.rate.limit:default=5", 0, "shop.queue.default"),
         ("group describe shpo", 1, "shop"),
         ("group jobs shop defualt", 1, "default"),
         ("group pause shpo default", 1, "shop"),
@@ -232,6 +348,7 @@ def test_an_ended_job_runs_again_with_its_secrets_masked(mq, run):
 def test_every_kind_of_name_gets_a_suggestion(mq, run, command, expected_code, meant):
     mq.topic("orders").send(b"1")
     mq.task(name="shop.make_invoice")(make_invoice).enqueue(1)
+    run("schedule", "set", "shop.queue.default", "task:shop.nightly", "{}", "--every", "1d")
     code, printed = run(*command.split())
     assert code == expected_code and printed.count(f"; did you mean {meant}?\n") == 1
 

@@ -28,7 +28,7 @@ from logmq.remote.calls import call
 from logmq.wire.http.schedules import DELETE_SCHEDULE, RUN_SCHEDULE, ScheduleAnswer, check_schedule_name
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 
-_name = argument("name", help="The schedule's name.")
+_existing_name = argument("name", type=NameOf("schedule"), help="The schedule's name.")
 
 
 @click.group(cls=CommandGroup)
@@ -57,7 +57,7 @@ def list_schedules(topic: str | None, server: Address, output: OutputFormat) -> 
 
 @schedule.command("set")
 @topic_argument
-@_name
+@argument("name", help="The schedule's name.")
 @argument("message", help="The value of the message that each tick sends.")
 @click.option("--cron", metavar="EXPRESSION", help="When to send it, as five fields such as '0 3 * * *'.")
 @click.option("--timezone", metavar="NAME", help="Time zone of --cron, such as Europe/Berlin. By default UTC.")
@@ -108,7 +108,7 @@ def set_schedule(
 
 @schedule.command()
 @topic_argument
-@_name
+@_existing_name
 @server_option
 def run(topic: str, name: str, server: Address) -> None:
     """Send a schedule's message now. Its next tick stays as it is.
@@ -121,7 +121,7 @@ def run(topic: str, name: str, server: Address) -> None:
 
 @schedule.command()
 @topic_argument
-@_name
+@_existing_name
 @server_option
 def delete(topic: str, name: str, server: Address) -> None:
     """Delete a schedule. The messages that it has sent stay."""

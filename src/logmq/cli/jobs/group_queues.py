@@ -36,6 +36,7 @@ from logmq.client.older_brokers import needing_bookmarks, refused_as_too_old
 from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownTopic
 from logmq.remote.admin import STATES
 from logmq.remote.calls import call
+from logmq.remote.known_names import corrections
 from logmq.wire.celery_messages import CELERY_HEADER, arguments_in
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
@@ -597,17 +598,19 @@ def settings(
         rows = [[one.name, one.value, one.source] for one in found if one.name in changed or not changed]
         print_table(["SETTING", "VALUE", "SOURCE"], rows)
     for topic in {setting.partition(":")[2] for setting, _ in changes if ":" in setting}:
-        _warn_of_short_name(server, name, topic)
+        _warn_of_unknown_topic(server, name, topic)
 
 
-def _warn_of_short_name(server: Address, group: str, topic: str) -> None:
-    if warning := short_name_warning(group, topic):
-        try:
-            call(server, DESCRIBE_TOPIC(topic=topic))
-        except UnknownTopic:
-            click.echo(f"logmq: {warning}", err=True)
-        except NotAuthorized:
-            pass
+def _warn_of_unknown_topic(server: Address, group: str, topic: str) -> None:
+    """If a setting was made for a topic that does not exist, say which topic was probably meant."""
+    try:
+        call(server, DESCRIBE_TOPIC(topic=topic))
+    except UnknownTopic:
+        warning = short_name_warning(group, topic)
+        for line in [f"logmq: {warning}"] if warning else corrections(server, [("topic", topic)]):
+            click.echo(line, err=True)
+    except LogMQError:
+        pass  # the setting is made, even if this user may not describe the topic
 
 
 COMMANDS = (jobs, job, wait, retry, cancel, pause, resume, settings)

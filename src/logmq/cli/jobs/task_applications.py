@@ -8,6 +8,7 @@ from functools import wraps
 from typing import Any, cast
 
 import click
+from click.core import ParameterSource
 
 from logmq.cli.options.parameters import F
 from logmq.cli.options.typed_names import NameOf, suggest_names
@@ -20,7 +21,7 @@ from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
 from logmq.wire.http.outboxes import LIST_OUTBOXES, OutboxLine
 from logmq.wire.http.queues import FIND_JOB, QueueLine
-from logmq.wire.http.tasks import DEFAULT_GROUP
+from logmq.wire.http.tasks import DEFAULT_GROUP, LIST_TASKS, ApplicationQuery
 from logmq.wire.job_records import as_uuid
 
 _NAMED_MAX = 20
@@ -57,6 +58,25 @@ def application_option(command: F) -> F:
         help=help,
     )
     return cast(F, option(run))
+
+
+def require_intended_application(server: Address, group: str, task: str) -> None:
+    """Keep a command from creating the default application only because the user has not named another.
+
+    Raises: UsageError: the default application has no queue, and another has the task or is the only one.
+    """
+    if click.get_current_context().get_parameter_source("group") is not ParameterSource.DEFAULT:
+        return
+    existing = {one.group for one in _task_queues(server)}
+    if group in existing:
+        return
+
+    others = _others(group, existing)
+    likely = others if len(others) == 1 else [name for name in others if _has_task(server, name, task)]
+    if likely:
+        problem = f"no application was named, and the default application {group} does not exist"
+        advice = " or ".join(f"--application {name}" for name in likely)
+        raise click.UsageError(visible_line(f"{problem}; pass {advice}, or create it with --application {group}"))
 
 
 def name_others(server: Address, group: str) -> None:
@@ -101,6 +121,13 @@ def _task_queues(server: Address) -> list[QueueLine]:
     with suppress(LogMQError):
         return [one for one in call(server, listed_queues) if is_task_queue(one.group, one.topic)]
     return []
+
+
+def _has_task(server: Address, group: str, task: str) -> bool:
+    """Whether an application lists a task; False if its tasks cannot be listed."""
+    with suppress(LogMQError):
+        return any(one.task == task for one in call(server, LIST_TASKS(ApplicationQuery(group))).tasks)
+    return False
 
 
 def _has_job(server: Address, group: str, uuid: str) -> bool:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import shlex
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 import click
@@ -11,21 +14,23 @@ import msgspec
 from logmq.api.task_queue.applications import queue_topic
 from logmq.cli.exits import ExitCode
 from logmq.cli.jobs import task_job
-from logmq.cli.jobs.group_queues import wait_timeout_option
-from logmq.cli.jobs.task_applications import application_option, suggest_or_name_others
+from logmq.cli.jobs.group_queues import has_header, wait_timeout_option
+from logmq.cli.jobs.task_applications import application_option, require_intended_application, suggest_or_name_others
 from logmq.cli.jobs.task_selection import locate_job, queue_option
 from logmq.cli.options.broker import server_option
-from logmq.cli.options.parameters import OutputFormat, argument, format_option, stacked
+from logmq.cli.options.parameters import OutputFormat, argument, format_option, stacked, yes_option
 from logmq.cli.options.typed_names import NameOf, suggest_names
 from logmq.cli.output.terminal import print_json
 from logmq.client.address import Address
-from logmq.client.listings import listed_schedules
+from logmq.client.errors import ConnectionLost, ProtocolViolation
+from logmq.client.listings import NoListing, listed_schedules
 from logmq.client.older_brokers import refused_as_too_old
 from logmq.config.groups import is_task_queue
-from logmq.errors import LogMQError
+from logmq.errors import LogMQError, Unavailable
+from logmq.records.job_headers import AFTER
 from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
-from logmq.wire.http.queues import DESCRIBE_JOB, RERUN_JOB
+from logmq.wire.http.queues import DESCRIBE_JOB, RERUN_JOB, JobAnswer
 from logmq.wire.http.schedules import RUN_SCHEDULE, TASK_SCHEDULE_PREFIX
 from logmq.wire.http.tasks import queue_name
 from logmq.wire.jobs import JobId
@@ -49,7 +54,7 @@ class Json(click.ParamType):
 
 
 class _Started(NamedTuple):
-    """A job that a command has enqueued. The uuid of a schedule's job is known only to a user who may read it."""
+    """A job that a command has enqueued. The broker does not return the uuid of a schedule's job."""
 
     task: str
     topic: str
@@ -101,11 +106,13 @@ def enqueue(
     try:
         client = Client(server, application=group)
         task = client.remote_task(name).using(queue=queue)
-    except ValueError as error:
+        task.bind(*args or [], **kwargs or {})  # valid JSON may have values that no job can store, such as 1e999
+    except (TypeError, ValueError) as error:
         raise click.UsageError(str(error)) from None
 
+    require_intended_application(server, group, name)
     suggest_names()  # first, since the job makes its task and its queue exist
-    with client:
+    with client, _noting_lost_answer(group, name):
         job = task.enqueue(*args or [], **kwargs or {})
     _report(server, group, _Started(name, queue_topic(queue, group), job.id, job.uuid), **reporting)
 
@@ -122,13 +129,11 @@ def run(name: str, queue: str | None, group: str, server: Address, **reporting: 
     _check_waiting(**reporting)
     schedule = TASK_SCHEDULE_PREFIX + name
     topic = _topic_of_schedule(server, group, queue, name)
-    placed = call(server, RUN_SCHEDULE(topic=topic, schedule=schedule))
+    with _noting_lost_answer(group, name):
+        placed = call(server, RUN_SCHEDULE(topic=topic, schedule=schedule))
 
     id = str(JobId(placed.partition, placed.offset))
-    uuid = None
-    with suppress(LogMQError):  # the job is enqueued, even if this user may not read it
-        uuid = call(server, DESCRIBE_JOB(group=group, topic=topic, job=id)).uuid
-    _report(server, group, _Started(name, topic, id, uuid), **reporting)
+    _report(server, group, _Started(name, topic, id, uuid=None), **reporting)
 
 
 def _topic_of_schedule(server: Address, group: str, queue: str | None, task: str) -> str:
@@ -151,18 +156,53 @@ def _topic_of_schedule(server: Address, group: str, queue: str | None, task: str
 @click.command()
 @task_job.uuid_argument
 @queue_option
+@yes_option
 @_start_options
-def rerun(uuid: str, queue: str | None, group: str, server: Address, **reporting: Any) -> None:
+def rerun(uuid: str, queue: str | None, yes: bool, group: str, server: Address, **reporting: Any) -> None:
     """Run an ended job again, and print the new job's uuid.
 
     The broker copies the job with its arguments, and its secrets stay masked. The copy has no due time, expiry, parents
     or deduplication id. The original stays as it is; to give a failed job new attempts instead, use `logmq task retry`.
+
+    If the job had parents, the command asks for confirmation, since the copy cannot read their results.
     """
     _check_waiting(**reporting)
     topic, id = locate_job(server, group, queue, uuid)
-    with refused_as_too_old("run a job again", ["NOT_FOUND"]):
+    original = call(server, DESCRIBE_JOB(group=group, topic=topic, job=id))
+    if has_header(original, AFTER) and original.state in {"finished", "dead"}:  # the broker refuses any other state
+        _confirm_without_parents(uuid, is_confirmed=yes)
+
+    with refused_as_too_old("run a job again", ["NOT_FOUND"]), _noting_lost_answer(group, original.task):
         copy = call(server, RERUN_JOB(group=group, topic=topic, job=id))
     _report(server, group, _Started(copy.task, topic, copy.id, copy.uuid), **reporting)
+
+
+def _confirm_without_parents(job: str, *, is_confirmed: bool) -> None:
+    """Warn that the copy of a job lacks the job's parents, and ask whether to go on.
+
+    Raises: UsageError: there is no terminal to ask on. SystemExit: the answer is no.
+    """
+    click.echo(f"job {job} had parents; a copy has none, so `parents()` gives it no results", err=True)
+    if is_confirmed:
+        return
+    if not sys.stdin.isatty():
+        raise click.UsageError("cannot ask for confirmation without a terminal; pass --yes to go ahead")
+    if not click.confirm("Run it again without its parents?", err=True):
+        click.echo("nothing was enqueued", err=True)
+        raise SystemExit(ExitCode.REFUSED)
+
+
+@contextmanager
+def _noting_lost_answer(group: str, task: str | None) -> Iterator[None]:
+    """Add advice to an error of this block that leaves open whether the broker has stored the new job."""
+    try:
+        yield
+    except (ConnectionLost, ProtocolViolation, NoListing, Unavailable) as error:
+        search = ["logmq", "task", "jobs", "--application", group, *(["--task", task] if task else [])]
+        error.add_note(
+            f"the job may already have been created; before you try again, look for it with: {shlex.join(search)}"
+        )
+        raise
 
 
 def _check_waiting(*, wait: bool, timeout_ms: int | None, output: OutputFormat) -> None:
@@ -176,11 +216,26 @@ def _report(
 ) -> None:
     """Print the new job, or wait for it and print its result. Raises: SystemExit if it ends without a result."""
     queue = queue_name(group, job.topic)
-    reference = job.uuid or job.id
+    found = _look_up(server, group, job)
+    uuid = job.uuid or (None if found is None else found.uuid)
+    reference = uuid or job.id
     click.echo(visible_line(f"enqueued {job.task} in queue {queue}, as job {reference if wait else job.id}"), err=True)
+    if found is not None and found.wait_reason:
+        click.echo(visible_line(f"the job has not started: {found.wait_reason}"), err=True)
+
     if wait:
         task_job.wait_and_print(server, group, job.topic, job.id, timeout_ms, output)
     elif output is OutputFormat.JSON:
-        print_json({"id": job.id, "uuid": job.uuid, "task": job.task, "queue": queue, "topic": job.topic})
+        print_json({"id": job.id, "uuid": uuid, "task": job.task, "queue": queue, "topic": job.topic})
     else:
         click.echo(reference)
+
+
+def _look_up(server: Address, group: str, job: _Started) -> JobAnswer | None:
+    """The state of a new job, or None if this user cannot get it. The job is enqueued in either case."""
+    try:
+        return call(server, DESCRIBE_JOB(group=group, topic=job.topic, job=job.id))
+    except LogMQError as error:
+        if job.uuid is None:
+            click.echo(visible_line(f"cannot read the job's uuid, so only its id is shown: {error}"), err=True)
+        return None

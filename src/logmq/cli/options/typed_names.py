@@ -1,4 +1,4 @@
-"""The names of topics, groups, queues and tasks on the command line, and "did you mean" for those that do not exist.
+"""The names of topics, groups, queues, tasks and schedules on the command line, and "did you mean" for typos.
 
 A parameter's type notes its name. When the broker refuses a command for an unknown name, or when a command has found
 nothing, the names are compared with the broker's lists. Those have only what the user may see.
@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple, TypeAlias
 
 import click
 
-Kind: TypeAlias = Literal["topic", "group", "queue", "task"]
+Kind: TypeAlias = Literal["topic", "group", "queue", "task", "schedule"]
 
 _KEY = "logmq.typed_names"
 
@@ -25,7 +25,7 @@ class TypedName(NamedTuple):
 
 
 class NameOf(click.ParamType):
-    """Any text that names a group, a queue or a task."""
+    """Any text that names a group, a queue, a task or a schedule."""
 
     name = "text"
 

@@ -223,11 +223,24 @@ async def find_job(request: Request) -> Response:
 
     try:
         topic, id = await broker.queues.locate(group, await _readable_topics(request, group, query.topic), uuid)
-    except (UnknownGroup, UnknownJob):
+    except (UnknownGroup, UnknownJob) as error:
         if query.check_elsewhere and await broker.queues.has_unfinished_task(uuid):
             raise WrongJobState(f"job {uuid}", "in another group or a hidden queue", "described") from None
+        if isinstance(error, UnknownJob) and (topic_names := await _unreadable_topics(request, group)):
+            missing = f"you lack the right to read {', '.join(f'topic:{name}' for name in topic_names)}"
+            raise UnknownJob(f"group {group} has no job {uuid} in the queues that you may read; {missing}") from None
         raise
     return answer_json(replace(await _described(request, query, topic, id), topic=topic))
+
+
+async def _unreadable_topics(request: Request, group: str) -> list[str]:
+    """The topics of a group's queues that the client may know of, but may not read."""
+    access = access_of(request)
+    if not access.limited:
+        return []
+    topics = await context_of(request).broker.queues.topics_of(group, None)
+    visible = [topic for topic in topics if access.may(Operation.DESCRIBE, ResourceType.TOPIC, topic)]
+    return [topic for topic in visible if not access.may(Operation.READ, ResourceType.TOPIC, topic)]
 
 
 async def _readable_topics(request: Request, group: str, first: str | None) -> list[str]:

@@ -292,6 +292,9 @@ RELEASES_LISTED_MAX = 50
 TASK_LIST_EXAMINED_MAX = 100_000
 """Jobs of a queue that one listing of tasks reads, so that a huge backlog cannot delay it. The next one reads on."""
 
+TASK_QUEUED_COUNTED_MAX = 100
+"""Jobs of one task that a queue remembers, to count its queued jobs. Each listing of tasks checks them all."""
+
 JOB_SEARCH_PAGE_MAX = 200
 """Jobs in one page of a search of all states. A dead one takes a read of its dead letter."""
 

@@ -6,7 +6,9 @@ import type { JobAction } from "./queues";
 import { BY_ATTEMPTS, type FailureList, type JobFilter, type Scope, type TaskHistory, type TaskState } from "./tasks";
 import type { Schemas } from "./types";
 
-export const getTasks = async (scope: Scope, signal: AbortSignal) => (await call<Schemas["TaskList"]>(`/tasks${query({ ...scope })}`, { signal })).tasks;
+export const getTaskList = (scope: Scope, signal: AbortSignal) => call<Schemas["TaskList"]>(`/tasks${query({ ...scope })}`, { signal });
+
+export const getTasks = async (scope: Scope, signal: AbortSignal) => (await getTaskList(scope, signal)).tasks;
 
 export const getTaskHistory = (scope: Scope, task: string, signal: AbortSignal) => call<TaskHistory>(`/tasks/history${query({ ...scope, task })}`, { signal });
 

@@ -123,6 +123,11 @@ export function isMissing(error: unknown): boolean {
   return error instanceof Refusal && error.status === 404;
 }
 
+/** Whether the broker may have carried out the request although it failed: no answer came, or a proxy or the cluster gave up. */
+export function isOutcomeUnknown(error: unknown): boolean {
+  return error instanceof Unreachable || (error instanceof Refusal && error.status >= 500 && error.status <= 504);
+}
+
 /** The error as a sentence for a person. */
 export function words(error: unknown): string {
   return error instanceof Error ? error.message : String(error);

@@ -551,6 +551,7 @@ export interface components {
         TaskList: {
             tasks: components["schemas"]["TaskLine"][];
             is_counting?: boolean;
+            has_unread_jobs?: boolean;
         };
         TaskLine: {
             task: string;
@@ -567,6 +568,9 @@ export interface components {
             running: components["schemas"]["TaskTimes"] | null;
             waiting: components["schemas"]["TaskTimes"] | null;
             schedule?: components["schemas"]["TaskSchedule"] | null;
+            queued?: number;
+            queued_exact?: boolean;
+            lacks_worker?: boolean;
         };
         TaskTimes: {
             mean_ms: number;

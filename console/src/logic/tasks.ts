@@ -36,6 +36,9 @@ export function canRunAgain(queue: QueueName, { state, task, record }: Pick<Job,
   return fields !== null && !fields.has("queue_name");
 }
 
+/** What to tell a person whose request for a new job of a task got no answer. */
+export const lostJobAdvice = (task: string) => `The job may already have been created. Before you try again, look for a new job of ${task} under Jobs.`;
+
 /** Django's tasks, and those of Celery's protocol 1, are JSON objects. */
 function taskInValue({ value }: Message, isTask: boolean): Task | null {
   if (typeof value !== "string" || !value.includes('"task"')) return null;

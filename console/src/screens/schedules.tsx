@@ -141,7 +141,14 @@ function ScheduleDialog({ schedule, onClose }: { schedule: Schedule; onClose: ()
   const isAsking = useSignal(false);
   if (isAsking.value) {
     return (
-      <FormDialog title={`Run ${name} now?`} action="Run now" submit={() => runSchedule(schedule)} done={`Sent the message of ${name}`} onClose={onClose}>
+      <FormDialog
+        title={`Run ${name} now?`}
+        action="Run now"
+        submit={() => runSchedule(schedule)}
+        done={`Sent the message of ${name}`}
+        ifUnknown={`The message may already have been sent. Before you try again, look at the newest messages of ${topic}.`}
+        onClose={onClose}
+      >
         <p>Its message is sent to {topic} once more. The next tick stays as it is.</p>
       </FormDialog>
     );

@@ -1,6 +1,6 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
-import { words } from "../api/client";
+import { isOutcomeUnknown, words } from "../api/client";
 import { Button } from "./controls";
 import { Dialog } from "./dialog";
 import { say } from "./toast";
@@ -18,6 +18,8 @@ interface Props<T> {
   submit: () => Promise<T>;
   /** Said when it is done. */
   done: string | ((result: T) => string);
+  /** For an action that must not be repeated blindly: the advice if it may have happened. The button is then disabled. */
+  ifUnknown?: string;
   onDone?: () => void;
   onClose: () => void;
   /** Another thing that can be done instead. */
@@ -30,6 +32,8 @@ export function FormDialog<T>(props: Props<T>) {
   const { title, action, submit, done, onDone, onClose } = props;
   const error = useSignal<string | null>(null);
   const busy = useSignal(false);
+  const mayHaveHappened = useSignal(false);
+  const disabled = props.disabled || busy.value || mayHaveHappened.value;
   const run = async () => {
     busy.value = true;
     error.value = null;
@@ -39,6 +43,7 @@ export function FormDialog<T>(props: Props<T>) {
       onClose();
       onDone?.();
     } catch (failure) {
+      mayHaveHappened.value = props.ifUnknown !== undefined && isOutcomeUnknown(failure);
       error.value = words(failure);
     }
     busy.value = false;
@@ -47,12 +52,12 @@ export function FormDialog<T>(props: Props<T>) {
     <Dialog
       title={title}
       onClose={onClose}
-      onSubmit={() => void (props.disabled || busy.value || run())}
+      onSubmit={() => void (disabled || run())}
       actions={
         <>
           {props.instead && <div class="dialog-instead">{props.instead}</div>}
-          <Button onClick={onClose}>{props.dismiss ?? "Cancel"}</Button>
-          <Button look={props.danger ? "danger" : "primary"} type="submit" disabled={props.disabled || busy.value}>
+          <Button onClick={onClose}>{mayHaveHappened.value ? "Close" : (props.dismiss ?? "Cancel")}</Button>
+          <Button look={props.danger ? "danger" : "primary"} type="submit" disabled={disabled}>
             {action}
           </Button>
         </>
@@ -62,6 +67,7 @@ export function FormDialog<T>(props: Props<T>) {
       {error.value && (
         <p class="notice notice-bad" role="alert">
           {error.value}
+          {mayHaveHappened.value && ` ${props.ifUnknown}`}
         </p>
       )}
     </Dialog>

@@ -152,3 +152,48 @@ test("a job for which the worker lacks the task needs attention once, however lo
   const titles = view.page.getByRole("region", { name: "Needs attention" }).locator("li b");
   await expect.poll(() => titles.allInnerTexts()).toEqual(["1 failed job", "1 job parked"]);
 });
+
+test("the list of tasks shows queued jobs and missing workers, and says if it may be incomplete", async () => {
+  await broker.call("POST", "/topics/shop.queue.default/records", { records: [{ value: { task: "shop.unknown", id: crypto.randomUUID() } }] });
+  const view = await openConsole({ url: broker.url });
+  const factsOf = (task: string) => view.rows("Tasks").filter({ hasText: task }).locator(".quiet").first().innerText();
+  const note = view.page.getByText("The list may be incomplete");
+  await view.page.route("**/tasks?*", async (route) => route.fulfill({ json: { ...(await (await route.fetch()).json()), has_unread_jobs: true } }));
+  await view.goto("#/tasks");
+  await note.waitFor();
+  expect([await factsOf("shop.remind"), await factsOf("shop.unknown")]).toEqual(["1 queued · default", "no worker · 1 queued · default"]);
+
+  await view.page.unrouteAll({ behavior: "wait" });
+  await note.waitFor({ state: "detached" });
+});
+
+test("running a job with parents again comes with a warning", async () => {
+  const [{ uuid }] = (await jobs("task=shop.ship&state=done")) as [{ uuid: string }];
+  const id = crypto.randomUUID();
+  const child = { value: { task: "shop.remind", args: [8], kwargs: {}, id }, headers: { "logmq-job-after": uuid } };
+  await broker.call("POST", "/topics/shop.queue.default/records", { records: [child] });
+  await expect.poll(() => jobs("task=shop.remind&state=done")).toHaveLength(1);
+  const [done] = (await jobs("task=shop.remind&state=done")) as [{ id: string }];
+
+  const view = await openConsole({ url: broker.url, size: PHONE });
+  await view.goto(`#/tasks/jobs?job=shop.queue.default/${done.id}`);
+  await click(view, "Run again…");
+  await view.page.getByText("This job had parents, but the new job has none.").waitFor();
+  expect([await view.overhang(), await view.complaints()]).toEqual([0, []]);
+});
+
+test.each([
+  ["Run again", "#/tasks/jobs?job=shop.queue.default/0-0", "**/rerun"],
+  ["Run now", "#/tasks?task=shop.close_books", "**/run"],
+])("if a proxy's page replaces the answer to %s, the button is not offered again", async (action, link, call) => {
+  const view = await openConsole({ url: broker.url });
+  await view.page.route(call, async (route) => {
+    await route.fetch();
+    await route.fulfill({ contentType: "text/html", body: "<p>Back soon</p>" });
+  });
+  await view.goto(link);
+  await click(view, `${action}…`);
+  await click(view, action);
+  await view.page.getByRole("alert").getByText("The job may already have been created.").waitFor();
+  expect(await view.page.getByRole("button", { name: action, exact: true }).isDisabled()).toBe(true);
+});

@@ -126,4 +126,4 @@ class JobsResponse(Struct, array_like=True):
     has_missed_turn: bool = False
     """In the response to a lower `limit`: it left no credit for the jobs that the broker was about to send."""
     unknown_tasks: tuple[tuple[str, str], ...] = ()
-    """In a stream's response: topics, each with a task whose jobs wait there because no running worker has it."""
+    """For a stream or an empty take: topics, each with a task whose jobs wait there as no running worker has it."""

@@ -106,6 +106,24 @@ async def test_a_task_is_listed_once_a_worker_has_announced_it(logmq_own_broker)
         await asyncio.wait([working])
 
 
+def test_the_list_shows_queued_jobs_and_the_tasks_without_a_worker(mq, run):
+    task = mq.task(name="shop.make_invoice")(make_invoice)
+    mq.enqueue_many([task.bind(number) for number in range(101)])
+    mq.remote_task("shop.remind").using(delay=3600).enqueue()
+    header, many, delayed, note = run("task", "list")[1].splitlines()[:4]
+    assert [line.split()[-1] for line in (header, many, delayed)] == ["QUEUED", "100+", "1"]
+    assert note.startswith("no running worker can take the jobs of shop.make_invoice, shop.remind;")
+
+
+@pytest.mark.parametrize("has_time", [False, True])
+def test_the_list_reads_through_a_backlog_or_says_that_it_is_incomplete(mq, run, monkeypatch, has_time):
+    monkeypatch.setattr("logmq.broker.queues.records.task_names.TASK_LIST_EXAMINED_MAX", 200)
+    monkeypatch.setattr("logmq.cli.commands.task._LISTING_TIME_S", 3600 if has_time else 0)
+    mq.enqueue_many([mq.remote_task(name).bind() for name in ["common"] * 600 + ["rare"]])
+    printed = run("task", "list")[1]
+    assert ("rare" in printed, "may be incomplete" in printed) == (has_time, not has_time)
+
+
 def test_the_variable_for_the_application_is_only_for_commands(mq, run, logmq_own_broker):
     mq.task(name="shop.make_invoice")(make_invoice).enqueue(1)
     assert "shop.make_invoice" in run("task", "jobs")[1]

@@ -15,7 +15,7 @@ from tests.simulation.product.simulation import Simulation, on_both_engines, on_
 import logmq
 from logmq.broker.queues.core import parking
 from logmq.broker.queues.intake import intake
-from logmq.limits import UNKNOWN_TASKS_NAMED_MAX
+from logmq.limits import TASK_QUEUED_COUNTED_MAX, UNKNOWN_TASKS_NAMED_MAX
 from logmq.protocols.kafka.handlers import jobs as job_handlers
 from logmq.wire.jobs import WorkerProfile
 
@@ -141,6 +141,38 @@ async def test_a_job_that_waits_for_a_busy_worker_is_not_reported(simulation: Si
     await asyncio.sleep(30)
     assert len(new.started) == 1 and warnings_in(caplog) == []
     for working in workers:
+        working.cancel()
+
+
+@on_both_engines
+async def test_a_worker_without_a_free_slot_names_the_task_that_it_lacks(simulation: Simulation, caplog) -> None:
+    old, new = versions(simulation)
+    working = await old.start(concurrency=1)
+    await old.tasks["old"].enqueue(seconds=60)
+    await old.tasks["old"].enqueue()
+    await asyncio.sleep(10)
+    assert warnings_in(caplog) == []
+
+    await new.tasks["new"].enqueue()
+    await asyncio.sleep(10)
+    (warning,) = warnings_in(caplog)
+    assert "the task 'new'" in warning and len(old.started) == 1
+    working.cancel()
+
+
+@pytest.mark.parametrize("has_other_worker", [False, True])
+@on_both_engines
+async def test_a_worker_that_ends_at_once_names_the_task_that_it_lacks(
+    simulation: Simulation, caplog, has_other_worker: bool
+) -> None:
+    old, new = versions(simulation)
+    if has_other_worker:
+        working = await new.start(concurrency=1)
+    for _ in range(2):
+        await new.tasks["new"].enqueue(seconds=60)
+    await old.work()
+    assert len(warnings_in(caplog)) == (0 if has_other_worker else 1)
+    if has_other_worker:
         working.cancel()
 
 
@@ -420,7 +452,7 @@ async def test_the_time_in_the_prefetch_buffer_counts_as_waiting(simulation: Sim
 
 @on_both_engines
 async def test_every_broker_lists_all_tasks_and_runs_a_job_again(simulation: Simulation) -> None:
-    """A task is shown in the queues of its jobs and its schedule, or else in the queues of its worker."""
+    """A task is shown in the queues of its jobs and its schedule. A worker does not say which queue a task uses."""
     app = Application(simulation, ["idle", "once"])
     app.mq.task(name="nightly", queue="reports")(lambda: None)
     schedule = {"cron": "0 3 * * *", "value": {"task": "nightly"}, "is_task": True}
@@ -431,7 +463,7 @@ async def test_every_broker_lists_all_tasks_and_runs_a_job_again(simulation: Sim
     await job.result()
 
     assert {task.name: task.queues for task in await app.mq.list_tasks()} == {
-        "idle": ["default", "reports"],
+        "idle": [],
         "later": ["default"],
         "nightly": ["reports"],
         "once": ["default"],
@@ -440,3 +472,23 @@ async def test_every_broker_lists_all_tasks_and_runs_a_job_again(simulation: Sim
     await app.mq.job(copy["uuid"]).result()
     assert app.started == ["again", "again"]
     working.cancel()
+
+
+@on_both_engines
+async def test_the_list_counts_queued_jobs_and_says_which_lack_a_worker(simulation: Simulation) -> None:
+    async def listed() -> dict[str, tuple[int, bool, bool]]:
+        tasks = (await simulation.http("GET", "/tasks")).json["tasks"]
+        return {one["task"]: (one["queued"], one["queued_exact"], one["lacks_worker"]) for one in tasks}
+
+    old, new = versions(simulation)
+    workers = [await old.start()]
+    delayed = [await old.tasks["old"].using(delay=3600).enqueue() for _ in range(3)]
+    await new.mq.enqueue_many([new.tasks["new"].bind() for _ in range(TASK_QUEUED_COUNTED_MAX + 1)])
+    assert await listed() == {"old": (3, True, False), "new": (TASK_QUEUED_COUNTED_MAX, False, True)}
+
+    await delayed[0].cancel()
+    workers.append(await new.start())
+    await asyncio.sleep(10)
+    assert await listed() == {"old": (2, True, False), "new": (0, False, False)}
+    for working in workers:
+        working.cancel()

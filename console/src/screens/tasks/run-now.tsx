@@ -4,6 +4,7 @@ import { useSignal } from "@preact/signals";
 import { getTasks } from "../../api/application";
 import { runSchedule } from "../../api/schedules";
 import type { Scope } from "../../api/tasks";
+import { lostJobAdvice } from "../../logic/tasks";
 import { useResource } from "../../resource";
 import { useMayUseTopic } from "../../session";
 import { Button } from "../../ui/controls";
@@ -34,7 +35,7 @@ export function RunNow({ scope, task }: { scope: Scope; task: string }) {
         Run now…
       </Button>
       {isAsking.value && (
-        <FormDialog title={`Run ${task} now?`} action="Run now" submit={submit} done={`Enqueued ${task}`} onClose={() => (isAsking.value = false)}>
+        <FormDialog title={`Run ${task} now?`} action="Run now" submit={submit} done={`Enqueued ${task}`} ifUnknown={lostJobAdvice(task)} onClose={() => (isAsking.value = false)}>
           <p>One more job of this task is enqueued. The next scheduled run stays as it is.</p>
         </FormDialog>
       )}

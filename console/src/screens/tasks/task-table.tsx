@@ -1,7 +1,7 @@
 /** The tasks of an application, with their rates, failures and times. */
 
 import { useSignal } from "@preact/signals";
-import { getTasks } from "../../api/application";
+import { getTaskList } from "../../api/application";
 import type { Scope, TaskRow } from "../../api/tasks";
 import { compact, span } from "../../logic/format";
 import { OTHER_TASKS } from "../../logic/jobs";
@@ -33,12 +33,13 @@ const SORT_KEYS: Record<string, (row: TaskRow) => string | number> = {
 
 /** An empty `task` stands for all. */
 export function TaskTable({ scope, task }: { scope: Scope; task: string }) {
-  const { data, error, reload } = useResource("tasks", (signal) => getTasks(scope, signal), REFRESH_MS);
+  const { data, error, reload } = useResource("tasks", (signal) => getTaskList(scope, signal), REFRESH_MS);
   const search = useSignal("");
   const sorting = useSignal<Sorting>({ column: "name", descending: false });
   if (error.value !== null) return <Problem error={error.value} onRetry={reload} />;
   if (data.value === null) return <Waiting />;
-  if (data.value.length === 0) {
+  const { tasks, is_counting, has_unread_jobs } = data.value;
+  if (tasks.length === 0) {
     return (
       <Empty icon="tasks" title={none("tasks")}>
         <p>
@@ -50,9 +51,10 @@ export function TaskTable({ scope, task }: { scope: Scope; task: string }) {
 
   const linkOf = (row: TaskRow) => (row.task === OTHER_TASKS ? tasksLink("jobs", scope) : tasksLink(task === "" ? "" : "jobs", scope, { task: row.task }));
   const wanted = search.value.trim().toLowerCase();
-  const found = data.value.filter((row) => (task === "" ? row.task.toLowerCase().includes(wanted) : row.task === task));
+  const found = tasks.filter((row) => (task === "" ? row.task.toLowerCase().includes(wanted) : row.task === task));
   return (
     <>
+      {(is_counting || has_unread_jobs) && <p class="quiet">The list may be incomplete, since the broker is still reading a backlog…</p>}
       {task === "" && (
         <div class="toolbar">
           <SearchBox label="Search tasks" value={search.value} onInput={(value) => (search.value = value)} />
@@ -79,15 +81,20 @@ export function TaskTable({ scope, task }: { scope: Scope; task: string }) {
   );
 }
 
+/** The line below a task's name. What needs attention comes first, since a narrow column cuts the line off. */
+function factsOf({ lacks_worker, queued, queued_exact, queues, schedule }: TaskRow): string {
+  const facts = [lacks_worker && "no worker", queued && `${queued}${queued_exact ? "" : "+"} queued`, queues.join(", "), schedule && "scheduled"];
+  return facts.filter(Boolean).join(" · ") || "no jobs yet";
+}
+
 function columnsOf(linkOf: (row: TaskRow) => string): Column<TaskRow>[] {
   const name = (row: TaskRow) => (
     <div class="two-lines">
       <a class="name" href={linkOf(row)} title={row.task} tabIndex={-1}>
         {row.task}
       </a>
-      <span class="quiet">
-        {row.queues.join(", ")}
-        {row.schedule && " · scheduled"}
+      <span class="quiet" title={factsOf(row)}>
+        {factsOf(row)}
       </span>
     </div>
   );

@@ -70,6 +70,8 @@ class JobWorker:
         """Called when the broker has answered, and when the worker stops."""
         self.on_cancelled: Callable[[Attempt], None] | None = None
         """Called when a job that the program has got is cancelled."""
+        self.on_unknown_tasks: Callable[[Sequence[tuple[str, str]]], None] | None = None
+        """Called if a take finds only jobs whose tasks no worker has, with the topics and names of those tasks."""
         self.renew_on_stream: Callable[[list[Ack]], Coroutine[Any, Any, JobsResponse | None]] | None = None
         """Set while it has a stream of jobs. Sends renewals there, and returns None if that fails."""
         self.topics = WorkerTopics(cluster, links)
@@ -224,6 +226,8 @@ class JobWorker:
         attempts = self.state.answered(exchange, response)
         if time_limits := self.state.time_limits(attempts):
             self.links.send_time_limits(self.plan.group, time_limits)
+        if response.unknown_tasks and self.on_unknown_tasks is not None:
+            self.on_unknown_tasks(response.unknown_tasks)
         self._settle()
         return attempts if response.taken else None
 

@@ -36,13 +36,16 @@ from logmq.client.address import Address
 from logmq.client.http_link import RequestRefused
 from logmq.errors import UnknownGroup
 from logmq.remote.calls import call
+from logmq.runtime.clock import monotonic
 from logmq.values.escaping import visible_line
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.queues import LIST_QUEUES_OF_GROUP, QueueAnswer
 
 _ARGUMENTS_SIZE = 60
-_MAIN_COLUMNS = {"TASK", "DONE", "RETRIED", "FAILED", "PER MINUTE", "DURATION"}
+_MAIN_COLUMNS = {"TASK", "DONE", "RETRIED", "FAILED", "PER MINUTE", "DURATION", "QUEUED"}
 """The columns of `task list` that a narrow terminal shows."""
+_LISTING_TIME_S = 10.0
+"""For how long `task list` lets the broker search a backlog for further tasks."""
 
 
 @click.group(cls=CommandGroup)
@@ -57,18 +60,44 @@ def list_tasks(group: str, queue: str | None, server: Address, output: OutputFor
 
     It has every task that a running worker knows, or that has jobs or a schedule. RETRIED counts the failed attempts
     that were followed by another, and FAILED the failed jobs. The counts begin up to a day before the broker started.
+    If any jobs are ready or delayed, the column QUEUED counts them.
     """
-    request = calls.LIST_TASKS(calls.ApplicationQuery(group, queue))
-    tasks = call_for_records(server, lambda link: fully_counted(link.call, request)).tasks
+    found = _listed_tasks(server, calls.ApplicationQuery(group, queue))
+    tasks = found.tasks
     headers = ["TASK", "QUEUES", "DONE", "RETRIED", "FAILED", "CANCELLED", "EXPIRED", "PER MINUTE", "DURATION", "WAIT"]
     rows = list(map(_task_row, tasks))
+    if any(one.queued for one in tasks):
+        headers.append("QUEUED")
+        rows = [[*row, _queued_cell(one)] for row, one in zip(rows, tasks, strict=True)]
     if is_too_wide(headers, rows):
         rows = [[cell for header, cell in zip(headers, row, strict=True) if header in _MAIN_COLUMNS] for row in rows]
         headers = [header for header in headers if header in _MAIN_COLUMNS]
     print_list(
         output, tasks, headers, rows, "there are no tasks; a task is listed once it has a worker, a job or a schedule"
     )
+
+    if found.has_unread_jobs:
+        click.echo(
+            "the list may be incomplete, since a backlog is very long; run the command again to read on", err=True
+        )
+    if output is not OutputFormat.JSON and (names := [one.task for one in tasks if one.lacks_worker]):
+        advice = "start a worker that has the task and serves its queue"
+        click.echo(visible_line(f"no running worker can take the jobs of {', '.join(names)}; {advice}"), err=True)
     _advise(server, group, output, is_empty=not tasks)
+
+
+def _listed_tasks(server: Address, query: calls.ApplicationQuery) -> calls.TaskList:
+    """Ask for the tasks until the broker has read all backlogs, or `_LISTING_TIME_S` have passed."""
+    deadline_s = monotonic() + _LISTING_TIME_S
+    while True:
+        found = call_for_records(server, lambda link: fully_counted(link.call, calls.LIST_TASKS(query)))
+        if not found.has_unread_jobs or monotonic() >= deadline_s:
+            return found
+
+
+def _queued_cell(one: calls.TaskLine) -> Cell:
+    """The number of a task's queued jobs, with a plus sign if there may be more."""
+    return one.queued if one.queued_exact or not one.queued else f"{one.queued}+"
 
 
 def _advise(server: Address, group: str, output: OutputFormat, *, is_empty: bool) -> None:
@@ -83,7 +112,7 @@ def _task_row(one: calls.TaskLine) -> list[Cell]:
     times = ["-" if times is None else _duration(times.mean_ms) for times in (one.running, one.waiting)]
     done = f"{one.done} (+{one.acknowledged} acknowledged)" if one.acknowledged else one.done
     counts: list[Cell] = [done, one.retried, one.failed, one.cancelled, one.expired, round(one.per_minute)]
-    return [one_line(one.task, 250), ",".join(one.queues), *counts, *times]
+    return [one_line(one.task, 250), ",".join(one.queues) or "-", *counts, *times]
 
 
 def _duration(duration_ms: float) -> str:

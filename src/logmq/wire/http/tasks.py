@@ -92,6 +92,10 @@ class TaskLine(Struct, frozen=True):
     `running` is the duration of attempts, and `waiting` the time from when a job was due until it first started.
     `acknowledged` counts the jobs of Celery whose workers have not reported an outcome, such as those that still run.
     `schedule` is given for a task with `cron` or `every`. Running that schedule runs the task now.
+
+    `queues` are those of its jobs and its schedule, so the list is empty for a task that only a worker has announced.
+    `queued` counts the jobs that are ready or delayed now. It is a lower bound unless `queued_exact`. `lacks_worker`
+    says that the task has such jobs, or a schedule, in a queue none of whose running workers has the task.
     """
 
     task: str
@@ -108,17 +112,22 @@ class TaskLine(Struct, frozen=True):
     running: TaskTimes | None
     waiting: TaskTimes | None
     schedule: TaskSchedule | None = None
+    queued: int = 0
+    queued_exact: bool = False
+    lacks_worker: bool = False
 
 
 class TaskList(Struct, frozen=True, omit_defaults=True):
     """Tasks by name: those that a running worker has announced, and those that have jobs or a schedule.
 
     With `is_counting`, the broker is still reading a long backlog, or counting the records of an earlier release. Ask
-    again, and it goes on.
+    again, and it goes on. With `has_unread_jobs`, the broker has read as much of a backlog as it does for one list, so
+    tasks may be missing. The next request reads on.
     """
 
     tasks: list[TaskLine]
     is_counting: bool = False
+    has_unread_jobs: bool = False
 
 
 class TaskQuery(ApplicationQuery, frozen=True):

@@ -52,6 +52,7 @@ class KafkaSource:
         self.listener = listener
         self.worker.on_change = self._on_change
         self.worker.on_cancelled = listener.on_cancelled
+        self.worker.on_unknown_tasks = self.unknown_tasks.warn
         self.worker.topics.on_reconnect = self._on_reconnect
         if self.worker.state.is_stopped:
             listener.on_closed()

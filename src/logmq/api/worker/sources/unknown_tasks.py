@@ -1,4 +1,4 @@
-"""Warns of jobs that wait because no running worker has their task. The broker says so in its answers to a stream."""
+"""Warns of jobs that wait because no running worker has their task. The broker says so in its responses."""
 
 from __future__ import annotations
 

@@ -427,7 +427,7 @@ class QueueCoordinator:
                 served.remind_workers()
                 served.intake.tidy()
                 served.uuids.tidy()
-                served.unknown_tasks.tidy()
+                served.unknown_tasks.tidy(served.task_names)
                 if await served.damage.recheck():
                     served.intake.restart()
                 self.gate_of(key[0]).look_for_deadlocks()

@@ -13,6 +13,7 @@ What it keeps beside its state:
     recorder.py           makes the record of each attempt that ends
     counts.py             counts the ends of jobs
     cancelled_jobs.py     the jobs that were cancelled lately, and who still runs them
+    job_states.py         tells the state of one job
     progress.py           what running jobs have reported, in a limited amount of memory
     demand.py             the workers that wait, each with its credit
     prefetch.py           chooses the jobs that a worker may hold in advance

@@ -6,11 +6,11 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from logmq.broker.queues.core.job_states import job_state
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.storing.stored_ends import StoredEnd
 from logmq.errors import InvalidJobHeader
-from logmq.model import TopicPartition
 from logmq.records.job_headers import read_conditions, read_job_headers
 from logmq.records.records import BatchRecord
 from logmq.wire.job_state import ENDED_STATES, missing_task, waiting_for_code
@@ -19,14 +19,7 @@ from logmq.wire.jobs import JobId, JobReport, JobState
 
 def state_of(served: ServedQueue, id: JobId) -> JobState | None:
     """The state of a job that exists; None if it is finished. It is ready if the queue has not read it."""
-    queue = served.queue
-    jobs = queue.state.partitions[id.partition]
-    if (state := jobs.state_of(id.offset)) is not None:
-        return state
-    if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):
-        return None
-    bounds = queue.context.logs.records.bounds(TopicPartition(queue.state.topic, id.partition))
-    return None if id.offset < bounds.log_start_offset else JobState.READY
+    return job_state(served.queue, id)
 
 
 def has_ended(served: ServedQueue, id: JobId) -> bool:

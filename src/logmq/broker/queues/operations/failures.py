@@ -8,6 +8,7 @@ from typing import NamedTuple
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.operations.search import existing_queues
+from logmq.broker.queues.records.task_names import QueuedJobs
 from logmq.broker.queues.tools.admin import bring_up_to_date, count_latest
 from logmq.broker.queues.tools.failures import list_failures, task_history
 from logmq.broker.tables.coordinators import Coordinators
@@ -19,10 +20,14 @@ from logmq.wire.http.tasks import FailureList, FailuresQuery, TaskHistory
 
 
 class TasksWithJobs(NamedTuple):
-    """The names of tasks, by the topic of their queue. Unless `is_complete`, another call reads further."""
+    """Tasks with their queued jobs, by topic.
 
-    by_topic: dict[str, list[str]]
+    Unless `is_complete`, the time was too short. With `is_cut_short`, a backlog was too long. Another call reads on.
+    """
+
+    by_topic: dict[str, dict[str, QueuedJobs]]
     is_complete: bool
+    is_cut_short: bool = False
 
 
 class FailureReports:
@@ -78,8 +83,9 @@ class FailureReports:
         for served in queues:
             with suppress(UnknownTopic):  # the topic has no message yet, or was deleted a moment ago
                 is_complete &= await served.task_names.read_until(deadline_s)
-                by_topic[served.queue.state.topic] = sorted(served.task_names.names)
-        return TasksWithJobs(by_topic, is_complete)
+                by_topic[served.queue.state.topic] = await served.task_names.queued_jobs()
+        is_cut_short = any(served.task_names.is_cut_short for served in queues)
+        return TasksWithJobs(by_topic, is_complete, is_cut_short)
 
     @routed("queues.task_history")
     async def history(self, group: str, topics: list[str], task: str | None) -> TaskHistory:

@@ -20,7 +20,7 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
 from logmq.errors import JobFinished, LogMQError, Unavailable, UnknownGroup, UnknownQueue, UnknownTopic
-from logmq.limits import ROUTE_TIME_MAX_S
+from logmq.limits import ROUTE_TIME_MAX_S, UNKNOWN_TASKS_NAMED_MAX
 from logmq.model import TopicPartition
 from logmq.runtime.background import Tasks
 from logmq.runtime.sources import RANDOM
@@ -106,6 +106,18 @@ class WorkerOperations:
         with suppress(LogMQError):
             return self.coordinators.of(group).may_prefetch(group, topics)
         return False
+
+    def unknown_tasks(self, group: str, request: TakeRequest) -> tuple[tuple[str, str], ...]:
+        """The topics and tasks of parked jobs that neither the worker of a take nor any other has.
+
+        There are none unless this broker has the group's queues.
+        """
+        found = []
+        with suppress(LogMQError):
+            for topic in request.topics:
+                served = self.coordinators.of(group).find(group, topic)
+                found += [(topic, task) for task in served.unknown_tasks.lacked_by(request.profile)]
+        return tuple(found[:UNKNOWN_TASKS_NAMED_MAX])
 
     async def wait_to_take(self) -> None:
         """Wait for as long as the locks of a take would have to wait for their commit anyway."""

@@ -2,30 +2,53 @@
 
 A queue does not know what its jobs call, so it reads their messages when somebody asks, and each message only once.
 A name stays for as long as the queue is loaded, as the counts of the task's jobs do once they have ended.
+The ids of each task's newest jobs are kept as well, to count those that have yet to start.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
 from heapq import nsmallest
 from itertools import chain
+from typing import NamedTuple
 
+from logmq.broker.queues.core.job_states import job_state
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters
 from logmq.broker.queues.state.values import Range
-from logmq.limits import QUEUE_TASK_NAMES_MAX, READ_SIZE, TASK_LIST_EXAMINED_MAX
+from logmq.errors import LogMQError
+from logmq.limits import QUEUE_TASK_NAMES_MAX, READ_SIZE, TASK_LIST_EXAMINED_MAX, TASK_QUEUED_COUNTED_MAX
 from logmq.model import TopicPartition
+from logmq.runtime.turns import in_turns
 from logmq.wire.job_records import identity_of, task_in
+from logmq.wire.jobs import JobId, JobState
 
 _JOBS_PER_TURN = 256
 """So many messages are decoded in about 3 ms."""
+_TASKS_PER_TURN = 10
+_BACKGROUND_TIME_S = 0.05
+
+
+class QueuedJobs(NamedTuple):
+    """How many jobs of a task are ready or delayed. Unless `is_exact`, there may be more."""
+
+    number: int
+    is_exact: bool
 
 
 class TaskNames:
     """The tasks of one queue's unfinished and failed jobs. Not thread-safe."""
 
     def __init__(self, queue: Queue, dead_letters: DeadLetters) -> None:
-        self.names: set[str] = set()
+        self.is_cut_short = False
+        """Whether the latest round has left jobs unexamined, because of `TASK_LIST_EXAMINED_MAX`."""
+        self._jobs: dict[str, deque[JobId]] = {}
+        """For each task, its newest unfinished or failed jobs."""
+        self._overflowed: set[str] = set()
+        """The tasks that have had more such jobs than are remembered."""
         self._queue = queue
         self._dead_letters = dead_letters
         self._version = queue.state.version
@@ -36,15 +59,50 @@ class TaskNames:
         self._left_count = 0
         """How many more jobs the current round may examine."""
         self._lock = asyncio.Lock()
+        self._last_ends: dict[int, int] = {}
+        """Where the partitions ended when the latest round began."""
+        self._reading = queue.chore("reading the tasks of jobs", self._read_for_a_moment)
+
+    async def queued_jobs(self) -> dict[str, QueuedJobs]:
+        """All tasks that were found, each with the count of its jobs that are ready or delayed."""
+        has_read_all = not (self._ends or self.is_cut_short)
+        counts = {}
+        async for task, ids in in_turns(list(self._jobs.items()), _TASKS_PER_TURN):
+            number = sum([self._state_of(id) in {JobState.READY, JobState.DELAYED} for id in ids])
+            counts[task] = QueuedJobs(number, is_exact=has_read_all and task not in self._overflowed)
+        return counts
+
+    def ready_tasks(self, is_wanted: Callable[[str], bool]) -> list[str]:
+        """Those of the wanted tasks of which a job is known to be ready now."""
+        return [
+            task for task in filter(is_wanted, self._jobs) if JobState.READY in map(self._state_of, self._jobs[task])
+        ]
+
+    def read_in_background(self) -> None:
+        """Start to examine further jobs for a moment, unless the queue has none that are new."""
+        queue = self._queue
+        records = queue.context.logs.records
+        for partition in queue.topic().partitions():
+            end = records.bounds(partition).last_stable_offset
+            jobs = queue.state.partitions[partition.index]
+            is_new = partition.index in self._ends or end > self._last_ends.get(partition.index, 0)
+            if is_new and (jobs.ready.count or jobs.cursor < end):
+                self._reading.start()
+
+    async def _read_for_a_moment(self) -> None:
+        """Examine the next jobs, for so short a time that the broker's other work does not suffer."""
+        with suppress(LogMQError):  # takes report a partition that cannot be read
+            await self.read_until(self._queue.context.clock.monotonic() + _BACKGROUND_TIME_S)
 
     async def read_until(self, deadline_s: float) -> bool:
-        """Add the tasks of new jobs to `names` until a monotonic time. Returns whether the round is complete.
+        """Find the tasks of new jobs until a monotonic time. Returns whether the round is complete.
 
         A round covers the jobs that existed when it began, up to `TASK_LIST_EXAMINED_MAX` of them.
         Raises: UnknownTopic, Unavailable.
         """
         clock = self._queue.context.clock
         async with self._lock:
+            await self._forget_finished()
             if not self._ends:
                 await self._begin_round()
             for index, end in list(self._ends.items()):
@@ -54,6 +112,11 @@ class TaskNames:
                 del self._ends[index]
         return True
 
+    async def _forget_finished(self) -> None:
+        """Drop the remembered jobs that are finished. A running or failed job stays, since it may be retried."""
+        async for task, ids in in_turns(list(self._jobs.items()), _TASKS_PER_TURN):
+            self._jobs[task] = deque([id for id in ids if self._state_of(id) is not None], TASK_QUEUED_COUNTED_MAX)
+
     async def _begin_round(self) -> None:
         """Note where the partitions end now. After a seek or a loss of data, all jobs are examined again."""
         queue = self._queue
@@ -61,25 +124,50 @@ class TaskNames:
         partitions = list(queue.topic().partitions())
         await logs.refresh_bounds(partitions)
         self._ends = {one.index: logs.records.bounds(one).last_stable_offset for one in partitions}
+        self._last_ends = dict(self._ends)
         self._left_count = TASK_LIST_EXAMINED_MAX
+        self.is_cut_short = False
         if self._version != queue.state.version:
             self._version = queue.state.version
             self._cursors.clear()
+            self._overflowed.clear()
+            for ids in self._jobs.values():
+                ids.clear()
 
     async def _read_some(self, index: int, end: int) -> bool:
         """Examine the next jobs of a partition before the offset `end`. Returns whether there may be more."""
         offsets = self._next_offsets(index, Range(self._cursors.get(index, 0), end))
-        if not offsets or self._left_count <= 0 or len(self.names) >= QUEUE_TASK_NAMES_MAX:
+        if not offsets:
+            return False
+        if self._left_count <= 0:
+            self.is_cut_short = True
             return False
 
         tasks = await self._tasks_at(index, offsets)
-        for task in dict.fromkeys(tasks.values()):
-            if task is not None and len(self.names) < QUEUE_TASK_NAMES_MAX:
-                self.names.add(task)
+        for offset, task in tasks.items():
+            if task is not None:
+                self._note(task, JobId(index, offset))
         self._cursors[index] = max(tasks, default=offsets[-1]) + 1
         self._left_count -= len(tasks)
         await asyncio.sleep(0)
         return len(tasks) < len(offsets) or len(offsets) == _JOBS_PER_TURN
+
+    def _note(self, task: str, id: JobId) -> None:
+        """Remember that a task has a job, as far as the limits allow."""
+        if task not in self._jobs:
+            if len(self._jobs) >= QUEUE_TASK_NAMES_MAX:
+                return
+            self._jobs[task] = deque(maxlen=TASK_QUEUED_COUNTED_MAX)
+
+        ids = self._jobs[task]
+        if self._state_of(id) is not None:
+            if len(ids) == ids.maxlen:
+                self._overflowed.add(task)
+            ids.append(id)
+
+    def _state_of(self, id: JobId) -> JobState | None:
+        """The state of a job, or None if it is finished."""
+        return job_state(self._queue, id)
 
     async def _tasks_at(self, index: int, offsets: list[int]) -> dict[int, str | None]:
         """The tasks of as many of these jobs as one read covers, by offset."""

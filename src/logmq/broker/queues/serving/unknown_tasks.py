@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 
 from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.records.task_names import TaskNames
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.values import JobEnd
@@ -22,6 +23,8 @@ _log = logger(__name__)
 _FAILED_PER_TURN = 100
 _RECONNECT_S = 1.5
 """After a restart of the broker, the worker that has a task may come back a moment later than the others."""
+_BUSY_S = 3.0
+"""If no worker has had a free slot for this long, the queue reads its waiting jobs to find their tasks."""
 
 
 class UnknownTasks:
@@ -33,6 +36,9 @@ class UnknownTasks:
         self._since_s: dict[str, float] = {}
         """For the tasks of parked jobs, since when the queue has had workers, and all of them have lacked the task."""
         self._failing = queue.chore("failing the jobs of unknown tasks", self._fail_overdue)
+        self._busy_since_s = self._clock.monotonic()
+        """When a worker was last seen to have a free slot, or to have taken a job."""
+        self._taken_count = 0
 
     async def park_ahead(self, topic: TopicMetadata, index: int, profile: WorkerProfile, count: int) -> None:
         """Park a partition's most urgent jobs until `count` are left for a worker. Raises: as `JobReader.select`."""
@@ -63,7 +69,13 @@ class UnknownTasks:
             count += bool(jobs.delayed.get(offset) or jobs.ready.get(offset))
         return count
 
-    def tidy(self) -> None:
+    def lacked_by(self, profile: WorkerProfile) -> list[str]:
+        """The tasks of parked jobs that neither this worker nor any running worker has."""
+        queue = self._queue
+        tasks = dict.fromkeys([key.task for _, key, parked in queue.parking.lists() if parked.count])
+        return [task for task in tasks if not (profile.can_run(task) or queue.has_worker_for(task))]
+
+    def tidy(self, task_names: TaskNames) -> None:
         """Note which tasks are unknown, and fail the jobs that have waited too long. Call it every second or so."""
         queue = self._queue
         queue.parking.tidy()
@@ -80,14 +92,28 @@ class UnknownTasks:
 
         now_s = self._clock.monotonic()
         self._since_s = {task: self._since_s.get(task, now_s) for task in tasks}
-        self._tell_workers(now_s)
+        self._tell_workers(now_s, self._unknown_to_busy_workers(task_names, now_s))
         if any(map(self._is_overdue, self._since_s)):
             self._failing.start()
 
-    def _tell_workers(self, now_s: float) -> None:
+    def _unknown_to_busy_workers(self, task_names: TaskNames, now_s: float) -> list[str]:
+        """The unknown tasks of ready jobs, while all workers are busy. Without a take, such jobs are not parked."""
+        queue = self._queue
+        may_lack_tasks = bool(queue.registered) and all(one.request.profile.tasks for one in queue.registered)
+        if not may_lack_tasks or queue.waiters or queue.counters.taken != self._taken_count:
+            self._busy_since_s = now_s
+            self._taken_count = queue.counters.taken
+        if now_s - self._busy_since_s < _BUSY_S:
+            return []
+
+        task_names.read_in_background()
+        return task_names.ready_tasks(self._is_unknown)
+
+    def _tell_workers(self, now_s: float, unparked: list[str]) -> None:
         """Let the workers know which tasks they lack. They hear of it in the answer to their next heartbeat."""
         queue = self._queue
         tasks = [task for task, since_s in self._since_s.items() if now_s - since_s >= _RECONNECT_S]
+        tasks += [task for task in unparked if task not in self._since_s]
         if named := tasks[:UNKNOWN_TASKS_NAMED_MAX]:
             for demand in queue.registered:
                 demand.unknown_tasks[queue.state.topic] = named

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -13,6 +14,7 @@ from starlette.responses import Response
 
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queues.operations.failures import TasksWithJobs
+from logmq.broker.queues.records.task_names import QueuedJobs
 from logmq.broker.queues.tools.failures import task_history
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.broker.schedules.schedules import ScheduledTask
@@ -52,6 +54,15 @@ _QUANTILE = 0.95
 _NO_TIMES = [0] * (len(JOB_BUCKETS_S) + 1)
 _NO_ATTEMPTS = TaskCounters({}, _NO_TIMES, 0.0, _NO_TIMES, 0.0)
 _UNENDED_STATES = {"ready", "delayed", "waiting", "running"}
+_NO_JOBS = QueuedJobs(0, is_exact=True)
+
+
+class _TaskInQueue(NamedTuple):
+    """What one queue knows of a task."""
+
+    counters: TaskCounters
+    queued: QueuedJobs
+    lacks_worker: bool
 
 
 async def list_tasks(request: Request) -> Response:
@@ -68,24 +79,33 @@ async def list_tasks(request: Request) -> Response:
         with_jobs = await broker.queues.failures.task_names(query.group, topics)
     scheduled = await _scheduled_tasks(request, [one for one in topics if is_task_queue(query.group, one)])
 
-    by_task: defaultdict[str, dict[str, TaskCounters]] = defaultdict(dict)
-    announced: defaultdict[str, dict[str, TaskCounters]] = defaultdict(dict)
+    by_task: defaultdict[str, dict[str, _TaskInQueue]] = defaultdict(dict)
     for report in await _reports(request, counts_latest=True, lists_tasks=True):
-        queue = queue_name(report.group, report.topic)
-        for task in {task for worker in report.workers for task in worker.profile.tasks or ()}:
-            announced[task][queue] = _NO_ATTEMPTS
-        names = [one.task for one in report.stalled_tasks if one.task != report.topic]
-        names += [one.task for one in scheduled if one.topic == report.topic]
-        names += with_jobs.by_topic.get(report.topic, [])
-        for task, counters in (dict.fromkeys(names, _NO_ATTEMPTS) | report.tasks).items():
-            by_task[task][queue] = counters
-    by_task = announced | by_task  # a worker names all its tasks to each queue, so jobs and schedules are more exact
+        for worker in report.workers:
+            for task in worker.profile.tasks or ():
+                by_task.setdefault(task, {})  # a worker names all its tasks to each queue, so this tells no queue
+        with_schedule = {one.task for one in scheduled if one.topic == report.topic}
+        for task, found in _tasks_in(report, with_jobs.by_topic.get(report.topic, {}), with_schedule).items():
+            by_task[task][queue_name(report.group, report.topic)] = found
 
     declared = {
         task: TaskSchedule(topic, TASK_SCHEDULE_PREFIX + task) for topic, task, is_declared in scheduled if is_declared
     }
     lines = [_task_line(task, by_task[task], declared.get(task)) async for task in in_turns(sorted(by_task))]
-    return answer_json(TaskList(lines, is_counting=not (is_counted and with_jobs.is_complete)))
+    is_counting = not (is_counted and with_jobs.is_complete)
+    return answer_json(TaskList(lines, is_counting, has_unread_jobs=with_jobs.is_cut_short))
+
+
+def _tasks_in(report: QueueReport, queued: dict[str, QueuedJobs], with_schedule: set[str]) -> dict[str, _TaskInQueue]:
+    """The tasks that have jobs or a schedule in one queue, or whose jobs have ended there."""
+    stalled = {one.task for one in report.stalled_tasks if one.task != report.topic}
+    found = {}
+    for task in {*report.tasks, *queued, *with_schedule, *stalled}:
+        jobs = queued.get(task, _NO_JOBS)
+        needs_worker = jobs.number > 0 or task in with_schedule
+        lacks_worker = needs_worker and not any(worker.profile.can_run(task) for worker in report.workers)
+        found[task] = _TaskInQueue(report.tasks.get(task, _NO_ATTEMPTS), jobs, lacks_worker)
+    return found
 
 
 async def _scheduled_tasks(request: Request, topics: list[str]) -> list[ScheduledTask]:
@@ -96,9 +116,9 @@ async def _scheduled_tasks(request: Request, topics: list[str]) -> list[Schedule
         return []
 
 
-def _task_line(task: str, by_queue: dict[str, TaskCounters], schedule: TaskSchedule | None) -> TaskLine:
+def _task_line(task: str, by_queue: dict[str, _TaskInQueue], schedule: TaskSchedule | None) -> TaskLine:
     """Sum up what the queues of a task have counted."""
-    counters = list(by_queue.values())
+    counters = [one.counters for one in by_queue.values()] or [_NO_ATTEMPTS]
     outcomes = Counter[str]()
     for one in counters:
         outcomes.update(one.outcomes)
@@ -117,6 +137,9 @@ def _task_line(task: str, by_queue: dict[str, TaskCounters], schedule: TaskSched
         running=_times([(one.running_counts, one.running_s, one.running_max_s) for one in counters]),
         waiting=_times([(one.waiting_counts, one.waiting_s, one.waiting_max_s) for one in counters]),
         schedule=schedule,
+        queued=sum([one.queued.number for one in by_queue.values()]),
+        queued_exact=all(one.queued.is_exact for one in by_queue.values()),
+        lacks_worker=any(one.lacks_worker for one in by_queue.values()),
     )
 
 

@@ -58,6 +58,8 @@ async def take_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
             response.coordinator = _coordinator(request.group, context)
             take = _take if response.coordinator is None else _take_elsewhere
             response.taken = await take(request.group, request.take, context)
+            if not response.taken and request.take.profile.tasks is not None:
+                response.unknown_tasks = context.broker.queues.workers.unknown_tasks(request.group, request.take)
             if request.keeps_locks:
                 context.shared.kept_locks.taken(request.group, response.taken, request.keep_ms, context)
         elif request.cancellations is not None:

@@ -1,0 +1,18 @@
+"""The state of one job, also of a job that its queue has not read yet. This module does no I/O."""
+
+from __future__ import annotations
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.model import TopicPartition
+from logmq.wire.jobs import JobId, JobState
+
+
+def job_state(queue: Queue, id: JobId) -> JobState | None:
+    """The state of a job that exists; None if it is finished. It is ready if the queue has not read it."""
+    jobs = queue.state.partitions[id.partition]
+    if (state := jobs.state_of(id.offset)) is not None:
+        return state
+    if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):
+        return None
+    bounds = queue.context.logs.records.bounds(TopicPartition(queue.state.topic, id.partition))
+    return None if id.offset < bounds.log_start_offset else JobState.READY

@@ -73,7 +73,7 @@ class TaskNames:
         return counts
 
     def ready_tasks(self, is_wanted: Callable[[str], bool]) -> list[str]:
-        """Those of the wanted tasks of which a job is known to be ready now."""
+        """The wanted tasks that are known to have a ready job now."""
         return [
             task for task in filter(is_wanted, self._jobs) if JobState.READY in map(self._state_of, self._jobs[task])
         ]

@@ -19,14 +19,17 @@ def test_a_list_behaves_like_a_sorted_dictionary(seed: int, monkeypatch: pytest.
     for _ in range(300):
         start = random.randrange(200)
         some = [offset for offset in range(start, start + random.randrange(20)) if random.random() < 0.8]
-        action = random.choice(["add", "add", "add", "remove", "range", "due"])
+        action = random.choice(["add", "add", "add", "remove", "range", "due", "all"][: 6 + seed % 2])
         before, packing = sorted(model.values()), jobs.packed()
         if action == "add":
             new = Columns()
             for offset in sorted(set(some) - set(model)):
                 model[offset] = (offset, random.randrange(1000), random.randrange(9))
                 new.append(*model[offset])
-            jobs.add(new)
+            jobs.add_packed(new.pack())
+        elif action == "all":
+            assert jobs.remove(sorted(model)) == []
+            model.clear()
         elif action == "remove":
             assert jobs.remove(some) == [offset for offset in some if model.pop(offset, None) is None]
         elif action == "range":

@@ -13,7 +13,7 @@ from logmq.broker.queues.core.demand import Demand
 from logmq.errors import JobFinished
 from logmq.limits import KIB, QUEUE_CACHE_SIZE
 from logmq.model import TopicPartition
-from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest, records_of
+from logmq.wire.jobs import Ack, Batching, Outcome, Taken, TakeRequest, credit_used, records_of
 
 
 @on_one_broker
@@ -148,13 +148,13 @@ async def test_limits_apply_to_jobs_that_arrive_while_workers_wait(rig: Rig) -> 
 class Stream(Demand):
     """A connected worker that begins without credit, and gets only the jobs that need no take."""
 
-    def __init__(self) -> None:
-        super().__init__(TakeRequest({TOPIC: None}, "stream", 0))
+    def __init__(self, batching: Batching | None) -> None:
+        super().__init__(TakeRequest({TOPIC: None}, "stream", 0, batching={TOPIC: batching} if batching else {}))
         self._values: list[bytes | None] = []
 
     def receive(self, taken: Taken) -> None:
         self._values += [record.value for record in records_of(taken.data)]
-        self.set_credit(self.credit - len(taken.offsets))
+        self.set_credit(self.credit - credit_used([taken]))
 
     def grant(self, credit: int) -> list[bytes | None]:
         """The values of the jobs that it gets for this credit before the event loop has run anything else."""
@@ -165,10 +165,10 @@ class Stream(Demand):
 
 
 @asynccontextmanager
-async def busy_worker(rig: Rig) -> AsyncIterator[Stream]:
+async def busy_worker(rig: Rig, batching: Batching | None = None) -> AsyncIterator[Stream]:
     """A worker without credit, at a queue that has read all of its topic and has no jobs."""
     await rig.take()
-    stream = Stream()
+    stream = Stream(batching)
     wait = asyncio.create_task(rig.broker.queues.workers.wait_for_jobs(GROUP, stream))
     await asyncio.sleep(1)
     try:
@@ -192,6 +192,27 @@ async def test_new_jobs_wait_in_memory_until_a_worker_has_credit(rig: Rig) -> No
     await asyncio.sleep(1)
     await rig.restart(crash=True)
     assert await rig.counts() == (0, 0, 5, 0)
+
+
+@on_one_broker
+async def test_batches_are_sent_from_memory_and_keep_their_attempts(rig: Rig) -> None:
+    await rig.create()
+    async with busy_worker(rig, Batching(2)) as worker:
+        await rig.send(b"a", b"b", b"c", b"d", b"e")
+        assert worker.grant(1) == [b"a", b"b"]
+        assert worker.grant(5) == [b"c", b"d", b"e"]
+
+        (served,) = rig.broker.queues.coordinators.of(GROUP)
+        locks = [(list(lock.attempts), lock.is_batch, lock.keeps_attempts) for lock in served.queue.state.locks()]
+        assert sorted(locks) == [([0, 1], True, True), ([2, 3], True, True), ([4], True, True)]
+
+
+@on_one_broker
+async def test_a_batch_that_may_wait_for_more_jobs_is_not_sent_from_memory(rig: Rig) -> None:
+    await rig.create()
+    async with busy_worker(rig, Batching(2, wait_ms=1000)) as worker:
+        await rig.send(b"a")
+        assert worker.grant(1) == []
 
 
 @on_one_broker

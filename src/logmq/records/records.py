@@ -32,6 +32,8 @@ from logmq.records.checksum import crc32c
 from logmq.records.compression import compress, decompress, with_codec
 
 _HEADER_COUNT_MAX = 100_000
+_NULL = 1
+"""The size of a null field, -1, as a varint."""
 
 
 class MalformedRecord(LogMQError):
@@ -98,7 +100,7 @@ def decode_record(body: bytes, position: int, batch: BatchHeader) -> tuple[Batch
             raise MalformedRecord("a record is cut off")
         timestamp_delta, position = varint_at(body, position + 1)
         offset_delta, position = varint_at(body, position)
-        key, position = _bytes(body, position, end)
+        key, position = (None, position + 1) if body[position] == _NULL else _bytes(body, position, end)
         value, position = _bytes(body, position, end)
         headers, position = headers_at(body, position, end) if body[position] else ((), position + 1)
     except IndexError:

@@ -161,6 +161,20 @@ def test_exactly_the_records_that_can_be_decoded_are_handed_out() -> None:
             assert [one.offset for one in decode(stored, 0)] != offsets or not part.malformed
 
 
+def test_earlier_parts_of_a_batch_never_hide_a_malformed_record() -> None:
+    """A split remembers which records it has checked. Parts in any order are compared with those of a new split."""
+    random = Random(1)
+    for _ in range(300):
+        records = [record(number) for number in range(6)]
+        records[random.randrange(6)] = record(7)  # its offset is out of order
+        body = b"".join(records)
+        header = header_at(batch(*records), 0)
+        split = Split(header, body)
+        for _ in range(8):
+            offsets = sorted(random.sample(range(6), random.randint(1, 3)))
+            assert split.part(offsets) == Split(header, body).part(offsets)
+
+
 @pytest.mark.parametrize("attributes", [0, LOG_APPEND_TIME])
 def test_single_records_are_checked_like_those_of_a_part(attributes: int) -> None:
     """For random changes to a batch, both find the same records and the same faults."""

@@ -199,6 +199,7 @@ class Window:
         "_payloads",
         "_positions",
         "_sound",
+        "_sound_counts",
         "_split",
         "chunk",
         "headers",
@@ -224,6 +225,8 @@ class Window:
         """Only the last one, since a batch can expand a thousandfold."""
         self._sound: dict[int, _SoundBatch] = {}
         """The batches that were checked and can be handed out whole again, by their first offsets."""
+        self._sound_counts: dict[int, int] = {}
+        """The `Split.sound_count` of batches, by their first offsets. The move of a job's record reads it again."""
         self._expands: bool | None = None
 
     @property
@@ -368,7 +371,10 @@ class Window:
             offsets = offsets[: max(1, count)]
 
         stored = self.chunk.data[position : position + size] if len(offsets) == header.record_count else b""
+        is_checked = header.base_offset in self._sound
+        split.sound_count = header.record_count if is_checked else self._sound_counts.get(header.base_offset, 0)
         part = split.part(offsets, stored)
+        self._sound_counts[header.base_offset] = split.sound_count
         if part.offsets:
             part_size = HEADER_SIZE + len(split.body) if part.batch is stored else len(part.batch)
             into.add(part.batch, part.offsets, part_size)

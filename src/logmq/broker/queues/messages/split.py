@@ -56,13 +56,15 @@ def reason_for(error: object) -> str:
 class Split:
     """The uncompressed records of a batch, and the position and offset of each."""
 
-    __slots__ = ("body", "header", "offsets", "positions")
+    __slots__ = ("body", "header", "offsets", "positions", "sound_count")
 
     def __init__(self, header: BatchHeader, body: bytes, positions: array[int] | None = None) -> None:
         """Find the records of a batch. `positions` are those of an earlier split of it. Raises: MalformedRecord."""
         self.header = header
         self.body = body
         self.positions = _positions(body, header.record_count) if positions is None else positions
+        self.sound_count = 0
+        """So many records at the start of the batch are known to be well formed, and are not checked again."""
         self.offsets: Sequence[int] = range(header.base_offset, header.next_offset)
         if len(self.offsets) != header.record_count:  # compaction or a conversion has left gaps
             self.offsets = self._stored_offsets()
@@ -183,13 +185,20 @@ class Split:
         return is_whole and not self._malformed(range(count))
 
     def _malformed(self, numbers: Sequence[int]) -> dict[int, str]:
-        """What is wrong with each of these records that cannot be decoded, by offset."""
+        """What is wrong with each of these records that cannot be decoded, by offset. The numbers must ascend."""
+        if not numbers or numbers[-1] < self.sound_count:
+            return {}
+
         try:
             doubtful = self._unusual(numbers) if abs(self.header.base_timestamp_ms) < _TIME_END // 2 else numbers
         except IndexError:
             doubtful = numbers
-        if doubtful:
-            return {self.offsets[one]: fault for one in doubtful if (fault := self._fault(one))}
+        if doubtful and (faults := {self.offsets[one]: fault for one in doubtful if (fault := self._fault(one))}):
+            return faults
+
+        is_run = numbers[-1] - numbers[0] + 1 == len(numbers)
+        if is_run and numbers[0] <= self.sound_count:
+            self.sound_count = numbers[-1] + 1
         return {}
 
     def _unusual(self, numbers: Sequence[int]) -> list[int]:

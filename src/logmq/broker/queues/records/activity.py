@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Sequence
 from copy import copy
 from itertools import groupby, islice
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import TypeAlias
 
 from msgspec import Struct
@@ -315,16 +315,23 @@ def _mostly_fail(failure_count: int, count: int) -> bool:
 
 def _cell_of(all_ends: list[StoredEnd], *, has_waits: bool) -> Cell:
     """Sum up some ended attempts into one cell of the summary: their outcomes, running times and waiting times."""
-    ends = [end for end in all_ends if not end.key.endswith(PREFETCHED)]
-    failed_batch_count = sum([end.key.endswith(FAILED_BATCH) for end in all_ends]) if len(ends) < len(all_ends) else 0
-    records = [end.record for end in ends if end.record is not None]
-    reported = [end.record for end in ends if end.record is not None and end.key.endswith(REPORTED)]
-    outcomes = Counter[str]([record.outcome for record in records])
+    ends = all_ends
+    failed_batch_count = 0
+    reported = []
+    keys = b"".join(map(attrgetter("key"), all_ends))  # usually no key has a mark, and this saves looking at each
+    if PREFETCHED in keys:
+        ends = [end for end in all_ends if not end.key.endswith(PREFETCHED)]
+        failed_batch_count = sum([end.key.endswith(FAILED_BATCH) for end in all_ends])
+    if REPORTED in keys:
+        reported = [end.record for end in ends if end.record is not None and end.key.endswith(REPORTED)]
+
+    records = list(filter(None, map(attrgetter("record"), ends)))
+    outcomes = Counter[str](map(attrgetter("outcome"), records))
     if reported:
         outcomes["acknowledged"] -= len(reported)
 
     running_ms = [max(0, one.finished_ms - one.started_ms) for one in records if one.started_ms is not None]
-    times_ms = [end.time_ms for end in all_ends]
+    times_ms = list(map(attrgetter("time_ms"), all_ends))
     return Cell(
         outcomes=dict(outcomes),
         snooze_count=sum(map(is_snooze, reported)),
@@ -332,7 +339,7 @@ def _cell_of(all_ends: list[StoredEnd], *, has_waits: bool) -> Cell:
         waiting=Durations.of([end.waited_ms for end in ends if has_waits and end.waited_ms is not None]),
         first_ms=min(times_ms),
         last_ms=max(times_ms),
-        first_attempt_count=sum([end.is_first for end in ends]),
+        first_attempt_count=sum(map(attrgetter("is_first"), ends)),
         lost_prefetch_count=len(all_ends) - len(ends) - failed_batch_count,
         failed_batch_count=failed_batch_count,
     )

@@ -290,8 +290,9 @@ class Results:
 
     def _is_wanted(self, end: StoredEnd) -> bool:
         """False for the record of a message that calls no task and has no result, if the queue records only tasks."""
-        is_other_message = end.record is not None and end.record.task is None and end.record.enqueued_ms is not None
-        return not (is_other_message and end.result is None and self._queue.settings.records_only_tasks)
+        if end.result is not None or end.record is None or end.record.task is not None:
+            return True
+        return end.record.enqueued_ms is None or not self._queue.settings.records_only_tasks
 
     def belongs_to(self, end: StoredEnd, message: BatchRecord | None) -> bool:
         """Whether something in the topic is about the job with this message.
@@ -518,12 +519,14 @@ class Results:
         places = all_stored(await self._logs.records.append(appends))
 
         index = self._index_of(topic)
+        uuids: list[str] = []
         for batch, append, place in zip(batches, appends, places, strict=True):
             has_duplicates = DUPLICATE_MARKER in bytes(append.data)
             self.duplicates.note_batch(place.first_offset, len(batch), has_duplicates=has_duplicates)
-            index.add(place.first_offset, [end.keys() for end in batch])
+            keys = list(map(StoredEnd.keys, batch))
+            index.add(place.first_offset, keys)
+            uuids += filter(None, map(itemgetter(0), keys))
 
-        uuids = [end.record.uuid for batch in batches for end in batch if end.record and end.record.uuid]
         for listener in self._listeners:
             listener(uuids)
         return Range(places[0].first_offset, places[-1].first_offset + len(batches[-1]))
@@ -585,10 +588,12 @@ class Results:
             await asyncio.sleep(0)
 
         for result in results:
-            if result.end is not None and result.end.letters:
-                await self._add_letters(result.end, messages)
-            if result.end is not None and result.end.reported_finish_ms is not None:
-                await self._add_acknowledged(JobId(result.end.partition, result.end.offsets[0]), messages)
+            if (end := result.end) is None:
+                continue
+            if end.letters:
+                await self._add_letters(end, messages)
+            if end.reported_finish_ms is not None:
+                await self._add_acknowledged(JobId(end.partition, end.offsets[0]), messages)
         return messages
 
     async def _add_acknowledged(self, id: JobId, messages: dict[Place, Enqueued]) -> None:
@@ -672,9 +677,9 @@ class Results:
 def _append_of(partition: TopicPartition, ends: list[StoredEnd]) -> Append:
     """One batch, whose records have the times at which their jobs were done."""
     count = len(ends)
-    times_ms = [end.time_ms for end in ends]
+    times_ms = list(map(attrgetter("time_ms"), ends))
     first_ms = min(times_ms)
-    keys = [end.key for end in ends]
+    keys = list(map(attrgetter("key"), ends))
     values = [end.result or b"" for end in ends]
     headers = headers_of(ends)
     data = batch_of(

@@ -93,10 +93,7 @@ class DefinedTask(Generic[P, R_co]):
             max_per_key=max_per_key,
             expires=expires,
         )
-
-        changed = definition.task = object.__new__(type(self))
-        vars(changed).update(vars(self), _definition=definition)
-        return changed
+        return cast(Self, definition.task)
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.name!r})"

@@ -90,8 +90,7 @@ class TaskDefinition(Definition):
         registry = client.registry
         options = task_options(function, registry.defaults | arguments, registry.group)
         super().__init__(client, function, options._replace(is_remote=is_remote))
-        self.task = task
-        """The `Task` or `AsyncTask` that the user has."""
+        self._decorated = task
         self.original = self
         """The definition from the decorator, also in a copy."""
         self.sending = Sending(priority=options.priority)
@@ -100,6 +99,15 @@ class TaskDefinition(Definition):
         """The function that was defined in place of this one, until somebody has been told."""
         self.has_compared_arguments = False
         """Whether one call has been checked for middleware that changes its arguments."""
+
+    @property
+    def task(self) -> Any:
+        """The `Task` or `AsyncTask` for users. A copy does not keep its task, or each `using` would leave a cycle."""
+        if self.original is self:
+            return self._decorated
+        task = object.__new__(type(self._decorated))
+        vars(task).update(vars(self._decorated), _definition=self)
+        return task
 
     @cached_property
     def signature(self) -> TaskSignature:
@@ -117,7 +125,7 @@ class TaskDefinition(Definition):
         """The client's task with this name, or else a remote task of the same class as this one."""
         if (known := self.client.registry.by_name.get(name)) is not None:
             return known.task
-        return type(self.task)(self.client.public, self.function, {"name": name}, is_remote=True)
+        return type(self._decorated)(self.client.public, self.function, {"name": name}, is_remote=True)
 
     def encode(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Call:
         """Check the arguments of a call against the function's parameters, and encode them. Raises: TypeError."""

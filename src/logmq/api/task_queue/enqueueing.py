@@ -53,10 +53,11 @@ class BoundTask(Generic[J_co]):
 
     __slots__ = ("_args", "_call", "_kwargs", "_task")  # pickles have these names
 
-    def __init__(self, task: TaskDefinition, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
-        self._task: DefinedTask[..., Any] = task.task
-        self._call: Call = task.encode(args, kwargs)
-        if task.conditions.has_keys or task.client.registry.middleware:
+    def __init__(self, task: DefinedTask[..., Any], args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+        definition = task._definition
+        self._task = task
+        self._call: Call = definition.encode(args, kwargs)
+        if definition.conditions.has_keys or definition.client.registry.middleware:
             # These look at the arguments later, when the caller may have changed them.
             args, kwargs = deepcopy((args, kwargs))
         self._args = args

@@ -150,7 +150,7 @@ class Task(_TaskOfAnyClient[P, R_co]):
     def bind(self, /, *args: P.args, **kwargs: P.kwargs) -> BoundTask[TaskJob[R_co]]: ...
     def bind(self, /, *args: Any, **kwargs: Any) -> BoundTask[TaskJob[Any]]:
         """Return a call for `enqueue_many` or `schedule`, without a request. Raises `TypeError` as `enqueue` does."""
-        return BoundTask(self._definition, args, kwargs)
+        return BoundTask(self, args, kwargs)
 
     @overload
     def job(self: Task[P, Coroutine[Any, Any, R]], id: str | UUID) -> TaskJob[R]: ...
@@ -203,7 +203,7 @@ class AsyncTask(_TaskOfAnyClient[P, R_co]):
     def bind(self, /, *args: P.args, **kwargs: P.kwargs) -> BoundTask[AsyncTaskJob[R_co]]: ...
     def bind(self, /, *args: Any, **kwargs: Any) -> BoundTask[AsyncTaskJob[Any]]:
         """Return a call for `enqueue_many` or `schedule`, without a request. Raises `TypeError` as `enqueue` does."""
-        return BoundTask(self._definition, args, kwargs)
+        return BoundTask(self, args, kwargs)
 
     @overload
     def job(self: AsyncTask[P, Coroutine[Any, Any, R]], id: str | UUID) -> AsyncTaskJob[R]: ...

@@ -37,6 +37,7 @@ KEPT = {
         "integration/outbox/test_reports.py": "_REPORT_TIME_MAX_S",
         "integration/python/conftest.py": "ATTEMPT_MIN_S",
         "integration/python/test_job_lookups.py": "LOOKUP_TIME_MAX_S _FALL_BACK_AFTER_S",
+        "integration/python/test_daily_work.py": "_LISTING_TIME_S",
         "integration/python/test_task_failures.py": "_MOVE_WAIT_S JOB_SEARCH_TIME_S",
         "integration/test_described_numbers.py": "COUNT_TIME_MAX_S",
     },
@@ -59,6 +60,7 @@ KEPT = {
         "simulation/queues/campaign.py": "QUEUE_CATCH_UP_S",
         "unit/broker/queues/test_priorities.py": "QUEUE_CATCH_UP_S",
         "unit/broker/queues/test_summaries.py": "JOB_SEARCH_TIME_S",
+        "unit/protocols/http/test_tasks.py": "JOB_SEARCH_TIME_S",
         "unit/protocols/http/test_reported_numbers.py": "COUNT_TIME_MAX_S",
     },
     "in virtual time, it is the fault: a blocked timer, or a planted bug": {

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import pickle
+import weakref
 from collections.abc import Sequence
 from datetime import timedelta
 from typing import Any
@@ -15,6 +17,7 @@ from tests.simulation.product.simulation import Simulation, on_both_engines, on_
 import logmq
 from logmq.broker.queues.core import parking
 from logmq.broker.queues.intake import intake
+from logmq.broker.queues.records.task_names import TaskNames
 from logmq.limits import TASK_QUEUED_COUNTED_MAX, UNKNOWN_TASKS_NAMED_MAX
 from logmq.protocols.kafka.handlers import jobs as job_handlers
 from logmq.wire.jobs import WorkerProfile
@@ -158,6 +161,41 @@ async def test_a_worker_without_a_free_slot_names_the_task_that_it_lacks(simulat
     (warning,) = warnings_in(caplog)
     assert "the task 'new'" in warning and len(old.started) == 1
     working.cancel()
+
+
+@on_one_broker
+async def test_the_queues_of_a_busy_worker_read_their_backlogs_in_turns(simulation: Simulation, monkeypatch) -> None:
+    read_until = TaskNames.read_until
+    reading: set[TaskNames] = set()
+    counts = []
+
+    async def read_slowly(names: TaskNames, deadline_s: float) -> bool:
+        reading.add(names)
+        counts.append(len(reading))
+        await asyncio.sleep(0.05)
+        reading.remove(names)
+        return await read_until(names, deadline_s)
+
+    monkeypatch.setattr(TaskNames, "read_until", read_slowly)
+    app = Application(simulation, ["task"], other_queues=["mail", "reports"])
+    working = await app.start(concurrency=1)
+    await app.tasks["task"].enqueue(seconds=60)
+    for queue in ("default", "mail", "reports"):
+        await app.tasks["task"].using(queue=queue).enqueue(seconds=60)
+    await asyncio.sleep(20)
+    assert counts == [1, 1, 1]
+    working.cancel()
+
+
+@on_one_broker
+async def test_a_copy_of_a_task_is_freed_without_the_garbage_collector(simulation: Simulation) -> None:
+    task = Application(simulation, ["task"]).tasks["task"]
+    gc.disable()
+    try:
+        copy = weakref.ref(task.using(delay=5))
+        assert copy() is None
+    finally:
+        gc.enable()
 
 
 @pytest.mark.parametrize("has_other_worker", [False, True])
@@ -452,7 +490,7 @@ async def test_the_time_in_the_prefetch_buffer_counts_as_waiting(simulation: Sim
 
 @on_both_engines
 async def test_every_broker_lists_all_tasks_and_runs_a_job_again(simulation: Simulation) -> None:
-    """A task is shown in the queues of its jobs and its schedule. A worker does not say which queue a task uses."""
+    """A task is shown in the queues of its jobs and its schedule, or else in the queues of its worker."""
     app = Application(simulation, ["idle", "once"])
     app.mq.task(name="nightly", queue="reports")(lambda: None)
     schedule = {"cron": "0 3 * * *", "value": {"task": "nightly"}, "is_task": True}
@@ -463,7 +501,7 @@ async def test_every_broker_lists_all_tasks_and_runs_a_job_again(simulation: Sim
     await job.result()
 
     assert {task.name: task.queues for task in await app.mq.list_tasks()} == {
-        "idle": [],
+        "idle": ["default", "reports"],
         "later": ["default"],
         "nightly": ["reports"],
         "once": ["default"],
@@ -489,6 +527,13 @@ async def test_the_list_counts_queued_jobs_and_says_which_lack_a_worker(simulati
     await delayed[0].cancel()
     workers.append(await new.start())
     await asyncio.sleep(10)
-    assert await listed() == {"old": (2, True, False), "new": (0, False, False)}
+    assert await listed() == {"old": (2, True, False), "new": (0, True, False)}
+
+    # A burst pushes the delayed jobs out of the remembered ones. They are found again when the burst has finished.
+    later = old.tasks["old"].using(delay=60)
+    await old.mq.enqueue_many([later.bind() for _ in range(TASK_QUEUED_COUNTED_MAX)])
+    assert (await listed())["old"] == (TASK_QUEUED_COUNTED_MAX, False, False)
+    await asyncio.sleep(70)
+    assert (await listed())["old"] == (2, True, False)
     for working in workers:
         working.cancel()

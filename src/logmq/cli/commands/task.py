@@ -97,7 +97,7 @@ def _listed_tasks(server: Address, query: calls.ApplicationQuery) -> calls.TaskL
 
 def _queued_cell(one: calls.TaskLine) -> Cell:
     """The number of a task's queued jobs, with a plus sign if there may be more."""
-    return one.queued if one.queued_exact or not one.queued else f"{one.queued}+"
+    return one.queued if one.queued_exact else f"{one.queued}+"
 
 
 def _advise(server: Address, group: str, output: OutputFormat, *, is_empty: bool) -> None:
@@ -112,7 +112,7 @@ def _task_row(one: calls.TaskLine) -> list[Cell]:
     times = ["-" if times is None else _duration(times.mean_ms) for times in (one.running, one.waiting)]
     done = f"{one.done} (+{one.acknowledged} acknowledged)" if one.acknowledged else one.done
     counts: list[Cell] = [done, one.retried, one.failed, one.cancelled, one.expired, round(one.per_minute)]
-    return [one_line(one.task, 250), ",".join(one.queues) or "-", *counts, *times]
+    return [one_line(one.task, 250), ",".join(one.queues), *counts, *times]
 
 
 def _duration(duration_ms: float) -> str:

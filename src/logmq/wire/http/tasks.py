@@ -93,7 +93,7 @@ class TaskLine(Struct, frozen=True):
     `acknowledged` counts the jobs of Celery whose workers have not reported an outcome, such as those that still run.
     `schedule` is given for a task with `cron` or `every`. Running that schedule runs the task now.
 
-    `queues` are those of its jobs and its schedule, so the list is empty for a task that only a worker has announced.
+    `queues` are those of its jobs and its schedule, or all queues of its workers if the task has had neither.
     `queued` counts the jobs that are ready or delayed now. It is a lower bound unless `queued_exact`. `lacks_worker`
     says that the task has such jobs, or a schedule, in a queue none of whose running workers has the task.
     """

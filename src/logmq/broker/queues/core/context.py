@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 
 from msgspec import Struct, field
@@ -50,3 +51,5 @@ class QueueContext(QueueServices, frozen=True):
     progress_budget: ProgressBudget = field(default_factory=ProgressBudget)
     task_name_counts: dict[object, int] = field(default_factory=dict)
     """How many tasks the `Activity` of each queue counts by name."""
+    background_reading: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Held by the one queue that reads the tasks of its waiting jobs although nobody has asked for them."""

@@ -30,6 +30,8 @@ _JOBS_PER_TURN = 256
 """So many messages are decoded in about 3 ms."""
 _TASKS_PER_TURN = 10
 _BACKGROUND_TIME_S = 0.05
+_BACKGROUND_PAUSE_FACTOR = 19
+"""A pause is this many times as long as the reading before it, so all queues together take 5 % of the broker's time."""
 
 
 class QueuedJobs(NamedTuple):
@@ -90,9 +92,14 @@ class TaskNames:
                 self._reading.start()
 
     async def _read_for_a_moment(self) -> None:
-        """Examine the next jobs, for so short a time that the broker's other work does not suffer."""
-        with suppress(LogMQError):  # takes report a partition that cannot be read
-            await self.read_until(self._queue.context.clock.monotonic() + _BACKGROUND_TIME_S)
+        """Examine the next jobs. The queues of a broker take turns and pause, so that other clients do not suffer."""
+        context = self._queue.context
+        async with context.background_reading:
+            start_s = context.clock.monotonic()
+            with suppress(LogMQError):  # takes report a partition that cannot be read
+                await self.read_until(start_s + _BACKGROUND_TIME_S)
+            reading_s = min(context.clock.monotonic() - start_s, _BACKGROUND_TIME_S)
+            await asyncio.sleep(reading_s * _BACKGROUND_PAUSE_FACTOR)
 
     async def read_until(self, deadline_s: float) -> bool:
         """Find the tasks of new jobs until a monotonic time. Returns whether the round is complete.
@@ -118,7 +125,11 @@ class TaskNames:
             self._jobs[task] = deque([id for id in ids if self._state_of(id) is not None], TASK_QUEUED_COUNTED_MAX)
 
     async def _begin_round(self) -> None:
-        """Note where the partitions end now. After a seek or a loss of data, all jobs are examined again."""
+        """Note where the partitions end now.
+
+        All jobs are examined again after a seek or a loss of data. The same happens if a task had more jobs than are
+        remembered and most of the remembered jobs have finished, because older jobs may still wait.
+        """
         queue = self._queue
         logs = queue.context.logs
         partitions = list(queue.topic().partitions())
@@ -127,7 +138,8 @@ class TaskNames:
         self._last_ends = dict(self._ends)
         self._left_count = TASK_LIST_EXAMINED_MAX
         self.is_cut_short = False
-        if self._version != queue.state.version:
+        may_miss_jobs = any(len(self._jobs[task]) < TASK_QUEUED_COUNTED_MAX // 2 for task in self._overflowed)
+        if may_miss_jobs or self._version != queue.state.version:
             self._version = queue.state.version
             self._cursors.clear()
             self._overflowed.clear()

@@ -80,13 +80,18 @@ async def list_tasks(request: Request) -> Response:
     scheduled = await _scheduled_tasks(request, [one for one in topics if is_task_queue(query.group, one)])
 
     by_task: defaultdict[str, dict[str, _TaskInQueue]] = defaultdict(dict)
+    announced: defaultdict[str, dict[str, _TaskInQueue]] = defaultdict(dict)
     for report in await _reports(request, counts_latest=True, lists_tasks=True):
+        queue = queue_name(report.group, report.topic)
         for worker in report.workers:
             for task in worker.profile.tasks or ():
-                by_task.setdefault(task, {})  # a worker names all its tasks to each queue, so this tells no queue
+                announced[task][queue] = _TaskInQueue(_NO_ATTEMPTS, _NO_JOBS, lacks_worker=False)
         with_schedule = {one.task for one in scheduled if one.topic == report.topic}
         for task, found in _tasks_in(report, with_jobs.by_topic.get(report.topic, {}), with_schedule).items():
-            by_task[task][queue_name(report.group, report.topic)] = found
+            by_task[task][queue] = found
+
+    # A worker names all its tasks to each of its queues, so these queues count only if nothing better is known.
+    by_task = announced | by_task
 
     declared = {
         task: TaskSchedule(topic, TASK_SCHEDULE_PREFIX + task) for topic, task, is_declared in scheduled if is_declared
@@ -118,7 +123,7 @@ async def _scheduled_tasks(request: Request, topics: list[str]) -> list[Schedule
 
 def _task_line(task: str, by_queue: dict[str, _TaskInQueue], schedule: TaskSchedule | None) -> TaskLine:
     """Sum up what the queues of a task have counted."""
-    counters = [one.counters for one in by_queue.values()] or [_NO_ATTEMPTS]
+    counters = [one.counters for one in by_queue.values()]
     outcomes = Counter[str]()
     for one in counters:
         outcomes.update(one.outcomes)

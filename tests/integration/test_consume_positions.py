@@ -25,11 +25,6 @@ def hours(logmq_broker: Broker, logmq_topic: str) -> str:
     return logmq_topic
 
 
-def local(ago_minutes: int) -> str:
-    """A time as a user types it."""
-    return datetime.fromtimestamp(time.time() - 60 * ago_minutes).isoformat(timespec="minutes")
-
-
 @pytest.mark.parametrize(
     ("args", "ages"),
     [
@@ -37,8 +32,8 @@ def local(ago_minutes: int) -> str:
         (["--from", "-99"], [5, 4, 3, 2, 1]),
         (["--from", "150m"], [2, 1]),
         (["--from", "150m", "--until", "90m"], [2]),
-        (["--from", local(210)], [3, 2, 1]),
-        (["--until", local(210).replace("T", " ")], [5, 4]),
+        (["--from", "{earlier:%Y-%m-%dT%H:%M}"], [3, 2, 1]),
+        (["--until", "{earlier:%Y-%m-%d %H:%M}"], [5, 4]),
         (["--until", "-1"], [5, 4, 3, 2]),
         (["--until", "1"], [5]),
         (["--until", "latest", "--count", "2"], [5, 4]),
@@ -56,6 +51,8 @@ def test_positions(
     capfdbinary: pytest.CaptureFixture[bytes],
 ) -> None:
     """The last ones, an age, a local time and an offset, for both."""
+    earlier = datetime.fromtimestamp(time.time() - 210 * 60)
+    args = [arg.format(earlier=earlier) for arg in args]
     keys = ["--key-separator", ""] if form == "keys" else []
     assert logmq("consume", hours, "--server", logmq_broker.address, *args, *keys) == 0
     assert capfdbinary.readouterr().out == b"".join(b"%dh ago\n" % age for age in ages)

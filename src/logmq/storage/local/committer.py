@@ -101,8 +101,6 @@ class Committer:
         """How long commits take, on the loop or the thread, without what a busy machine is known to have added."""
         self._watched_count = 0
         """For how many more commits a timer is started."""
-        self._loop_timer = ThreadTimer()
-        self._thread_timer = ThreadTimer()
         self._ended = False
         self._queue: queue.SimpleQueue[list[Item] | None] = queue.SimpleQueue()  # gevent may replace it after import
         self._thread = threading.Thread(target=self._run, name="logmq-commit", daemon=True)
@@ -131,8 +129,6 @@ class Committer:
         self._hand_over()
         self._queue.put(None)
         await self._loop.run_in_executor(None, self._thread.join)
-        self._loop_timer.close()
-        self._thread_timer.close()
 
     # -- on the loop -------------------------------------------------------------------------------------------------
 
@@ -182,7 +178,7 @@ class Committer:
     def _commit_here(self, calls: list[PendingCall]) -> None:
         """Carry out a commit on the loop, and answer its callers."""
         try:
-            self._commit(calls, self._loop_timer)
+            self._commit(calls)
         except BaseException as error:
             self._end(error, list(calls))
         else:
@@ -269,7 +265,7 @@ class Committer:
         if size >= OVERLAPPING_SIZE_MIN and self._sync.name == "always":
             self._commit_overlapping(calls)
         else:
-            self._commit(calls, self._thread_timer)
+            self._commit(calls)
             self._loop.call_soon_threadsafe(self._calls_done, calls)
 
     def _commit_overlapping(self, calls: list[PendingCall]) -> None:
@@ -289,12 +285,10 @@ class Committer:
         self._syncing = calls
         self._commits.begin_sync(synced)
 
-    def _commit(self, calls: list[PendingCall], timer: ThreadTimer) -> None:
-        """Carry out a commit, and note how long it took. `timer` belongs to the calling thread."""
+    def _commit(self, calls: list[PendingCall]) -> None:
+        """Carry out a commit, and note how long it took."""
         began = SYSTEM_CLOCK.monotonic()
-        is_watched = self._watched_count > 0
-        if is_watched:
-            timer.start()
+        timer = ThreadTimer() if self._watched_count > 0 else None
 
         self._commits.write(calls)
         if self._sync.name == "always":
@@ -306,11 +300,11 @@ class Committer:
         own_s = took_s
         if took_s >= QUICK_COMMIT_S:
             self._watched_count = WATCHED_COMMIT_COUNT
-            if is_watched:
+            if timer is not None:
                 running_s = timer.running_s()
                 asleep_s = took_s - running_s - timer.delay_s()
                 own_s = max(asleep_s, running_s)  # not their sum: a busy machine's cold caches double the running time
-        elif is_watched:
+        elif timer is not None:
             self._watched_count -= 1
         self._observe(took_s, own_s)
 

@@ -15,41 +15,32 @@ _STATISTICS_SIZE_MAX = 64
 
 
 class ThreadTimer:
-    """Times the thread that first calls `start`. Only that thread may use it, until it is closed."""
+    """Times the thread that creates it, from that moment on. Only that thread may use it."""
 
-    __slots__ = ("_delay_s", "_fd", "_running_s")
+    __slots__ = ("_delay_s", "_running_s")
 
     def __init__(self) -> None:
-        self._fd: int | None = None
-        self._running_s = 0.0
-        self._delay_s: float | None = None
-
-    def start(self) -> None:
-        """Begin a new measurement."""
         self._running_s = thread_time()
-        self._delay_s = self._total_delay_s()
+        self._delay_s = _total_delay_s()
 
     def running_s(self) -> float:
-        """The seconds on a processor since `start`."""
+        """The seconds that the thread has spent on a processor."""
         return thread_time() - self._running_s
 
     def delay_s(self) -> float:
-        """The seconds spent waiting for a processor since `start`; 0 if the system does not tell, as on macOS."""
-        if self._delay_s is None or (total_s := self._total_delay_s()) is None:
+        """The seconds that the thread has waited for a processor; 0 if the system does not tell, as on macOS."""
+        if self._delay_s is None or (total_s := _total_delay_s()) is None:
             return 0.0
         return total_s - self._delay_s
 
-    def close(self) -> None:
-        """Close the kernel's file, if it was opened."""
-        if self._fd is not None:
-            os.close(self._fd)
-            self._fd = None
 
-    def _total_delay_s(self) -> float | None:
-        """The run-queue delay since the thread began; None if it cannot be read."""
+def _total_delay_s() -> float | None:
+    """The run-queue delay since the calling thread began; None if it cannot be read."""
+    try:
+        fd = os.open(_STATISTICS, os.O_RDONLY)
         try:
-            if self._fd is None:  # opening takes several times as long as reading
-                self._fd = os.open(_STATISTICS, os.O_RDONLY)
-            return int(os.pread(self._fd, _STATISTICS_SIZE_MAX, 0).split()[1]) / 1e9
-        except (OSError, IndexError, ValueError):  # a sandbox may imitate the file badly, which must not fail a commit
-            return None
+            return int(os.read(fd, _STATISTICS_SIZE_MAX).split()[1]) / 1e9
+        finally:
+            os.close(fd)
+    except (OSError, IndexError, ValueError):  # a sandbox may imitate the file badly, which must not fail a commit
+        return None

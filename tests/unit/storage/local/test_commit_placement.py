@@ -133,15 +133,13 @@ def test_the_delay_is_the_one_that_the_kernel_reports() -> None:
     def reported_s() -> float:
         return int(Path("/proc/thread-self/schedstat").read_text().split()[1]) / 1e9
 
-    timer = ThreadTimer()
     for _ in range(2):
         before_s = reported_s()
-        timer.start()
+        timer = ThreadTimer()
         started_s = reported_s()
         for _ in range(100):
             os.sched_yield()
         assert reported_s() - started_s <= timer.delay_s() <= reported_s() - before_s
-    timer.close()
 
 
 async def commits_for_two_requests(machine: Machine) -> int:

@@ -111,7 +111,8 @@ _TASK = {
     "task": "shop.send_mail", "queues": ["default"], "done": 1200, "retried": 9, "failed": 1, "cancelled": 0,
     "expired": 0, "duplicates": 0, "acknowledged": 0, "per_minute": 42.5, "failures_per_minute": 0.2,
     "running": {"mean_ms": 380.0, "p95_ms": 820.0},
-    "waiting": {"mean_ms": 21.0, "p95_ms": 46.0}, "queued": 3, "queued_exact": True, "lacks_worker": False,
+    "waiting": {"mean_ms": 21.0, "p95_ms": 46.0}, "schedule": None,
+    "queued": 3, "queued_exact": True, "lacks_worker": False,
 }  # fmt: skip
 _OUTBOX = {
     "group": "billing", "name": "default", "backlog": 2, "oldest_age_ms": 40, "unattended_ms": 1200,

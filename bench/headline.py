@@ -107,7 +107,12 @@ def comparison(measured: Mapping[str, Figures]) -> str:
         peer_rate, peer = max((cells[name]["median"], name) for name in _PEERS if name in cells)
         ours, theirs = [results.cell(cells[name], ranges=False, rates=True) for name in ("LogMQ", peer)]
         ratio = cells["ratio"]["median"] if "ratio" in cells else cells["LogMQ"]["median"] / peer_rate
-        shown_ratio = results.UNSTEADY if results.UNSTEADY in (ours, theirs) else f"{ratio:.2f}x"
+        shown_ratio = f"{ratio:.2f}x"
+        if results.UNSTEADY in (ours, theirs):  # then LogMQ's worst round is set against the best round of any peer
+            worst = cells["LogMQ"]["min"]
+            best, peer = max((cells[name]["max"], name) for name in _PEERS if name in cells)
+            ours, theirs = f"at least {float(f'{worst:.3g}'):,.0f}", f"at most {float(f'{best:.3g}'):,.0f}"
+            shown_ratio = f"at least {worst / best:.2f}x"
         library = peer.split(",")[0]  # without its setting
         lines.append(results.row_line([title, ours, library, theirs, shown_ratio]))
     return "".join(lines)

@@ -111,7 +111,7 @@ def comparison(measured: Mapping[str, Figures]) -> str:
         if results.UNSTEADY in (ours, theirs):  # then LogMQ's worst round is set against the best round of any peer
             worst = cells["LogMQ"]["min"]
             best, peer = max((cells[name]["max"], name) for name in _PEERS if name in cells)
-            ours, theirs = f"at least {float(f'{worst:.3g}'):,.0f}", f"at most {float(f'{best:.3g}'):,.0f}"
+            ours, theirs = f"at least {results.format_number(worst)}", f"at most {results.format_number(best)}"
             shown_ratio = f"at least {worst / best:.2f}x"
         library = peer.split(",")[0]  # without its setting
         lines.append(results.row_line([title, ours, library, theirs, shown_ratio]))

@@ -88,11 +88,11 @@ def cell(figure: Figure | None, *, ranges: bool, rates: bool) -> str:
     if rates and figure["max"] > SPREAD_MAX * figure["min"]:
         return UNSTEADY
     if ranges and figure.get("min") != figure.get("max"):
-        return f"{_number(figure['median'])} ({_number(figure['min'])} to {_number(figure['max'])})"
-    return _number(figure["median"])
+        return f"{format_number(figure['median'])} ({format_number(figure['min'])} to {format_number(figure['max'])})"
+    return format_number(figure["median"])
 
 
-def _number(value: float) -> str:
+def format_number(value: float) -> str:
     """Counts are exact. Measured values have three significant digits."""
     if isinstance(value, float):
         value = float(f"{value:.3g}")

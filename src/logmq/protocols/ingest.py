@@ -141,6 +141,7 @@ async def auto_create_topic(origin: Origin, name: str, format: Format) -> TopicM
 
 
 async def _find_or_create(origin: Origin, name: str, format: Format) -> TopicMetadata:
+    """Return a topic that this broker does not know: create it, or find it if another broker has just done so."""
     if not origin.broker.alone and not origin.session.access.may_create(name):
         with suppress(LogMQError):  # another broker may have created it a moment ago
             return await origin.broker.topics.find(name)
@@ -408,7 +409,11 @@ def _append_values(
 def encode_batches(
     origin: Origin, partition: TopicPartition, data: Octets, guard: int, original_size: int, allowance: Allowance
 ) -> batches.EncodedBatches:
-    """Check the batches for a partition that this broker leads, and return their append. Raises: as `append_of`."""
+    """Check a client's record batches for a partition that this broker leads, and return the append for them.
+
+    Raises: LogMQError, if the client may not write here or a batch is invalid; TakesLong, if checking the batches would
+    exceed `allowance`.
+    """
     topic = _led_topic(origin, partition)
     return batches.append_of(
         topic,
@@ -444,7 +449,10 @@ async def encode_batches_on_thread(
 
 
 def _led_topic(origin: Origin, partition: TopicPartition) -> TopicMetadata:
-    """The topic of a partition to which the client may send batches here. Raises: LogMQError."""
+    """Check that the client may write to a partition and that this broker leads it, and return its topic.
+
+    Raises: LogMQError.
+    """
     broker = origin.broker
     access = origin.session.access
     if access.limited:

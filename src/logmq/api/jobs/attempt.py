@@ -165,7 +165,7 @@ class Attempt(Struct, eq=False):
 
     @property
     def records(self) -> list[Record[Any]]:
-        """All its messages, in the order of their offsets."""
+        """The attempt's messages in the order of their offsets: one, or several for a batch."""
         return [self.record, *self.others]
 
     @property
@@ -180,29 +180,32 @@ class Attempt(Struct, eq=False):
 
     @property
     def never_fails(self) -> bool:
-        """Whether its attempts have no limit, as with `never_skip`."""
+        """Whether the job has no limit on its attempts, as for a handler with `never_skip`."""
         return bool(self.handler) and self.attempts_max == JOB_ATTEMPTS_MAX
 
     @property
     def should_be_resumable(self) -> bool:
-        """Whether it is the last attempt at a task or a handler that saves, but lacks the option for that."""
+        """Whether this is the last attempt of a job that saves bookmarks, but lacks the option `resumable`."""
         has_advanced = self.bookmark is not None and self.policy is not None
         return has_advanced and self.is_last and not (self.is_resumable or self.is_hopeless)
 
     @property
     def has_succeeded(self) -> bool:
-        """Whether it is done, as far as the worker knows."""
+        """Whether the job's outcome is DONE, and the broker has not refused that so far."""
         return self.ack is not None and self.ack.outcome is Outcome.DONE and self.error is None
 
     @property
     def is_unwanted(self) -> bool:
-        """Whether it was cancelled or given up, so that its end no longer matters."""
+        """Whether the job was cancelled or given up, so that the end of its handler no longer matters."""
         return self.is_cancelled or bool(self.given_up_because)
 
     # -- the lock ----------------------------------------------------------------------------------------------------
 
     def renew_until(self, deadline_s: float | None) -> None:
-        """Set `renewed_until_s`."""
+        """Let the job's lock be renewed until the monotonic time `deadline_s`.
+
+        With None, the job's time limit counts anew from the next renewal.
+        """
         self.renewed_until_s = deadline_s
 
     def lose_lock(self, refusal: LogMQError) -> None:
@@ -214,19 +217,19 @@ class Attempt(Struct, eq=False):
         return self.error is None and now_s <= self.locked_until_s and not self.is_cancelled
 
     def awaits_renewal(self, now_s: float) -> bool:
-        """Whether only the next renewal can tell if it may start."""
+        """Whether the job's lock may have expired, so that only the next renewal can tell if the job may start."""
         return now_s > self.locked_until_s and self.error is None and not self.is_cancelled
 
     # -- the states --------------------------------------------------------------------------------------------------
 
     def end_wait(self, now_s: float) -> None:
-        """Note that it has got a slot."""
+        """Note that a waiting job has got a slot, so that its time limit counts from now."""
         self.state = RUNNING
         self.waited_until_s = now_s
         self.renewed_until_s = None
 
     def submit(self) -> bool:
-        """Note that the outcome is to be sent in the background. Returns False if that was known."""
+        """Mark the outcome as due to be sent in the background. Returns False if it was marked before."""
         if self.state >= SUBMITTED:
             return False
         self.state = SUBMITTED
@@ -245,7 +248,7 @@ class Attempt(Struct, eq=False):
     # -- bookmarks ---------------------------------------------------------------------------------------------------
 
     def ack_for_save(self, json: bytes, sequence: int) -> Ack:
-        """What tells the broker of a bookmark."""
+        """Build the acknowledgement that saves `json` as the job's bookmark."""
         ack = replace(self.ack_for(Outcome.SAVE), json=json, sequence=sequence)
         if not self.counts_progress:  # a parent process of an earlier release could not read the other fields
             return ack
@@ -253,7 +256,7 @@ class Attempt(Struct, eq=False):
         return replace(ack, is_resumable=self.is_resumable, task=task[:TASK_NAME_LENGTH_MAX])
 
     def note_saved(self, ack: Ack) -> bool:
-        """Note that the broker has confirmed a save. Returns whether that is progress."""
+        """Note that the broker has confirmed a bookmark. Returns whether that has changed the job's bookmark."""
         if (last := self.last_save) is not None and last.sequence > ack.sequence:
             return False
         is_progress = ack.json != self.bookmark
@@ -266,7 +269,10 @@ class Attempt(Struct, eq=False):
         return is_progress
 
     def note_raised(self, error: BaseException) -> None:
-        """Make this the last attempt of a resumable job, if it has not caught the error for an oversized bookmark."""
+        """Note an error that the job's code has raised.
+
+        If a resumable job has not caught the error for an oversized bookmark, this becomes its last attempt.
+        """
         if self.has_oversized_bookmark and self.is_resumable and not self.never_fails:
             self.is_hopeless |= BaseExceptionGroup("", [error]).subgroup(MessageTooLarge) is not None
 
@@ -289,7 +295,7 @@ class Attempt(Struct, eq=False):
         return self
 
     def note_stop(self, stop: BaseException) -> None:
-        """Set `stop_at_bookmark`."""
+        """Keep the exception with which a save has ended this run, in case the program swallows it."""
         self.stop_at_bookmark = stop
 
     def decide(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Attempt:
@@ -345,13 +351,16 @@ class Attempt(Struct, eq=False):
         return self
 
     def note_duration(self) -> None:
-        """Add the time since `waited_until_s` to the outcome, once."""
+        """Add to the outcome how long the job has run since it got its slot. Later calls change nothing."""
         started_s, self.waited_until_s = self.waited_until_s, None
         if started_s is not None and self.ack is not None:
             self.ack = replace(self.ack, ran_ms=[round((monotonic() - started_s) * 1000)] * len(self.ack.offsets))
 
     def claim_failure(self) -> bool:
-        """True only for the first caller. Both the attempt and its worker may be about to tell the middleware."""
+        """Claim the task of telling the middleware about the job's failure. Returns True only for the first caller.
+
+        Both the job's own thread and its worker may be about to report the same failure.
+        """
         was_claimed, self.is_failure_claimed = self.is_failure_claimed, True
         return not was_claimed
 

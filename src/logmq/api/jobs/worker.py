@@ -103,16 +103,20 @@ class JobWorker:
     # -- taking ------------------------------------------------------------------------------------------------------
 
     async def take(self, topics: Sequence[str], count: int, wait_s: float | None) -> list[Attempt]:
-        """Up to `count` jobs; none after `wait_s`, `interrupt` or `stop`. If it is cancelled, no job is kept.
+        """Wait for jobs, and return up to `count` of them; none after `wait_s`, `interrupt` or `stop`.
 
-        Raises: TimedOut, unless it waits without a limit and has reached the broker before; final errors.
+        If the call is cancelled, any jobs that arrive are given back. Raises: TimedOut, unless the wait has no limit
+        and the broker has been reached before; errors that a retry cannot fix.
         """
         return await self.until_interrupted(partial(self._poll, topics, count, wait_s))
 
     async def until_interrupted(
         self, run: Callable[[asyncio.Future[None]], Coroutine[Any, Any, list[Attempt]]]
     ) -> list[Attempt]:
-        """Run a poll in a task that outlives a cancellation. It gets the future that ends it."""
+        """Run a poll in a task of its own, and return its jobs. `run` gets the future that tells the poll to end.
+
+        If the caller is cancelled or the worker stops, the poll still ends in order, and its jobs are given back.
+        """
         if self.state.is_stopped or self._is_interrupted:
             self._is_interrupted = False
             return []
@@ -141,6 +145,7 @@ class JobWorker:
         return bool(self.state.buffer)
 
     async def _confirm_buffer(self, stop: asyncio.Future[None]) -> list[Attempt]:
+        """Empty the buffer, and return those of its jobs whose locks still hold."""
         attempts = []
         with suppress(IndexError):  # other threads may be taking jobs from it
             while True:
@@ -148,7 +153,10 @@ class JobWorker:
         return await self._still_locked(attempts, stop)
 
     async def _still_locked(self, attempts: list[Attempt], stop: asyncio.Future[None]) -> list[Attempt]:
-        """The jobs whose locks hold, if need be after their next renewal. The others are given back."""
+        """Return the jobs whose locks still hold, and give the others back.
+
+        If a lock is in doubt, this waits for its next renewal, but not for longer than the lock's duration.
+        """
         began_s = now_s = monotonic()
         for attempt in attempts:
             while attempt.awaits_renewal(now_s) and now_s < began_s + attempt.lock_ms / 1000 and not stop.done():
@@ -175,6 +183,7 @@ class JobWorker:
         return self._cluster.retry(f"take jobs from {', '.join(topics)}")
 
     def _end_poll(self, stop: asyncio.Future[None], unwanted: list[Attempt]) -> None:
+        """Forget a poll that has ended, and give back the `unwanted` jobs that it has taken."""
         self._polls.discard(stop)
         for attempt in unwanted:
             self.submit(attempt.decide(Outcome.RETURN))
@@ -183,6 +192,7 @@ class JobWorker:
     async def _poll(
         self, topics: Sequence[str], count: int, wait_s: float | None, stop: asyncio.Future[None]
     ) -> list[Attempt]:
+        """Make long polls until jobs arrive, `wait_s` has passed or `stop` is done. Transient errors are retried."""
         deadline_s = _NEVER if wait_s is None else self.loop.time() + wait_s
         retry = self.retry_for_takes(topics)
         has_polled = False
@@ -216,7 +226,10 @@ class JobWorker:
         timeout_s: float,
         stop: asyncio.Future[None] | None = None,
     ) -> list[Attempt] | None:
-        """Make one attempt. Returns the usable jobs that it has taken, or None if the broker sent none at all."""
+        """Send one request with these outcomes and this take, without retrying, and note the answer.
+
+        Returns the usable jobs that the request has taken, or None if the broker sent none at all.
+        """
         exchange = self.state.begin(outcomes, take)
         try:
             response = await self.links.ask(exchange.request, timeout_s, stop)
@@ -234,6 +247,7 @@ class JobWorker:
     async def _take_once(
         self, request: TakeRequest, timeout_s: float, stop: asyncio.Future[None]
     ) -> list[Attempt] | None:
+        """Create any missing topics and send one take. Returns the jobs, or None if the caller has to ask again."""
         ask = partial(self.ask, [], request, timeout_s, stop)
         return await self.topics.create_and_ask(request.topics, timeout_s - request.wait_ms / 1000, ask)
 
@@ -245,7 +259,10 @@ class JobWorker:
         self._send_soon()
 
     async def confirm(self, attempt: Attempt) -> None:
-        """Wait for the answer to a job that was submitted. Raises: its refusal; TimedOut, while sending goes on."""
+        """Wait until the broker has answered the submitted outcome of a job.
+
+        Raises: the broker's refusal; TimedOut, after which the outcome is still sent in the background.
+        """
         since_s = attempt.awaited_since_s
         waited_s = 0 if since_s is None else monotonic() - since_s  # the program's own thread may have tried first
         try:
@@ -269,6 +286,7 @@ class JobWorker:
             raise self._timed_out(unanswered[-1])
 
     def _timed_out(self, attempt: Attempt, waited_s: float | None = None) -> TimedOut:
+        """The error for an outcome that the broker has not answered in time, with the last failure as its reason."""
         action = f"acknowledge {attempt}"
         retry = self._cluster.retry(action) if waited_s is None else Retry(action, waited_s)
         retry.error = self._acknowledging.error or TimedOut("the broker does not answer")
@@ -276,6 +294,7 @@ class JobWorker:
         return retry.timed_out()
 
     async def _wait(self, is_so: Callable[[], object], timeout_s: float) -> bool:
+        """Keep sending outcomes until `is_so()` is true or the timeout has passed, and return whether it is true."""
         deadline_s = self.loop.time() + timeout_s
         while not is_so() and (left_s := deadline_s - self.loop.time()) > 0:
             self._send_soon()  # `asyncio.run` cancels all tasks before the client is closed
@@ -283,7 +302,7 @@ class JobWorker:
         return bool(is_so())
 
     def leave_outcomes_to(self, update_stream: Callable[[], None]) -> None:
-        """Call this function when there are outcomes to send, until `resume_sending`."""
+        """Let a stream send the outcomes: call `update_stream` whenever there are some, until `resume_sending`."""
         self._update_stream = update_stream
 
     def resume_sending(self) -> None:
@@ -302,6 +321,10 @@ class JobWorker:
             self._sending.add_done_callback(lambda _: self.changes.notify())
 
     async def _send_all(self) -> None:
+        """Send the pending outcomes until none is left, and retry after transient errors.
+
+        If one outcome may have made a whole request fail, the request's outcomes are sent again one by one.
+        """
         state = self.state
         single_count = 0  # how many outcomes to send one by one, to find those that make a request fail
         while state.pending:
@@ -325,7 +348,7 @@ class JobWorker:
                 await self._pause_after(state.backpressure)
 
     async def _try_to_send(self, batch: list[Attempt]) -> LogMQError | None:
-        """Make one attempt. Returns the error if the request has failed as a whole."""
+        """Send these outcomes once. Returns the error if the request has failed as a whole, and otherwise None."""
         try:
             await self._send(batch)
         except LogMQError as error:
@@ -336,6 +359,7 @@ class JobWorker:
         return None
 
     async def _pause_after(self, error: LogMQError) -> None:
+        """Wait before outcomes are sent again after a transient error, and keep their locks renewed meanwhile."""
         for attempt in self.state.pending:
             attempt.renew_until(None)  # these jobs have ended, so their time limits must not end the renewals
         self.changes.notify()
@@ -352,12 +376,12 @@ class JobWorker:
         self._renew_now()
 
     def _renew_now(self) -> None:
-        """Move the locks to a new connection, since one is closed for which the broker may have kept them."""
+        """Have the locks renewed at once, since a connection was closed for which the broker may have kept them."""
         if self.state.lock_ms != _NEVER:
             self._keep_locks(self, self.state.lock_ms / 1000)
 
     async def _send(self, batch: list[Attempt]) -> None:
-        """One attempt. If the worker has room for more jobs, the request also takes the next ones."""
+        """Send one request with these outcomes. If the worker has room for more jobs, the request also takes those."""
         take = None
         if (count := self._prefetch_count()) > 0:
             take = self.state.new_take(self.plan.topics, count)
@@ -369,6 +393,10 @@ class JobWorker:
             self._is_prefetching = False
 
     def _prefetch_count(self) -> int:
+        """How many jobs a request with outcomes should also take: the worker's `prefetch`, or else 0.
+
+        It is 0 while the buffer has jobs, another take is under way or was lost, or the worker is stopping or retrying.
+        """
         if self.state.buffer or self.state.is_stopped or self._polls or self._acknowledging.error is not None:
             return 0
         if self.state.lost_takes:  # the response to acknowledgements does not say whether its take has failed
@@ -388,6 +416,7 @@ class JobWorker:
             self.loop.call_soon_threadsafe(self._stop_cancelled, attempt)
 
     def _stop_cancelled(self, attempt: Attempt) -> None:
+        """Give a cancelled job back if it is still in the buffer, and otherwise pass it to `on_cancelled`."""
         try:
             self.state.buffer.remove(attempt)
         except ValueError:
@@ -399,7 +428,7 @@ class JobWorker:
     # -- the end -----------------------------------------------------------------------------------------------------
 
     def stop_soon(self) -> None:
-        """Take no more jobs, and give back those that the program has not seen. It can still acknowledge the others."""
+        """Take no more jobs, and give back those that the program has not seen. The others can still get outcomes."""
         self.interrupt()
         if not self.state.is_stopped:
             self.state.stop()
@@ -415,7 +444,10 @@ class JobWorker:
             poll.add_done_callback(lambda _: self._end_poll(stop, _result_or_nothing(poll)))
 
     async def stop(self, *, is_hurried: bool = False) -> None:
-        """Call `stop_soon`, and wait until the broker has answered. Logs a warning if it does not."""
+        """Take no more jobs, and wait a limited time until the broker has answered all pending outcomes.
+
+        A warning is logged if outcomes remain unanswered.
+        """
         self.stop_soon()
         has_work = any(
             attempt.ack is not None and attempt.ack.outcome is not Outcome.RETURN for attempt in self.state.pending
@@ -428,7 +460,10 @@ class JobWorker:
             _log.warning("%s; jobs whose acknowledgements are lost run again", error)
 
     def close_soon(self) -> None:
-        """Stop, and give up all jobs. An attempt counts if the program got the job from `buffer`, except at Ctrl-C."""
+        """Take no more jobs, and give an outcome to every job that the worker still holds, without waiting.
+
+        If the program got its jobs from `buffer`, their attempts count as failed, except at Ctrl-C.
+        """
         self.stop_soon()
         outcome = Outcome.RETRY if self.plan.topics and not self.is_ctrl_c() else Outcome.RETURN
         reason = f"worker {self.plan.name} was closed before it finished the job"
@@ -437,7 +472,7 @@ class JobWorker:
             self.submit(attempt.give_up(outcome, 0, reason, "its worker was closed"))
 
     async def close(self, *, is_hurried: bool = False) -> None:
-        """Call `close_soon`, and wait as `stop` does. Whatever has not been sent by then is dropped."""
+        """Give up all jobs, and wait a limited time for the broker's answers. Outcomes unsent by then are dropped."""
         self.close_soon()
         await self.stop(is_hurried=is_hurried)
         await self._tasks.cancel()
@@ -475,6 +510,7 @@ class JobWorker:
 
 
 def _result_or_nothing(poll: asyncio.Task[list[Attempt] | None]) -> list[Attempt]:
+    """The jobs that a finished poll has taken; none if the poll was cancelled or has failed."""
     if poll.cancelled() or poll.exception() is not None:
         return []
     return poll.result() or []

@@ -70,7 +70,7 @@ class WorkPlan(NamedTuple):
     """For the topics whose handlers take lists."""
 
     def time_limit_of(self, attempt: Attempt) -> float:
-        """The time limit of one job, in seconds. One that waits has the longest, since any job may hold it up."""
+        """The time limit of a job, in seconds. A waiting job has the longest limit, since any job may hold it up."""
         if self.own_time_limit_s is None or attempt.state is WAITING:
             return self.time_limit_s
         return self.own_time_limit_s(attempt) or self.time_limit_s
@@ -158,7 +158,7 @@ class WorkerState:
         return attempts
 
     def new_take(self, topics: Sequence[str], count: int, wait_s: float = 0) -> TakeRequest:
-        """A request for jobs. It also makes the broker return the jobs of lost takes."""
+        """Build a request for up to `count` jobs. It also asks the broker to take back the jobs of lost takes."""
         lost = self.lost_takes[:UNANSWERED_TAKES_MAX]
         batching = dict(self.plan.batching)
         if batching and not wait_s:  # it must not conclude that the queue is empty while a batch is filling or paused
@@ -224,7 +224,7 @@ class WorkerState:
             self._direct_take = None
 
     def lose_takes(self, ids: range) -> None:
-        """Note that the takes with these ids may have locked jobs."""
+        """Note that takes with these ids may have locked jobs that never arrived, so that the next take names them."""
         if len(self.lost_takes) < UNANSWERED_TAKES_MAX:
             self.lost_takes.append(ids)
 
@@ -253,7 +253,10 @@ class WorkerState:
         return attempts
 
     def delivered(self, locks: list[Taken], asked_s: float) -> list[Attempt]:
-        """The jobs that the broker has sent at some time after `asked_s`, which are held from now on."""
+        """Turn the jobs that the broker has sent into attempts, and hold them, so that their locks are renewed.
+
+        `asked_s` is a time before the broker locked the jobs, from which the locks are assumed to run.
+        """
         attempts: list[Attempt] = []
         for taken in locks:
             attempts += self._unpack_batch(taken) if taken.is_batch else self._unpack(taken)
@@ -264,7 +267,11 @@ class WorkerState:
         return attempts
 
     def refused(self, attempt: Attempt, error: LogMQError) -> None:
-        """Note that the broker has not applied an outcome. That is final unless the job may still have its lock."""
+        """Note that the broker has not applied a job's outcome.
+
+        After a transient error, the outcome is sent again. A result that cannot be stored is replaced by a failure of
+        the attempt. Any other refusal is final.
+        """
         assert attempt.ack is not None
         if is_transient(error):
             self.backpressure = error
@@ -276,7 +283,7 @@ class WorkerState:
             self.conclude(attempt, error)
 
     def conclude(self, attempt: Attempt, error: LogMQError | None) -> None:
-        """Note the final answer to a job's outcome."""
+        """Note the final answer to a job's outcome, and stop renewing its lock. Log a refusal that nobody waits for."""
         assert attempt.ack is not None
         attempt.conclude(error)
         self.held.discard(attempt)
@@ -284,7 +291,7 @@ class WorkerState:
             _log.warning("cannot acknowledge %s: %s", attempt, attempt.error)
 
     def _unpack_batch(self, taken: Taken) -> list[Attempt]:
-        """The jobs of one lock as a single attempt; none if any of them cannot be decoded."""
+        """Turn the jobs of a batch into a single attempt, or reject the batch if a message cannot be decoded."""
         if taken.batch_ceiling and taken.batch_ceiling != self._batch_ceilings.get(taken.topic):
             self._batch_ceilings[taken.topic] = taken.batch_ceiling
             message = "group %s wants batches of %d from topic %s, but its setting %s; that limit counts single events"
@@ -311,7 +318,10 @@ class WorkerState:
         return []
 
     def _unpack(self, taken: Taken) -> list[Attempt]:
-        """The jobs of one lock. Those of a batch that cannot be decoded are rejected: no worker could run them."""
+        """Make an attempt for each job of one lock.
+
+        The jobs of a record batch that cannot be decoded are rejected instead, since no worker could run them.
+        """
         attempts: list[Attempt] = []
         origin = RecordOrigin(taken.topic, taken.partition, 0)
         count = 0
@@ -339,14 +349,17 @@ class WorkerState:
     # -- the buffer --------------------------------------------------------------------------------------------------
 
     def add_to_buffer(self, attempts: list[Attempt]) -> None:
-        """Keep jobs for the program, unless the worker has stopped: that may have given them back already."""
+        """Keep delivered jobs until the program asks for them. If the worker has stopped, give them back instead."""
         if self.is_stopped:
             self._unwanted.extend([attempt.decide(Outcome.RETURN) for attempt in attempts])
         else:
             self.buffer.extend(attempts)
 
     def next_in_buffer(self) -> Attempt | None:
-        """Remove the next job whose lock has not been lost from `buffer`. None if it awaits a renewal."""
+        """Remove and return the next job in `buffer` whose lock has not been lost.
+
+        Returns None if there is no such job, or if the next job's lock is in doubt until its renewal.
+        """
         try:
             while (attempt := self.buffer.popleft()).error is not None:
                 self.held.discard(attempt)
@@ -365,7 +378,10 @@ class WorkerState:
             self.pending.append(attempt)
 
     def end_round(self, count: int) -> None:
-        """Remove the first pending outcomes. Those to be sent again go to the end, where they hold up no others."""
+        """Remove the first `count` pending outcomes, which have just been sent.
+
+        Those that have to be sent again move to the end, where they hold up no others.
+        """
         unanswered = [attempt for attempt in self.pending[:count] if attempt.state is not CONCLUDED]
         self.pending += unanswered  # first, as a direct caller must not see the worker idle
         del self.pending[:count]
@@ -417,6 +433,6 @@ def _attempt_of(taken: Taken, number: int, record: Record[Any], plan: WorkPlan) 
 
 
 def _is_repeated_done(attempt: Attempt, refusal: EncodedError) -> bool:
-    """The broker refuses a repeated DONE if the first one arrived, which is a success."""
+    """Whether the broker has refused a repeated DONE only because the first one had arrived, which is a success."""
     was_repeated = attempt.send_count > 1 and attempt.ack is not None and attempt.ack.outcome is Outcome.DONE
     return was_repeated and refusal.kinds[0] == JobFinished.__name__

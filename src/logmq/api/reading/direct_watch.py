@@ -35,7 +35,10 @@ class DirectWatch(DirectReader):
     _waits_to_skip = 0
 
     def wait(self, group: str, topic: str, job: JobId, wait_s: float | None) -> JobReport | None:
-        """The report of a job that ends within a moment; None if the caller has to wait in the usual way."""
+        """Wait a moment on the caller's thread for a job to end, and return its report.
+
+        Returns None if the caller has to wait through the event loop instead. `wait_s` is the caller's own timeout.
+        """
         return self._wait_briefly(partial(self._watch, NewJobWatch(_WATCH_ID, group, topic, *job)), wait_s)
 
     def wait_for_value(self, topic: str, key: bytes, wait_s: float | None) -> Record[Any] | None:
@@ -69,6 +72,7 @@ class DirectWatch(DirectReader):
         return response.ended_jobs[0].job if response.ended_jobs else None
 
     def _look_up(self, request: KeyRequest, link: DirectLink) -> Record[Any] | None:
+        """Ask the broker for a key's message, with a short wait. After a miss, the next direct waits are skipped."""
         response = self._ask(LOOK_UP_KEY, request, KEY_DECODER, link, _FALL_BACK_AFTER_S)
         if (message := message_of(request.topic, response.partition, response.record)) is None:
             self._waits_to_skip = _SKIPPED_AFTER_MISS

@@ -50,7 +50,11 @@ class DirectSender(Sender):
         self.links = DirectLinks(cluster.watchdog)
 
     def send(self, attempt: DirectAttempt) -> Receipt | None:
-        """Make the attempt, unless the message has to wait for something. If it fails, its `failure` is set."""
+        """Try to send a message on the caller's thread, and return its receipt once it is stored.
+
+        Returns None if the event loop has to send the message instead: it has to wait for something, or the attempt has
+        failed. In the second case, the attempt's `failure` is set.
+        """
         if (route := self._routes.get(attempt.topic)) is None or self._held_by:
             return None
         attempt.thread = get_ident()
@@ -148,9 +152,10 @@ class DirectSender(Sender):
             self._current = None
 
     def take_over(self, attempt: DirectAttempt) -> None:
-        """Go on with an attempt that holds its numbering, with the same sequence number and deadline.
+        """Continue a caller's direct attempt on the event loop, with the same sequence number and deadline.
 
-        The outcome goes to `attempt.awaited`.
+        The outcome goes to `attempt.awaited`. If the attempt no longer holds its partition's numbering, this only lets
+        the waiting messages go on.
         """
         queue = self._queue_of(attempt)
         lent = queue.numbering
@@ -205,17 +210,22 @@ class DirectSender(Sender):
             self.drop_withdrawn()
 
     def _queue_of(self, attempt: DirectAttempt) -> PartitionQueue:
+        """The queue of unsent messages for the partition to which an attempt was sent."""
         assert attempt.partition is not None
         return self._queues[attempt.topic, attempt.partition]
 
     def _claim(self, queue: PartitionQueue) -> bool:
-        """If a direct attempt has the queue's numbering, wait a while for it, and then take it over."""
+        """Claim a partition's numbering for the event loop, and return whether that has succeeded.
+
+        If a direct attempt has the numbering, the partition waits a while for that attempt, and then takes it over.
+        """
         if isinstance(user := queue.numbering.claim(self), DirectAttempt):
             wait_s = 0 if user.is_suspended else min(_TAKE_OVER_S, self._cluster.timeout_s / 4)
             self._blocked[queue] = self._loop.call_later(wait_s, self.take_over, user)
         return user is self
 
     def _unblock(self, queue: PartitionQueue) -> None:
+        """Schedule the messages of a partition that were waiting for a direct attempt, if there are any."""
         if (timer := self._blocked.pop(queue, None)) is not None:
             timer.cancel()
             self._schedule(queue)

@@ -30,7 +30,7 @@ TaskRegistry: TypeAlias = Registry["TaskDefinition"]
 
 
 class Sending(NamedTuple):
-    """The arguments of `using`."""
+    """The options that `Task.using` sets for the jobs of a task."""
 
     delay: Duration | None = None
     due: datetime | None = None
@@ -42,19 +42,22 @@ class Sending(NamedTuple):
     """The application's. Middleware may change them, so enqueueing.py adds them to a message."""
 
     def changed(self, given: Sending) -> Sending:
-        """These options, with those that `given` has in their place. Raises: TypeError, ValueError."""
+        """Return a copy of these options in which each option that `given` sets is replaced.
+
+        Raises: TypeError, ValueError.
+        """
         changed = self._replace(**{name: value for name, value in given._asdict().items() if value is not None})
         changed.headers()  # which checks them
         return changed
 
     def headers(self) -> list[tuple[str, bytes | None]]:
-        """The headers that the broker acts on."""
+        """The headers that tell the broker of the delay, the due time, the deduplication id and the priority."""
         pairs = with_job_headers(None, self.delay, self.due, self.dedup_id, self.priority)
         return header_bytes(pairs) if pairs else []
 
 
 def _default_ids(function: Callable[..., object]) -> list[int]:
-    """Tells the default values of two functions apart, even if they cannot be compared."""
+    """The `id` of each default value of a function, by which even incomparable defaults can be told apart."""
     return [id(value) for value in (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())]
 
 
@@ -78,7 +81,10 @@ class Definition(ABC):
     @property
     @abstractmethod
     def signature(self) -> Parameters:
-        """Made on first use, since an annotation may name a class that is defined further down. Raises: TypeError."""
+        """The function's parameters. Raises: TypeError.
+
+        They are inspected on first use, since an annotation may name a class that is defined further down.
+        """
 
 
 class TaskDefinition(Definition):
@@ -102,7 +108,10 @@ class TaskDefinition(Definition):
 
     @property
     def task(self) -> Any:
-        """The `Task` or `AsyncTask` for users. A copy does not keep its task, or each `using` would leave a cycle."""
+        """The `Task` or `AsyncTask` that users see for this definition.
+
+        For a copy from `using`, each call makes a new object, since keeping that object would leave a reference cycle.
+        """
         if self.original is self:
             return self._decorated
         task = object.__new__(type(self._decorated))
@@ -111,7 +120,10 @@ class TaskDefinition(Definition):
 
     @cached_property
     def signature(self) -> TaskSignature:
-        """Checks and converts the arguments and the result. All copies share it. Raises: TypeError."""
+        """The object that checks and converts the task's arguments and result. Raises: TypeError.
+
+        All copies that `using` makes of the task share this object.
+        """
         if self.original is not self:
             return self.original.signature
         return TaskSignature(self.function, self.options)
@@ -135,13 +147,20 @@ class TaskDefinition(Definition):
         return self.signature.call_of(args, kwargs)
 
     def message(self, call: Call, *, for_schedule: bool = False) -> TaskMessage:
-        """A new job for an encoded call, with a new uuid. Every way of enqueueing gets its messages from here."""
+        """Return the message of a new job for an encoded call, with a new uuid unless it is for a schedule.
+
+        Every way of enqueueing gets its messages from here.
+        """
         uuid = "" if for_schedule else new_uuid(SYSTEM_CLOCK.now_ms())  # the broker gives each tick one
         value = encode(Call(call.task, call.args, call.kwargs, uuid or None, call.secrets, call.names))
         return TaskMessage(self.topic, value, self.sending.key, self.sending.headers(), uuid)
 
     def _warn_of_replacement(self, replacement: Callable[..., object]) -> None:
-        """Nothing tells an application's factory that runs twice from a function that makes a task for each table."""
+        """Warn once that the task was defined again, if the new function may behave differently.
+
+        That is assumed if the old function has a closure, or other default values. This is not an error: an
+        application's factory that runs twice cannot be told from a function that makes a task for each table.
+        """
         self.original.replacement = None
         if self.function.__closure__ or _default_ids(self.function) != _default_ids(replacement):
             _log.warning(

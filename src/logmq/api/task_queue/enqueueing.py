@@ -67,13 +67,17 @@ class BoundTask(Generic[J_co]):
         return f"BoundTask({self._task.name!r})"
 
     def _pending(self) -> PendingCall:
+        """This call in the form that `enqueueing` takes."""
         return PendingCall(self._task._definition, self._args, self._kwargs, self._call)
 
 
 def checked_calls(
     client: TaskClient, given: Iterable[BoundTask[Any]], method: str = "enqueue_many"
 ) -> list[PendingCall]:
-    """The calls that a user has passed to `method`, which must be of this client. Raises: TypeError, ValueError."""
+    """Return the calls in the bound tasks that a user has passed to the method named `method`.
+
+    Raises: TypeError, for a value that is not from `Task.bind`; ValueError, for a task of another client.
+    """
     calls = []
     for bound in given:
         if not isinstance(bound, BoundTask):
@@ -91,7 +95,11 @@ def checked_calls(
 def enqueueing(
     client: TaskClient, calls: Sequence[PendingCall], *, for_schedule: bool = False
 ) -> AbstractContextManager[list[TaskMessage]]:
-    """The block in which the messages of these calls are sent, added to an outbox, or given to a schedule."""
+    """Return a context manager that yields a message for each call, with all its headers.
+
+    Within the block, the caller sends the messages, adds them to an outbox, or gives them to a schedule. The client's
+    middleware surrounds the block.
+    """
     messages = [one.task.message(one.encoded, for_schedule=for_schedule) for one in calls]
     if calls and client.registry.middleware:
         return _within_middleware(client, calls, messages)
@@ -108,6 +116,10 @@ def enqueueing(
 def _within_middleware(
     client: TaskClient, calls: Sequence[PendingCall], messages: list[TaskMessage]
 ) -> Iterator[list[TaskMessage]]:
+    """Enter the `enqueueing` block of each middleware, add the resulting headers, and yield the messages.
+
+    An error in the caller's block is raised even if a middleware suppresses it.
+    """
     visible_calls = tuple(map(_visible_call, calls, messages))
     failure = None
     with ExitStack() as stack:
@@ -128,14 +140,15 @@ def _within_middleware(
 
 
 def _visible_call(call: PendingCall, message: TaskMessage) -> TaskCall:
+    """The `TaskCall` that middleware and key functions see for a call. It has its own copy of the headers."""
     headers = dict(call.task.sending.own_headers or {})
     return TaskCall(call.task, call.args, call.kwargs, topic=message.topic, uuid=message.uuid or None, headers=headers)
 
 
 def _warn_of_changes(one: PendingCall, call: TaskCall) -> None:
-    """The arguments were encoded before the middleware, so even a change within one of them is lost.
+    """Warn if middleware has changed the arguments of a call. The change is lost, since they are already encoded.
 
-    It takes a second encoding to notice that, so only one call of each task is checked.
+    Noticing a change within an argument takes a second encoding, so only one call of each task is checked for that.
     """
     call._warn_of_changes()
     task = one.task.original
@@ -187,6 +200,7 @@ async def enqueue_many_async(public: PublicClient, given: Iterable[BoundTask[Any
 
 
 def _unrelayed(kind: type[J], calls: list[PendingCall], messages: list[TaskMessage]) -> list[J]:
+    """Return the jobs for calls that were added to an outbox. Such jobs have a uuid, but no place in a queue yet."""
     return [kind(call.task.task, message.uuid) for call, message in zip(calls, messages, strict=True)]
 
 
@@ -248,6 +262,7 @@ class _IdBuffer(SendBuffer):
         self._ids = ids
 
     def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int, time_ms: int | None) -> None:
+        """Note the job id of each message that the broker has stored, or None if the broker has not told the offset."""
         for offset, message in enumerate(messages, first_offset):
             self._ids[self._indexes[message.number]] = f"{partition}-{offset}" if first_offset >= 0 else None
         super().stored(messages, partition, first_offset, time_ms)

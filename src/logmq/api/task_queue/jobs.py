@@ -196,6 +196,8 @@ class TaskFailed(LogMQError):
 
 
 class _JobOfTask(Generic[R_co]):
+    """What `TaskJob` and `AsyncTaskJob` share: finds a job of a task, waits for it, and converts what is found."""
+
     def __init__(self, task: DefinedTask[..., Any], id: str | UUID, uuid: str | None = None) -> None:
         """Make a handle for a job of `task`. `id` is the job's place, or its uuid if the place is not known."""
         self._task = task
@@ -213,7 +215,10 @@ class _JobOfTask(Generic[R_co]):
             raise no_such_attribute(self, name, JOB_METHODS)
 
     def __getstate__(self) -> dict[str, Any]:
-        """A task is pickled by its name, which a copy from `using` lacks. A job needs only two of its options."""
+        """Return the state for a pickle, with the original task in place of a copy from `using`.
+
+        A task is pickled by its name, which such a copy lacks. The two options that a job needs are stored separately.
+        """
         task = self._definition
         if task is task.original:
             return vars(self)
@@ -221,7 +226,7 @@ class _JobOfTask(Generic[R_co]):
         return {**vars(self), "_task": task.original.task, "_using": using}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        """The pickles of earlier releases have only the task and the id."""
+        """Restore a job from a pickle. The pickles of earlier releases have only the task and the id."""
         _JobOfTask.__init__(self, state["_task"], state["_id"])
         vars(self).update(state)
         if using := vars(self).pop("_using", None):
@@ -257,15 +262,20 @@ class _JobOfTask(Generic[R_co]):
         """What Celery stores if one of its tasks returns this job. returned_jobs.py has the reason."""
 
     def _note_ended(self, job: JobInfo[bytes]) -> None:
+        """Keep the description of a job if it has ended, so that `status` and `result` need no request."""
         if job.state in {"finished", "dead"}:
             self._ended = job
 
     async def _merged_into(
         self, admin: Admin, job: JobInfo[bytes], *, also_by_dedup_id: bool = False
     ) -> Original[JobInfo[bytes]] | None:
-        """The job that does the work of this one, if that is another."""
+        """If `job` was merged into another job as a duplicate, find and return that original; otherwise None.
+
+        A job that was skipped for its `dedup_id` counts as merged only with `also_by_dedup_id`.
+        """
 
         async def find(reference: str) -> Original[JobInfo[bytes]]:
+            """Look up the original by its id in this job's queue, or by its uuid in all queues of the group."""
             queue = self._queue(admin)
             if as_uuid(reference) is None:
                 return Original(queue._topic, await queue.job(reference))
@@ -282,14 +292,20 @@ class _JobOfTask(Generic[R_co]):
         return handle
 
     def _lookup(self) -> JobLookup:
-        """The request for the first attempt at `status`. Raises: InvalidJobId."""
+        """Build the request with which `status` first asks for the job: by its place if known, or else by its uuid.
+
+        Raises: InvalidJobId.
+        """
         if self._place is None:
             return JobLookup(group_of(self._definition.topic), self._definition.topic, self.uuid)
         topic, id = self._place
         return JobLookup(group_of(topic), topic, checked_id(id))
 
     def _looked_up(self, lookup: JobLookup, report: JobReport | None) -> JobInfo[bytes] | None:
-        """The job that a lookup has found; None if `_find_original` is needed. Raises: UnknownJob."""
+        """Check and convert the report that a lookup has returned, and remember the job's place. Raises: UnknownJob.
+
+        Returns None if there is no report or the job is a duplicate. The caller then uses `_find_original`.
+        """
         if report is None or (report.ended is not None and report.ended.duplicate_of is not None):
             return None
         job = job_info_of(lookup.topic, report, decodes_result=False)
@@ -298,6 +314,7 @@ class _JobOfTask(Generic[R_co]):
         return job
 
     async def _find_original(self, admin: Admin) -> JobInfo[bytes]:
+        """Describe the job, or for a duplicate the original job that does its work. Raises: UnknownJob."""
         handle = self
         job = await self._find(admin)
         while (original := await handle._merged_into(admin, job)) is not None:
@@ -323,6 +340,10 @@ class _JobOfTask(Generic[R_co]):
         return await self._sighting_of(admin, job)
 
     async def _sighting_of(self, admin: Admin, job: JobInfo[bytes]) -> Sighting:
+        """Describe a job that was found for `subscribe`, with the way to learn of its end.
+
+        For a duplicate, this describes the original job.
+        """
         if (original := await self._merged_into(admin, job, also_by_dedup_id=True)) is not None:
             return await self._handle_of(original)._sighting_of(admin, original.job)
         if (uuid := self._uuid or job.uuid) is None:
@@ -332,9 +353,11 @@ class _JobOfTask(Generic[R_co]):
         return Sighting(uuid, task_state(job), partial(self._sight_at_end, admin))
 
     async def _sight_again(self, admin: Admin) -> Sighting:
+        """Look up a job that had ended once more, and describe it for `subscribe`."""
         return await self._sighting_of(admin, await self._find(admin))
 
     async def _sight_at_end(self, admin: Admin) -> Sighting:
+        """Wait without a limit until the job has ended, and describe it for `subscribe`."""
         if self._place is None:
             await self._find_in_queue(admin, inf)
         assert self._place is not None
@@ -359,6 +382,7 @@ class _JobOfTask(Generic[R_co]):
         return replace(job, wait_reason=f"{job.wait_reason}: {await self._cause_of_wait(admin, found)}")
 
     async def _cause_of_wait(self, admin: Admin, found: Unrelayed) -> str:
+        """In words for an error message, why a job is still in the outbox."""
         if found.refused is None:
             return "is a worker running?"
         reason = await OutboxAdmin(admin, self._definition.client.registry.group).reason_of(self.uuid)
@@ -383,13 +407,14 @@ class _JobOfTask(Generic[R_co]):
         return await self._search(admin)
 
     async def _search(self, admin: Admin) -> JobInfo[bytes]:
+        """Find the job by its uuid in the queues of its group, and remember its place. Raises: UnknownJob."""
         topic, job = await self._queue(admin).search(self.uuid)
         self._check(job)
         self._place = topic, job.id
         return job
 
     def _unrelayed(self, found: Unrelayed) -> JobInfo[bytes]:
-        """A job that is still in an outbox."""
+        """Describe a job that is still in an outbox, as a ready or a delayed job without attempts."""
         message = found.message
         now_ms = self._definition.client.now_ms()
         due_ms, _, _ = read_job_headers(message.headers, now_ms)
@@ -430,13 +455,20 @@ class _JobOfTask(Generic[R_co]):
             pause_s = min(2 * pause_s, _RELAY_POLL_MAX_S)
 
     async def _cancel_row(self, admin: Admin, row: Refused) -> bool:
+        """Delete an outbox row that the broker has refused, and record the job as cancelled.
+
+        Returns False if the row could not be deleted.
+        """
         if not await asyncio.to_thread(row.delete):
             return False
         await record_cancellations(admin, group_of(row.topic), [RefusedRow(self.uuid, row.topic, self._task.name)])
         return True
 
     async def _at_place(self, admin: Admin, id: str) -> JobInfo[bytes]:
-        """If the topic was deleted, a send creates it again, but only a worker would create its queue."""
+        """Describe the job with this id in its queue, and create that queue if only its topic exists.
+
+        After a topic was deleted, a send creates the topic again, but only a worker would create its queue.
+        """
         queue = self._queue(admin)
         with suppress(UnknownQueue):
             return await queue.job(id)
@@ -470,6 +502,7 @@ class _JobOfTask(Generic[R_co]):
         began_s = monotonic() - spent_s
 
         def rest_s() -> float | None:
+            """The seconds that are left of the caller's timeout; None without a timeout."""
             return None if wait_s is None else max(0, round(began_s + wait_s - monotonic(), 3))
 
         if self._place is not None:
@@ -484,12 +517,14 @@ class _JobOfTask(Generic[R_co]):
         return job if original is None else await self._handle_of(original)._wait(admin, rest_s(), uuids)
 
     async def _history(self, admin: Admin) -> list[JobRecord]:
+        """Fetch the records of the job's attempts. A job that is still in an outbox has none."""
         job = await self._find(admin)
         if self._place is None:  # it is in an outbox
             return []
         return await self._queue(admin).history(job.id)
 
     async def _cancel(self, admin: Admin) -> bool:
+        """Cancel the job, after waiting for it to leave an outbox. Returns False if the job has already ended."""
         client = self._definition.client
         if client.registry.outbox is not None and django.is_testing():
             await asyncio.to_thread(client.registry.relay_for_test, cast("WorkerClient", client.public))
@@ -502,6 +537,7 @@ class _JobOfTask(Generic[R_co]):
             return False
 
     def _unknown(self) -> ServerError:
+        """The `UnknownJob` error which says that the task has no job with this id."""
         return ServerError("UNKNOWN_JOB", f"task {self._task.name} has no job {self.id}")
 
     def _check(self, job: JobInfo[bytes]) -> None:
@@ -521,6 +557,7 @@ class _JobOfTask(Generic[R_co]):
             raise self._unknown()
 
     def _status_of(self, job: JobInfo[bytes]) -> TaskStatus[R_co]:
+        """Convert the broker's description of a job into a `TaskStatus`, with the result decoded if the job is done."""
         state = task_state(job)
         attempts = job.attempts
         error = job.error
@@ -579,6 +616,7 @@ class _JobOfTask(Generic[R_co]):
 
 @cache
 def _warn_once_of_deadlock(awaited_task: str) -> None:
+    """Warn, once for each awaited task, that a task which waits for another task's result may wait for ever."""
     _log.warning(
         "a task is waiting for the result of task %s, and keeps its place in the worker meanwhile; if no other place is"
         " free, it waits for ever. Move what follows into a task of its own: other_task.using(after=job).enqueue(...)",
@@ -629,7 +667,10 @@ class TaskJob(_JobOfTask[R_co]):
         return self._result_of(job)
 
     def _quick_result(self, wait_s: float | None) -> bytes | None:
-        """The encoded result if the job is done within a moment. Any other outcome is left to `_wait`."""
+        """Wait a moment on a direct link, and return the job's encoded result if the job is done by then.
+
+        Returns None in every other case, including a failed job, which is then left to `_wait`.
+        """
         if self._place is None or self._uuid is None:
             return None
         topic, id = self._place
@@ -695,4 +736,5 @@ class AsyncTaskJob(_JobOfTask[R_co]):
         return await self._cancel(self._admin())
 
     def _admin(self) -> Admin:
+        """The object through which the client's session makes requests about jobs."""
         return self._definition.client.session().admin

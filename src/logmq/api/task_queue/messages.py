@@ -57,7 +57,7 @@ def checked_headers(headers: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def decode(value: bytes | None) -> Call:
-    """The call in a job's value. Raises: ValueError."""
+    """Decode the value of a job's message into a `Call`, whose arguments stay raw JSON. Raises: ValueError."""
     try:
         return _decode(value or b"null")
     except (msgspec.DecodeError, RecursionError) as error:
@@ -65,7 +65,7 @@ def decode(value: bytes | None) -> Call:
 
 
 def task_name_in(value: bytes | None) -> str | None:
-    """The name of the task that a job's value calls, if it is a call."""
+    """The name of the task that the value of a job's message calls; None if the value is not a call."""
     try:
         return decode(value).task
     except ValueError:

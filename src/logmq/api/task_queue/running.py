@@ -44,7 +44,7 @@ _UNKNOWN_TASK = JobRules()
 
 
 class TaskRunner:
-    """Handles the jobs of one worker. It can be passed to a child process."""
+    """Runs the tasks and handlers that the jobs of one worker call. It can be pickled for a child process."""
 
     _handlers: Mapping[tuple[str, str], EventHandler] = {}
     """By group and topic. A parent process of an earlier release passes none."""
@@ -62,10 +62,14 @@ class TaskRunner:
         """The jobs of async tasks that are running within middleware."""
 
     def __getstate__(self) -> dict[str, Any]:
-        """A child process that is not forked imports the public tasks by their names, also with another release."""
+        """Return the state for a child process that is not forked, with public tasks in place of their definitions.
+
+        The child imports those tasks by their names, which also works if the child runs another release.
+        """
         return {**vars(self), "_tasks": {name: one.task for name, one in self._tasks.items()}}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
+        """Restore a runner in a child process, and look up the definition of each task that the child has imported."""
         vars(self).update(state, _tasks={name: definition_of(task) for name, task in state["_tasks"].items()})
 
     def _handler_of(self, attempt: Attempt) -> EventHandler | None:
@@ -73,14 +77,14 @@ class TaskRunner:
         return self._handlers.get((attempt.group, attempt.topic))
 
     def rules_of(self, attempt: Attempt) -> JobRules:
-        """The rules of the task that a job calls, or of its handler."""
+        """The time limit, retry policy and other rules of a job's task or handler; the defaults for an unknown task."""
         if (handler := self._handler_of(attempt)) is not None:
             return handler.options.rules
         task = self._tasks.get(task_name_in(attempt.record.value) or "")
         return _UNKNOWN_TASK if task is None else task.options.rules
 
     def call_of(self, attempt: Attempt) -> tuple[Definition, TaskCall] | None:
-        """What a job calls; None if it is nothing that this worker could run."""
+        """Decode a job into its task or handler and the call's arguments; None if this worker could not run the job."""
         task: Definition
         try:
             if (handler := self._handler_of(attempt)) is not None:
@@ -97,7 +101,11 @@ class TaskRunner:
         return task, _task_call(attempt.record, task, args, kwargs)
 
     def run(self, job: AnyJob) -> Awaitable[None] | None:
-        """Run the task in a job, or its handler. If that is async, return what the worker has to await."""
+        """Decode a job's arguments, and call the job's task or handler.
+
+        For an async function, this returns what the worker has to await, and otherwise None. A message that is not a
+        call is rejected. If this worker lacks the task, or the arguments do not fit, the job is left to other workers.
+        """
         if (handler := self._handler_of(job._attempt)) is not None:
             return self._handle_event(job, handler)
         try:
@@ -122,6 +130,11 @@ class TaskRunner:
         return self._call(job, task, args, kwargs)
 
     def _handle_event(self, job: AnyJob, handler: EventHandler) -> Awaitable[None] | None:
+        """Decode a job's event, and call a declared handler with it. For an async handler, return what to await.
+
+        The handler is not called for an event that it does not want. An event that cannot be decoded fails without a
+        retry, unless the handler never skips events: then this raises the `DecodeError`.
+        """
         if self._unchecked_set_up:
             self._check_set_up(handler.client)
         try:
@@ -152,7 +165,10 @@ class TaskRunner:
         return None
 
     def _check_set_up(self, client: TaskClient) -> None:
-        """A process that is not forked has only what its imports and its `lifespan` set up. Raises: WrongHandler."""
+        """Check that the client in this process has the middleware and configuration that it had in the parent.
+
+        A child process that is not forked has only what its imports and its `lifespan` set up. Raises: WrongHandler.
+        """
         if missing := self._unchecked_set_up - _set_up_of(client):
             raise WrongHandler(
                 f"the client in this worker process lacks {' and '.join(sorted(missing))}; set the client up"
@@ -161,6 +177,10 @@ class TaskRunner:
         self._unchecked_set_up = set()
 
     def _call_in_middleware(self, job: AnyJob, task: Definition, call: TaskCall) -> None:
+        """Call a blocking task inside the `running` block of each middleware, and keep the task's result.
+
+        If the job has failed for good, the failure is then reported to the middleware.
+        """
         raised = None
         try:
             with _in_context(job, task) as context, ExitStack() as stack:
@@ -177,6 +197,10 @@ class TaskRunner:
                 failures.report(task, call, failure)
 
     async def _await_in_middleware(self, job: AnyJob, task: Definition, call: TaskCall) -> None:
+        """Await an async task inside the `arunning` block of each middleware, and keep the task's result.
+
+        If the job has failed for good, the failure is then reported to the middleware.
+        """
         raised = None
         self.awaited.add(job._attempt)
         try:
@@ -198,6 +222,11 @@ class TaskRunner:
                 await failures.report_async(task, call, failure)
 
     def _leave_to_other_workers(self, job: AnyJob, reason: str, *, covers_shape: bool) -> None:
+        """Snooze a job that this worker's code cannot run, so that a worker with other code can take it.
+
+        The job is rejected once it has waited for `JOB_DEPLOYMENT_WAIT_S`. `covers_shape` tells the broker that this
+        worker cannot run other calls of the same shape either (wire/job_refusals.py).
+        """
         waited_s = max(self._waits.waited_s(job.topic, job.id), waited_s_in(job.raw_headers))
         if (delay_s := next_delay_s(job, reason, waited_s, JOB_DEPLOYMENT_WAIT_S)) is None:
             self._waits.forget(job.topic, job.id)
@@ -209,6 +238,7 @@ class TaskRunner:
 
 
 def _task_call(job: Record[bytes], task: Definition, args: list[Any], kwargs: dict[str, Any]) -> TaskCall:
+    """The `TaskCall` that middleware sees when a job runs a task or a handler with these decoded arguments."""
     call = call_in(job, task, args, kwargs, is_event=isinstance(task, EventHandler))
     if isinstance(task, EventHandler) and task.batching is not None:
         call.headers = {}  # those of the first event, such as its tenant, would be taken for those of all
@@ -216,7 +246,7 @@ def _task_call(job: Record[bytes], task: Definition, args: list[Any], kwargs: di
 
 
 def _set_up_of(client: TaskClient) -> set[str]:
-    """In words, what a client was given after it had been created."""
+    """Describe each thing that was set up on a client after its creation: middleware, and a call of `configure`."""
     parts = {f"the middleware {type(one).__qualname__}" for one in client.registry.middleware}
     if client.registry.is_configured:
         parts.add("the call of configure")
@@ -224,11 +254,13 @@ def _set_up_of(client: TaskClient) -> set[str]:
 
 
 async def _await_task(job: AnyJob, task: Definition, args: list[Any], kwargs: dict[str, Any]) -> None:
+    """Await an async task that has no middleware, with `job` as the current job, and keep the task's result."""
     with _in_context(job, task) as context:
         _finish(context, task, await task.function(*args, **kwargs))
 
 
 async def _nothing() -> None:
+    """Do nothing. The worker awaits this for an async task or handler that is not called for its job."""
     pass
 
 
@@ -254,7 +286,12 @@ def _in_context(job: AnyJob, task: Definition) -> Iterator[TaskContext]:
 
 
 def _finish(context: TaskContext, task: Definition, value: object) -> None:
-    """Deal with a task that has returned. A mistake in it ends the job: another attempt would repeat its effects."""
+    """Set the value that a task has returned as its job's result, if the task keeps results.
+
+    The job fails without a retry if the task has returned a coroutine, has left a call such as `enqueue` unawaited, or
+    has a result that cannot be stored. Another attempt would only repeat the task's effects. If the task has swallowed
+    the exception that stops it at a bookmark, that exception is raised again.
+    """
     job = context.job
     attempt = job._attempt
     if (swallowed := attempt.stop_at_bookmark) is not None:
@@ -278,7 +315,10 @@ def _finish(context: TaskContext, task: Definition, value: object) -> None:
 
 
 def _fail_for_good(job: AnyJob, error: Exception) -> None:
-    """Fail the job, unless it has an outcome. Raises: `error`, in a worker with `raise_errors`."""
+    """Fail a job with `error` and without a retry. If the job already has an outcome, only log the error.
+
+    Raises: `error`, in a worker with `raise_errors`.
+    """
     reason = f"{type(error).__name__}: {error}"
     if job._attempt.ack is None:
         _reject(job, reason)
@@ -290,9 +330,11 @@ def _fail_for_good(job: AnyJob, error: Exception) -> None:
 
 @cache
 def _warn_once_of_lost_results(task: str) -> None:
+    """Warn, once for each task, that the broker is too old to keep the task's results."""
     _log.warning("the results of task %s are dropped: %s", task, too_old("keep results"))
 
 
 def _reject(job: AnyJob, reason: str) -> None:
+    """Log why a job cannot succeed, and give it the outcome REJECT without waiting for the broker's answer."""
     log_rejection(job._attempt, reason)
     job._decide(Outcome.REJECT, wait=False, reason=reason)

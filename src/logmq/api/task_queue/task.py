@@ -25,7 +25,10 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 def stand_in(name: str, result: object) -> Callable[..., Any]:
-    """The function of a task whose code is elsewhere. It takes any arguments, and has this return type."""
+    """Return a placeholder function for a task whose code is in another program.
+
+    The placeholder accepts any arguments, has `result` as its return type, and raises `TypeError` if it is called.
+    """
 
     def remote_task(*args: Any, **kwargs: Any) -> Any:
         raise TypeError(f"task {name} is known here only by its name, so it can be enqueued but not called")
@@ -64,7 +67,11 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
         return await parents_of_async(self._definition)
 
     def _enqueue(self, args: Sequence[object], kwargs: Mapping[str, object]) -> TaskJob[Any]:
-        """Store one job in the outbox, if the client has a default outbox, or else send it and wait for its sync."""
+        """Enqueue one call of the task, and return its job.
+
+        If the client has a default outbox, the job is added to that outbox. Otherwise the job is sent to the broker,
+        and this blocks until the job is durable.
+        """
         client = self._definition.client
         registry = client.registry
         with enqueueing(client, [pending_call(self._definition, args, kwargs)]) as (message,):
@@ -78,7 +85,10 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
         return TaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
 
     async def _enqueue_async(self, args: Sequence[object], kwargs: Mapping[str, object]) -> AsyncTaskJob[Any]:
-        """Store one job in the default outbox or at the broker, without blocking the event loop."""
+        """Enqueue one call of the task without blocking the event loop, and return its job.
+
+        The job goes to the client's default outbox if there is one, and otherwise to the broker.
+        """
         client = self._definition.client
         registry = client.registry
         with enqueueing(client, [pending_call(self._definition, args, kwargs)]) as (message,):
@@ -106,6 +116,7 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
         return AsyncTaskJob(self, id)
 
     def _not_enqueued(self) -> str:
+        """The message for a program that has called an async `enqueue` without awaiting it."""
         blocking = "enqueue_sync" if isinstance(self, AsyncTask) else "enqueue"
         return f"task {self.name} was not enqueued, since the call was never awaited; without `await`, use {blocking}"
 
@@ -215,7 +226,10 @@ class AsyncTask(_TaskOfAnyClient[P, R_co]):
 
 
 def job_of_any_task(kind: type[J], client: PublicClient, uuid: str | UUID) -> J:
-    """A handle for the job with this uuid, which learns its task when it first finds the job. Raises: UnknownJob."""
+    """Return a handle for the job with this uuid, without knowing the job's task.
+
+    The handle learns the task when it first finds the job. Raises: UnknownJob, if the text is not a uuid.
+    """
     text = str(uuid) if isinstance(uuid, UUID) else checked(uuid, str, "uuid")
     if as_uuid(text) is None:
         raise ServerError("UNKNOWN_JOB", f"there is no job {text[:100]!r}, since that is not a uuid")

@@ -40,10 +40,13 @@ _STOPPED = Phase.STOPPED
 
 
 class Driver(Generic[S]):
-    """One call of `work`. `SlotOwner` and `SourceListener` describe most of its methods, and who may call them."""
+    """Connects the machine of one call of `work` to its sources and slots.
+
+    `SlotOwner` and `SourceListener` say which thread may call which method.
+    """
 
     def __init__(self, options: WorkOptions, sources: Sequence[Source], new_slots: Callable[[SlotOwner], S]) -> None:
-        """`sources` has one for each of the `options.plans`."""
+        """Create the worker's slots and machine. `sources` has a source for each of the `options.plans`."""
         self.error: BaseException | None = None
         """What `work` has to raise."""
         self.was_signalled = False
@@ -91,11 +94,16 @@ class Driver(Generic[S]):
                 fetching.cancel()
 
     def _with_each(self, call: Callable[[Source], Awaitable[None]]) -> Awaitable[object]:
-        """Make a call for all sources side by side."""
+        """Start `call` for each source, and return an awaitable for all of those calls, which run concurrently."""
         calls = list(map(call, self._sources.values()))
         return calls[0] if len(calls) == 1 else asyncio.gather(*calls)
 
     async def _fetch(self) -> None:
+        """Keep the sources asking for jobs until the worker stops. An error fails the worker.
+
+        When the worker has been idle for its `timeout`, the machine ends the supply. This then asks the broker once
+        more, and tells the machine whether the queues are empty.
+        """
         machine = self._machine
         outlasts_outages = self._options.idle_s is None or self._options.jobs_await_outcomes
         try:
@@ -110,7 +118,11 @@ class Driver(Generic[S]):
             self.fail(error)
 
     async def _take_once(self) -> bool:
-        """Whether the broker has no job, now that all outcomes have arrived: a retry may have made one ready."""
+        """Send all outcomes, ask the broker once more for jobs, and return whether it has none.
+
+        The outcomes go first, since a retry may make a job ready. Returns False at once if the worker is no longer
+        idle.
+        """
         if self._options.before_last_take is not None and self._machine.is_idle:
             await self._options.before_last_take()
         if not self._machine.is_idle:
@@ -134,13 +146,14 @@ class Driver(Generic[S]):
         self._post(self._machine.on_abort)
 
     def fail(self, error: BaseException) -> bool:
-        """Stop gracefully, and then raise `error`. False if there is an earlier one."""
+        """Stop the worker gracefully, and have `work` raise `error`. Returns False if an earlier error is raised."""
         if self.error is None:
             self.error = error
             self._post(partial(self._machine.on_error, is_outage=isinstance(error, TimedOut)))
         return self.error is error
 
     def _post(self, event: Callable[[float], None]) -> None:
+        """Queue an event for the machine from any thread or signal handler, and schedule a step on the event loop."""
         self._posted_events.append(event)
         with suppress(ClientClosed):
             self._call_soon(self.step)
@@ -170,7 +183,10 @@ class Driver(Generic[S]):
         return databases.is_in_transaction()
 
     def restart_time_limit(self, attempt: Attempt) -> None:
-        """Let a job's time limit count from now. The old limit cannot overtake this, even if the job takes the GIL."""
+        """Let a job's time limit count from now.
+
+        The event is handled before any timer, so the old limit cannot end the job, even if the job takes the GIL next.
+        """
         now_s = SYSTEM_CLOCK.monotonic()
         self._post(lambda _: self._machine.on_timed(attempt, now_s, is_timed=True))
 
@@ -180,7 +196,7 @@ class Driver(Generic[S]):
             self.slots.hooks[attempt] = hooks
 
     def raised_interruption(self) -> None:
-        """No exception is raised in the jobs of the worker's own process."""
+        """Return None, since the worker interrupts jobs with exceptions only in child processes."""
 
     # -- events on the loop ------------------------------------------------------------------------------------------
 
@@ -213,51 +229,53 @@ class Driver(Generic[S]):
             asyncio.get_running_loop().call_soon(self._take_due_step)
 
     def _take_due_step(self) -> None:
+        """Take the step that `on_ended` has put off until the outcomes were sent, which may start waiting jobs."""
         self._is_step_due = False
         self.step()
 
     def on_timed(self, attempt: Attempt, *, is_timed: bool) -> None:
-        """A job suspends or restarts its time limit."""
+        """Suspend a job's time limit, or with `is_timed` start it again from the beginning."""
         self._machine.on_timed(attempt, SYSTEM_CLOCK.monotonic(), is_timed=is_timed)
         self.step()
 
     def on_cancelled(self, attempt: Attempt) -> None:
-        """A user has cancelled a job."""
+        """Tell the machine that a user has cancelled a job, so that the job is interrupted or given back."""
         self._machine.on_cancelled(attempt)
         self.step()
 
     def on_closed(self) -> None:
-        """The client is being closed."""
+        """Stop the worker gracefully, because its client is being closed."""
         self._machine.stop_gracefully(SYSTEM_CLOCK.monotonic())
         self.step()
 
     def expects_outcome(self) -> bool:
-        """Whether a job is about to end."""
+        """Whether a running job is likely to end in a moment, so that pending outcomes should wait for its outcome."""
         return self._machine.expects_outcome(SYSTEM_CLOCK.monotonic())
 
     def is_well_stocked(self) -> bool:
-        """Whether enough jobs are prefetched for now."""
+        """Whether the worker has enough prefetched jobs that outcomes can wait to share a request."""
         return self._machine.prefetch.is_well_stocked
 
     def prefetch_offer(self, group: str) -> Prefetch | None:
-        """What to ask for beyond the credit."""
+        """The offer to prefetch jobs of a group beyond the credit, for a request that is sent now, if any."""
         return self._machine.prefetch_offer(group, SYSTEM_CLOCK.monotonic())
 
     def problem(self) -> str:
-        """Why the worker can run no job at all, if so."""
+        """In words, why the worker can run no job at all; empty if it can, or is only busy."""
         return (
             "too many of its jobs are stuck past their time limit" if self._machine.is_stuck() else self.slots.problem()
         )
 
     def on_missed_turn(self, group: str) -> None:
-        """A group's credit was withdrawn while the broker was reading jobs for it."""
+        """Tell the machine that a group's credit was withdrawn while the broker was reading jobs for that group."""
         self._post(partial(self._machine.on_missed_turn, group))
 
     def on_round_trip(self, duration_s: float) -> None:
-        """The broker has taken so long to confirm an outcome."""
+        """Note how long the broker took to confirm an outcome, from which the worker decides how much to prefetch."""
         self._machine.prefetch.note_round_trip(duration_s)
 
     def _on_timer(self) -> None:
+        """Let the machine handle any posted events and the deadlines that have passed, and carry out its commands."""
         now_s = SYSTEM_CLOCK.monotonic()
         if now_s + _TIMER_RESOLUTION_S > self._timer_s:
             now_s = max(now_s, self._timer_s)
@@ -269,7 +287,11 @@ class Driver(Generic[S]):
     # -- a step ------------------------------------------------------------------------------------------------------
 
     def step(self, *, advances: bool = True) -> None:
-        """Carry out commands until the machine has no more. Then update the credit and the timer."""
+        """Carry out the machine's commands until it has no more. Then update each source's credit, and the timer.
+
+        Without `advances`, the machine is not asked to make new decisions, such as starting a waiting job. A call
+        during another step returns at once.
+        """
         if self._is_busy:
             return
         machine = self._machine
@@ -308,6 +330,7 @@ class Driver(Generic[S]):
             self._machine.on_stop_event(now_s)
 
     def _set_timer(self, at_s: float, now_s: float) -> None:
+        """Replace the timer by one that calls `_on_timer` at the monotonic time `at_s`."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer_s = at_s
@@ -347,6 +370,10 @@ class Driver(Generic[S]):
             self._options.on_ended(attempt, duration_s)
 
     def _interrupt(self, attempt: Attempt, interruption: commands.Interruption) -> None:
+        """Ask a running job's slot to end the job, because of its time limit, a cancellation or the worker's stop.
+
+        After a time limit, the job's database queries are cancelled too, unless the job already has an outcome.
+        """
         if interruption is commands.WORKER_STOPS:
             attempt.interrupted()
         if interruption is commands.JOB_CANCELLED:
@@ -359,6 +386,11 @@ class Driver(Generic[S]):
         self.slots.interrupt(attempt, interruption)
 
     def _abandon(self, attempt: Attempt, duration_s: float, failure: str | None) -> None:
+        """Send an outcome for a job whose handler is still running, and let its slot end the handler if it can.
+
+        With a `failure`, the attempt fails with a `TimeoutError` that shows where the job was. With None, the job is
+        released, and the attempt does not count.
+        """
         error = None
         if failure is None:
             attempt.interrupted().give_up(Outcome.RETURN, None, "", "its worker has stopped")
@@ -377,12 +409,13 @@ class Driver(Generic[S]):
                 self.fail(TimeoutError(f"{attempt} {failure}"))
 
     def _stop_taking(self) -> None:
+        """Tell all sources to take no more jobs, and let `run` notice that the worker is stopping."""
         for source in self._sources.values():
             source.stop()
         self._phase_changes.notify()
 
     def report(self, news: commands.Report) -> None:
-        """Tell the user what the worker is doing."""
+        """Log that the worker is waiting for jobs, is releasing them, or is stuck."""
         match news:
             case commands.ReportWaiting(count):
                 _log.warning("stopping: waiting for running jobs (%d); press Ctrl-C again to stop now", count)

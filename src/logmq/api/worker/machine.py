@@ -116,7 +116,7 @@ class SlotStatus(Protocol):
         """Whether a job has a thread or a process of its own."""
 
     def take_held_up_s(self, attempt: Attempt) -> float:
-        """For how long other jobs have held a job up since the last call. That does not count against its limit."""
+        """Return for how long other jobs have held a job up since the last call. Its time limit is extended by that."""
 
 
 class SourceStatus(Protocol):
@@ -156,7 +156,7 @@ class _Idleness(Struct):
 
 
 class Machine:
-    """One worker. Not thread-safe, but any thread may read `phase` and `is_aborted`."""
+    """Makes the decisions of one worker. Not thread-safe, but any thread may read `phase` and `is_aborted`."""
 
     def __init__(self, options: WorkOptions, slots: SlotStatus, sources: Sequence[SourceStatus]) -> None:
         self.phase = Phase.WORKING
@@ -199,7 +199,7 @@ class Machine:
         self._has_grace_period_begun = False
 
     def on_time(self, now_s: float) -> None:
-        """Call this when `deadlines.next_s` has been reached."""
+        """Handle each deadline that has passed. The driver calls this when `deadlines.next_s` has been reached."""
         while (due := self.deadlines.pop_due(now_s)) is not None:
             if isinstance(due, Attempt):
                 self._time_out(due, now_s)
@@ -207,7 +207,11 @@ class Machine:
                 due(now_s)
 
     def advance(self, now_s: float) -> None:
-        """Do what follows from the events so far, and from the status of the slots and the sources."""
+        """Make the decisions that follow from the events so far, and from the status of the slots and the sources.
+
+        That means starting the jobs that wait for a slot, stopping when the work is done, or moving on to the next
+        phase of a stop.
+        """
         if self.phase is not _WORKING:
             self._advance_stop(now_s)
             return
@@ -229,7 +233,10 @@ class Machine:
     # -- stopping ----------------------------------------------------------------------------------------------------
 
     def on_signal(self, now_s: float, *, is_passed_on: bool = False) -> None:
-        """SIGTERM or Ctrl-C. One that another process has passed on may also arrive directly, so it is not counted."""
+        """Handle SIGTERM or Ctrl-C: stop gracefully after the first signal, and at once after the second.
+
+        A signal that another process has passed on is not counted, since the same signal may also arrive directly.
+        """
         if not is_passed_on:
             self._signal_count += 1
         if self._signal_count > 1:
@@ -241,14 +248,14 @@ class Machine:
         self.stop_gracefully(now_s)
 
     def on_abort(self, now_s: float) -> None:
-        """Stop without a grace period, or end that."""
+        """Stop without a grace period, or end the grace period if it has begun."""
         self.is_aborted = True
         self.stop_gracefully(now_s)
         if self.phase is Phase.DRAINING:
             self._interrupt_all(now_s)
 
     def on_stop_event(self, now_s: float) -> None:
-        """The program has set its `stop` event."""
+        """Begin to stop, because the program has set its `stop` event."""
         if self._options.stop_waits_for_jobs:  # the grace period begins after the last job, or with a signal
             self._begin_draining()
             if self._running:
@@ -256,7 +263,7 @@ class Machine:
         self.stop_gracefully(now_s)
 
     def on_error(self, now_s: float, *, is_outage: bool) -> None:
-        """The worker cannot go on. If the reason is that the broker does not answer, it does not wait for answers."""
+        """Stop gracefully after an error. After an outage of the broker, do not wait for answers to outcomes."""
         if is_outage:
             self._waits_for_outcomes = False
         self.stop_gracefully(now_s)
@@ -269,6 +276,7 @@ class Machine:
             self.deadlines.set(self._interrupt_all, now_s + self._options.grace_period_s)
 
     def _begin_draining(self) -> None:
+        """Enter the phase DRAINING if the worker is still working: take no more jobs, and release the waiting ones."""
         if self.phase is not Phase.WORKING:
             return
         self.phase = Phase.DRAINING
@@ -278,6 +286,7 @@ class Machine:
         self.commands.append(StopTaking())
 
     def _advance_stop(self, now_s: float) -> None:
+        """Move a stopping worker to its next phase, if nothing is left to wait for in the present phase."""
         if self.phase is Phase.DRAINING and self._is_drained():
             self._interrupt_all(now_s)
         elif self.phase is Phase.INTERRUPTING and not self._running:
@@ -293,6 +302,7 @@ class Machine:
         return not (self._waits_for_outcomes and any(source.has_pending_outcomes for source in self._sources))
 
     def _interrupt_all(self, now_s: float) -> None:
+        """End the grace period: ask all running jobs to end, and stop once the slots' time for that has passed."""
         if self._running and not self._is_drained():
             self.commands.append(ReportReleasing(len(self._running)))
         self.phase = Phase.INTERRUPTING
@@ -316,7 +326,7 @@ class Machine:
     # -- taking ------------------------------------------------------------------------------------------------------
 
     def credit(self, group: str | None = None) -> int:
-        """How many more jobs to ask for: in all, or in one of the worker's groups."""
+        """How many more jobs the worker can accept now: in all, or from one of its groups."""
         if self._starved and group not in (None, next(iter(self._starved))):
             return 0
         if self.phase is not _WORKING or self._suspect is not None or (self._abandoned and self.is_stuck()):
@@ -332,7 +342,10 @@ class Machine:
         return max(0, count)
 
     def on_delivered(self, attempt: Attempt, now_s: float) -> None:
-        """A job has arrived. It may have been on its way when the credit was withdrawn, or have lain unread."""
+        """Decide what to do with a job that has arrived: start it, let it wait, run it alone, or release it.
+
+        The job may have been on its way when the credit was withdrawn, or have lain unread until its lock was in doubt.
+        """
         if self._prefetches:
             self.prefetch.note_delivered(attempt)
         if self.phase is not _WORKING or self._suspect is not None:
@@ -356,7 +369,7 @@ class Machine:
     # -- running -----------------------------------------------------------------------------------------------------
 
     def _start(self, attempt: Attempt, now_s: float) -> None:
-        """Run a job, or block it if it has to wait for the end of another."""
+        """Run a job, or block it if a running job has the same id or holds one of its keys (claims.py)."""
         if self._claims.acquire(attempt):
             self._run(attempt, now_s)
         else:
@@ -384,7 +397,10 @@ class Machine:
         self.commands.append(Start(attempt, rules))
 
     def on_ended(self, attempt: Attempt, now_s: float) -> None:
-        """A job's handler has ended, and the job has its outcome."""
+        """Free the slot of a job whose handler has ended, and add the command that sends the job's outcome.
+
+        The outcome of an abandoned job has been sent before, so such a job only stops counting as stuck.
+        """
         if attempt in self._running:
             duration_s = self._free_slot(attempt, now_s)
             self._was_last_job_quick = duration_s < QUICK_JOB_S
@@ -413,7 +429,7 @@ class Machine:
         return now_s - run.started_s
 
     def on_cancelled(self, attempt: Attempt) -> None:
-        """A user has cancelled a job."""
+        """Interrupt a job that a user has cancelled, or release it if it has not started."""
         run = self._running.get(attempt)
         if run is not None and not run.has_timed_out and attempt.ack is None:
             self.commands.append(Interrupt(attempt, JOB_CANCELLED))
@@ -431,18 +447,28 @@ class Machine:
     # -- time limits -------------------------------------------------------------------------------------------------
 
     def on_timed(self, attempt: Attempt, now_s: float, *, is_timed: bool) -> None:
-        """A job suspends its time limit, as while it waits for the broker, or starts it again from the beginning."""
+        """Start a running job's time limit again from now, or without `is_timed` suspend the limit.
+
+        A job suspends its limit while it waits for the broker, for example. A job that has timed out is left alone.
+        """
         run = self._running.get(attempt)
         if run is not None and not run.has_timed_out:
             self._allow_until(attempt, now_s + run.time_limit_s if is_timed else inf)
 
     def _allow_until(self, attempt: Attempt, deadline_s: float) -> None:
-        """The job's lock is renewed only for so long, in case the job blocks the event loop of the driver."""
+        """Set the deadline of a running job, and let its lock be renewed only until then.
+
+        The lock thus expires even if the job blocks the driver's event loop, so that the deadline is never handled.
+        """
         attempt.renew_until(deadline_s)
         self.deadlines.set(attempt, deadline_s)
 
     def _time_out(self, attempt: Attempt, now_s: float) -> None:
-        """Handle a job's time limit. Called again if the job gets time to clean up, and still does not end."""
+        """Interrupt a job that has reached its time limit, and abandon it unless the slots allow time to clean up.
+
+        If they do, this is called again after that time, and abandons the job then. Time for which other jobs have held
+        the job up is first added to its limit.
+        """
         run = self._running[attempt]
         failure = f"exceeded the time limit of {run.time_limit_s:g} s"
         if not run.has_timed_out:
@@ -463,21 +489,27 @@ class Machine:
             self._restart_stuck_timeout(now_s)
 
     def _abandon(self, attempt: Attempt, now_s: float, failure: str | None) -> None:
+        """Free a job's slot although its handler is still running, and add the command that gives the job an outcome.
+
+        `failure` says what the job has done wrong. With None, the job is released, and the attempt does not count.
+        """
         duration_s = self._free_slot(attempt, now_s)
         self._abandoned.add(attempt)
         self.commands.append(Abandon(attempt, duration_s, failure))
         self.commands.extend(map(Release, self.prefetch.note_ended(attempt, duration_s, now_s, is_abandoned=True)))
 
     def is_stuck(self) -> bool:
-        """Whether it takes no jobs, because too many abandoned ones are still running."""
+        """Whether the worker takes no jobs, because too many abandoned jobs are still running."""
         return len(self._abandoned) >= self._abandoned_max
 
     def _restart_stuck_timeout(self, now_s: float) -> None:
+        """Cancel the deadline at which a stuck worker fails, and set it anew if the worker is stuck now."""
         self.deadlines.cancel(self._fail_as_stuck)
         if self.is_stuck() and self.phase is Phase.WORKING:
             self.deadlines.set(self._fail_as_stuck, now_s + self._options.stuck_timeout_s)
 
     def _fail_as_stuck(self, _: float) -> None:
+        """Add the command that fails the worker, which has been stuck for `stuck_timeout_s`."""
         problem = f"{self._abandoned_max} jobs are stuck past their time limit, so the worker has stopped"
         advice = "restart it, and use worker processes for jobs that have to be killed"
         self.commands.append(Fail(RuntimeError(f"{problem}; {advice}")))
@@ -485,19 +517,23 @@ class Machine:
     # -- jobs that wait for a slot -----------------------------------------------------------------------------------
 
     def _add_waiting(self, attempt: Attempt, now_s: float) -> None:
+        """Put a job in line for a slot, and make sure that its lock keeps being renewed while it waits."""
         self.line.add(attempt, self.line.requested)
         if self._refresh_waiting not in self.deadlines:
             self.deadlines.set(self._refresh_waiting, now_s + _REFRESH_S)
 
     def _refresh_waiting(self, now_s: float) -> None:
-        """Give each job its time to start again. If the event loop is blocked, that runs out, and its lock expires."""
+        """Extend the time for which the locks of waiting jobs are renewed, and repeat that every `_REFRESH_S`.
+
+        If the event loop is blocked, this is not called, so the locks expire and other workers get the jobs.
+        """
         for attempt in self.line.requested.attempts:
             attempt.renew_until(None)
         if self.line.requested.attempts:
             self.deadlines.set(self._refresh_waiting, now_s + _REFRESH_S)
 
     def _start_waiting(self, now_s: float) -> None:
-        """Fill the free slots. If none will be free for a long time, other workers get the jobs."""
+        """Start waiting jobs in the free slots. If no slot can be expected, release the jobs for other workers."""
         if self.is_stuck() or not self._slots.are_available():
             self._release_waiting()
             return
@@ -523,6 +559,7 @@ class Machine:
             self._watch_surplus(now_s, has_line_moved=bool(starting))
 
     def _start_after_wait(self, attempts: list[Attempt], now_s: float) -> None:
+        """Start jobs that have waited for a slot, after telling the broker that their time limits count from now."""
         by_group: dict[str, list[Attempt]] = {}
         for attempt in attempts:
             by_group.setdefault(attempt.group, []).append(attempt)
@@ -535,15 +572,17 @@ class Machine:
             self._start(attempt, now_s)
 
     def _release_waiting(self) -> None:
+        """Give all jobs that are waiting for a slot back to the broker."""
         self._release_if_waiting(list(self.line.attempts))
 
     def _release_if_waiting(self, attempts: Iterable[Attempt]) -> None:
-        """A job takes its followers with it."""
+        """Release those of these jobs that are still waiting. Some may have been released with an earlier job."""
         for attempt in attempts:
             if attempt in self.line.attempts:
                 self._release(attempt)
 
     def _release(self, attempt: Attempt) -> None:
+        """Give a job that has not started back to the broker, with the prefetched jobs that follow it for its key."""
         self.line.discard(attempt)
         self.commands.append(Release(attempt))
         self.commands.extend(map(Release, self.prefetch.note_released(attempt)))
@@ -553,6 +592,7 @@ class Machine:
     # is in their way, and a job that takes longer to arrive than its lock lasts would never start.
 
     def _block(self, attempt: Attempt, now_s: float) -> None:
+        """Keep a job that may not start yet among the blocked jobs. A prefetched job is released instead."""
         if attempt is self._suspect:
             self._suspect = None
         if attempt.is_prefetched:  # it has to start soon, and comes back for a free slot
@@ -562,14 +602,20 @@ class Machine:
             self._refresh_blocked(now_s)
 
     def _refresh_blocked(self, now_s: float) -> None:
-        """Keep renewing the locks of blocked jobs. It also leads to `advance`, which reads the renewals' results."""
+        """Keep the locks of blocked jobs renewed, and repeat that every `RENEWAL_CHECK_S`.
+
+        Each repetition also leads to `advance`, which sees the results of the renewals.
+        """
         if self.line.blocked.attempts and self._refresh_blocked not in self.deadlines:
             self.deadlines.set(self._refresh_blocked, now_s + RENEWAL_CHECK_S)
             for attempt in self.line.blocked.attempts:
                 attempt.renew_until(None)
 
     def _start_blocked(self, now_s: float) -> bool:
-        """Start or release the first of them whose wait is over. Returns whether there was one."""
+        """Start, release or isolate the first blocked job whose wait is over.
+
+        Returns True if a job was started or released.
+        """
         can_expect_slot = self._slots.are_available() and not self.is_stuck()
         has_slot = self._slots.free_count(self._options.concurrency - len(self._running)) > 0
         for attempt in self.line.blocked.attempts:
@@ -596,7 +642,7 @@ class Machine:
     # -- prefetch="auto" ---------------------------------------------------------------------------------------------
 
     def prefetch_offer(self, group: str, now_s: float) -> Prefetch | None:
-        """What to ask for in one of the worker's groups beyond its credit, if anything."""
+        """The offer to prefetch jobs of a group beyond the credit; None if the worker wants no such jobs now."""
         if self.phase is not _WORKING or self._suspect is not None or self._starved:
             return None
         if self.is_stuck() or not self._slots.are_available():
@@ -613,11 +659,13 @@ class Machine:
         return is_full and any(attempt.is_prefetched for attempt in self._running)
 
     def _watch_prefetched(self) -> None:
+        """Release the prefetched jobs that can expect no slot, and set the deadline by which the others must start."""
         self._release_if_waiting(self.prefetch.without_slot())
         if self._release_overdue not in self.deadlines:
             self.deadlines.set(self._release_overdue, self.prefetch.next_s)
 
     def _release_overdue(self, now_s: float) -> None:
+        """Release the prefetched jobs that have waited for too long, and set the next deadline."""
         self._release_if_waiting(self.prefetch.overdue(now_s))
         self._watch_prefetched()
 
@@ -626,16 +674,23 @@ class Machine:
     # moment are released, and their group is offered the next free slot before the others.
 
     def last_served_s(self, group: str) -> float:
-        """When one of several groups last got a slot."""
+        """When a waiting job of this group last got a slot; minus infinity if none has."""
         return self._served_s.get(group, -inf)
 
     def on_missed_turn(self, group: str, now_s: float) -> None:
-        """A group's credit was withdrawn while the broker was reading jobs for it."""
+        """Put a group in line for the next free slot, since its credit was withdrawn while jobs were read for it.
+
+        This does nothing if the worker has only one group, or has just given this group a slot.
+        """
         was_just_served = now_s - self.last_served_s(group) < _HEAD_START_S  # turns would slow quick jobs down
         if self._options.other_groups and not was_just_served:
             self._line_up(group)
 
     def _watch_surplus(self, now_s: float, *, has_line_moved: bool) -> None:
+        """If more jobs wait than the worker has asked for in advance, set a deadline for releasing the surplus.
+
+        The deadline starts again whenever a waiting job gets a slot.
+        """
         if has_line_moved:
             self.deadlines.cancel(self._release_surplus)
         if len(self.line.requested.attempts) > self._options.prefetch and self._release_surplus not in self.deadlines:
@@ -643,24 +698,30 @@ class Machine:
             self.deadlines.set(self._release_surplus, now_s + wait_s)
 
     def _release_surplus(self, _: float) -> None:
+        """Release the waiting jobs beyond the worker's `prefetch` count, and put their groups in line."""
         for attempt in list(islice(self.line.requested.attempts, self._options.prefetch, None)):
             self._return_starved(attempt)
 
     def _return_starved(self, attempt: Attempt) -> None:
+        """Release a job that has got no slot, and put its group in line for the next free slot."""
         self._line_up(attempt.group)
         self._release(attempt)
 
     def _line_up(self, group: str) -> None:
-        """The group that has waited longest goes first, however late its job has arrived."""
+        """Add a group to the starved groups, which are offered free slots before the others.
+
+        The group that was served longest ago goes first, however late its job has arrived.
+        """
         if group not in self._starved:
             self._starved = dict.fromkeys(sorted([*self._starved, group], key=self.last_served_s))
             self.deadlines.cancel(self._end_head_start)  # `advance` starts it again, for the group that is first now
 
     def _end_head_start(self, _: float) -> None:
-        """Another worker may have taken the job that was released."""
+        """End the turn of the first starved group, whose released job another worker may have taken by now."""
         self._end_turn(next(iter(self._starved)))
 
     def _end_turn(self, group: str) -> None:
+        """Remove a group from the starved groups, so that free slots are no longer reserved for it."""
         self._starved.pop(group, None)
         self.deadlines.cancel(self._end_head_start)
 
@@ -671,17 +732,21 @@ class Machine:
     # long enough, so the suspects that come next start beside them, unless a job is in its last attempt.
 
     def is_isolating(self, suspect: Attempt) -> bool:
-        """Whether it has kept a suspect that has just arrived, to run it alone."""
+        """Whether the worker has kept a suspect that has just arrived, in order to run it alone."""
         return suspect is self._suspect or suspect in self.line.blocked.attempts
 
     def _isolate(self, attempt: Attempt, now_s: float) -> None:
+        """Prepare to run a suspect alone: take no more jobs, and release those that are waiting.
+
+        Other jobs are admitted again after `_ALONE_S`, unless the suspect is in its last attempt.
+        """
         self._suspect = attempt
         self._release_waiting()
         if not attempt.is_last:
             self.deadlines.set(self._admit_others, now_s + _ALONE_S)
 
     def _advance_suspect(self, suspect: Attempt, now_s: float) -> None:
-        """Start the suspect that waits, if its time has come."""
+        """Start the waiting suspect if a slot is free, and the worker is quiet or the suspect need not run alone."""
         if len(self._running) >= self._options.concurrency:
             return
         if self._may_skip_isolation(suspect, now_s):
@@ -705,6 +770,7 @@ class Machine:
         return not any(source.expects_jobs or source.has_pending_outcomes for source in self._sources)
 
     def _start_suspect(self, suspect: Attempt, now_s: float) -> None:
+        """Start a suspect, and set the deadline at which it is cleared. If it may no longer start, release it."""
         if not suspect.may_start(now_s):
             self._end_isolation()
             return
@@ -716,9 +782,10 @@ class Machine:
             self._start(suspect, now_s)
 
     def _note_cleared(self, _: float) -> None:
-        """This deadline only leads to `advance`, which starts a suspect that has waited for it."""
+        """Do nothing. The deadline for clearing a suspect only causes an `advance`, which starts the next suspect."""
 
     def _admit_others(self, now_s: float) -> None:
+        """End a suspect's isolation after `_ALONE_S`. If the suspect still waits and a slot is free, start it first."""
         has_slot = len(self._running) < self._options.concurrency
         if self._suspect is not None and self._suspect not in self._running and has_slot:
             self._start_suspect(self._suspect, now_s)
@@ -735,21 +802,25 @@ class Machine:
 
     @property
     def is_idle(self) -> bool:
-        """Whether it has no job, but could run one."""
+        """Whether the worker has no running or waiting job, but could accept one."""
         return not (self._running or self.line.attempts) and self.credit() > 0
 
     def on_supply_started(self) -> None:
-        """The sources keep asking for jobs from now on."""
+        """Note that the sources are asking for jobs, so that time without a job counts as idle from now on."""
         self._is_supplied = True
 
     def on_taken_once(self, now_s: float, *, is_queue_empty: bool) -> None:
-        """`TakeOnce` has been carried out."""
+        """Stop the worker if its last request after an idle time has found no job, and otherwise go on working."""
         if is_queue_empty:
             self.stop_gracefully(now_s)
         else:
             self._end_idleness()
 
     def _watch_idleness(self, idle_s: float, now_s: float) -> None:
+        """While the worker is idle, keep a deadline for its last request, `idle_s` after it became idle.
+
+        The deadline is later while the broker may be about to send a job.
+        """
         if not self.is_idle:
             self._end_idleness()
             return
@@ -764,9 +835,11 @@ class Machine:
             self.deadlines.set(self._take_once, max(idleness.since_s + wait_s, now_s + lag_s))
 
     def _take_once(self, _: float) -> None:
+        """Add the command that ends the supply and asks the broker once more, since the worker's idle time is up."""
         self._is_supplied = False
         self.commands.append(TakeOnce())
 
     def _end_idleness(self) -> None:
+        """Note that the worker is no longer idle, and cancel the deadline for its last request."""
         self._idleness = None
         self.deadlines.cancel(self._take_once)

@@ -55,16 +55,16 @@ class InterruptHooks(Protocol):
     """How to interrupt a blocking handler that has more to stop, or to store, than its slot knows of."""
 
     def take_held_up_s(self) -> float:
-        """For how long other jobs have held this job up since the last call. That does not count against its limit."""
+        """Return for how long other jobs have held this job up since the last call, which extends its time limit."""
 
     def cancel(self) -> None:
-        """For a job on a thread: it was cancelled or abandoned. This must not block."""
+        """Tell a job on a thread that it was cancelled or abandoned. This must not block."""
 
     def time_out(self, error: Exception) -> None:
-        """For a job on a thread: it has reached its time limit. This is called on a new thread."""
+        """Tell a job on a thread that it has reached its time limit. This is called on a new thread."""
 
     def react(self) -> Reaction:
-        """For a job in a child process: it is interrupted. This is called in a signal handler."""
+        """Interrupt a job in a child process, and say what was done. This is called in a signal handler."""
 
 
 class Host(SaveHost, Protocol):
@@ -74,7 +74,7 @@ class Host(SaveHost, Protocol):
     """Whether SIGTERM or Ctrl-C has reached it."""
 
     def fail(self, error: BaseException) -> bool:
-        """Stop the worker gracefully, and then raise `error`. False if there is an earlier one."""
+        """Stop the worker gracefully, and have `work` raise `error`. Returns False if an earlier error is raised."""
 
     def untimed(self, attempt: Attempt) -> AbstractContextManager[None]:
         """A block in which a job has no time limit. The limit starts again at its end."""
@@ -83,7 +83,7 @@ class Host(SaveHost, Protocol):
         """Use these hooks until the job has ended."""
 
     def raised_interruption(self) -> BaseException | None:
-        """If an exception was raised in the running job: its failure, or JobInterrupted if it is to be released."""
+        """The interruption that was raised in the running job, if any: its failure, or JobInterrupted for a release."""
 
 
 def host_of(job: HeldJob[Any]) -> Host:
@@ -102,7 +102,10 @@ class Runner:
         *,
         raise_errors: bool,
     ) -> None:
-        """`ends_worker` tells whether a job's SystemExit, KeyboardInterrupt or the like does."""
+        """Make a runner for the jobs of this process.
+
+        `ends_worker` is asked whether a job's SystemExit, KeyboardInterrupt or the like should stop the worker.
+        """
         self._host = host
         self._codecs = codecs
         self._ends_worker = ends_worker
@@ -114,6 +117,7 @@ class Runner:
         """The runner for the worker's own process."""
 
         def ends_worker(error: BaseException) -> bool:
+            """Whether an exception such as SystemExit from a job stops the worker, instead of only failing the job."""
             return not options.survives_exits or isinstance(error, KeyboardInterrupt) or is_from_signal_handler(error)
 
         return cls(host, options.codecs, ends_worker, raise_errors=options.raise_errors)
@@ -159,9 +163,10 @@ class Runner:
                 self.decide(attempt, None)
 
     def decide(self, attempt: Attempt, error: BaseException | None) -> BaseException | None:
-        """Set the outcome of a job whose handler has returned or raised, unless it has one.
+        """Set the outcome of a job whose handler has returned or raised `error`, unless the job already has one.
 
-        Returns the failure that was reported, if any.
+        A handler that returns makes the job done, an interruption releases the job, and any other error fails the
+        attempt. Returns the failure that was reported, if any.
         """
         if error is None:
             error = attempt.stop_at_bookmark
@@ -189,6 +194,10 @@ class Runner:
         return None
 
     def _fail(self, attempt: Attempt, error: BaseException) -> BaseException | None:
+        """Fail an attempt with its handler's error, and either log the error or stop the worker to raise it.
+
+        Returns the error if it was reported as the job's failure, and otherwise None.
+        """
         shown = printable(error)
         host = self._host
         is_released = decide_failure(attempt, shown, lambda: host.was_signalled and not host.raised_interruption())
@@ -205,7 +214,11 @@ class Runner:
 
 
 def decide_failure(attempt: Attempt, error: BaseException, was_signalled: Callable[[], bool]) -> bool:
-    """Retry a job that has failed, unless it has an outcome. Returns whether it was released instead."""
+    """Give a job whose handler has failed the outcome RETRY, unless the job already has an outcome.
+
+    If the worker's stop signal has caused the failure of a last attempt, the job is released instead, and this returns
+    True.
+    """
     if attempt.is_last and attempt.ack is None and is_due_to_signal(error, was_signalled):
         release_after_signal(attempt, error)
         return True
@@ -214,7 +227,10 @@ def decide_failure(attempt: Attempt, error: BaseException, was_signalled: Callab
 
 
 def release_after_signal(attempt: Attempt, error: BaseException) -> None:
-    """Spare a job its last attempt, which has failed because all processes of its worker were told to stop."""
+    """Release a job whose last attempt has failed because all processes of its worker were told to stop.
+
+    The attempt does not count, and a warning is logged.
+    """
     attempt.interrupted().decide(Outcome.RETURN)
     message = "%s failed because its worker was being stopped, so the attempt does not count"
     with reporting():
@@ -222,13 +238,14 @@ def release_after_signal(attempt: Attempt, error: BaseException) -> None:
 
 
 def log_failed_clean_up(attempt: object, error: BaseException | None) -> None:
-    """Show what a job has raised in place of its interruption. The interruption still decides its outcome."""
+    """Log an exception that a job has raised after being interrupted. The interruption still decides the outcome."""
     if isinstance(error, Exception):
         with reporting():
             _log.warning("%s raised an exception after it was interrupted", attempt, exc_info=printable(error))
 
 
 def _log_late_end(attempt: Attempt, error: BaseException | None) -> None:
+    """Warn that a handler has ended after the worker had given its job up, so that its outcome is ignored."""
     shown = None if error is None else printable(error)
     with reporting():
         _log.warning("%s ended after %s, so its outcome is ignored", attempt, attempt.given_up_because, exc_info=shown)
@@ -236,7 +253,7 @@ def _log_late_end(attempt: Attempt, error: BaseException | None) -> None:
 
 @contextmanager
 def reporting() -> Iterator[None]:
-    """A block that logs a job's failure. The program's log handlers may fail on its error, which must end nothing."""
+    """A block for logging about a job, in which an error of the program's log handlers is printed, not raised."""
     try:
         yield
     except Exception:
@@ -270,7 +287,10 @@ async def await_handler(handler: Callable[[J], Awaitable[object]], job: J) -> No
 
 
 def result_of(handler: Callable[[J], object], job: J) -> object:
-    """Call a blocking handler. Raises: what it raises; WrongHandler."""
+    """Call a blocking handler and return its result. If its exception asks for a snooze, snooze the job.
+
+    Raises: any other exception of the handler; WrongHandler, if the handler has returned a coroutine.
+    """
     try:
         result = handler(job)
     except Exception as error:
@@ -284,7 +304,10 @@ def result_of(handler: Callable[[J], object], job: J) -> object:
 
 
 def awaitable_of(handler: Callable[[J], object], job: J) -> Awaitable[object]:
-    """Call an asynchronous handler. Raises: what it raises; WrongHandler."""
+    """Call an async handler and return its awaitable.
+
+    Raises: what the handler raises; WrongHandler, if its result cannot be awaited.
+    """
     result = handler(job)
     if not inspect.isawaitable(result):
         raise wrong_handler(handler, is_async_wanted=True)

@@ -44,7 +44,7 @@ Failure = Callable[[LogMQError], JobsResponse]
 
 
 class Update:
-    """A request of a stream until it is answered. It is a `Later`."""
+    """A worker's request on a stream, and its response once that is ready. It implements the protocol `Later`."""
 
     __slots__ = ("callback", "frame", "has_missed_turn", "request", "response")
 
@@ -69,12 +69,15 @@ class Update:
 
 
 class JobStream(Demand):
-    """The jobs that one connection has asked for. Not thread-safe."""
+    """The broker's end of one worker's stream: sends jobs within the credit, and applies outcomes. Not thread-safe."""
 
     def __init__(
         self, start: JobsRequest, context: ClientContext, locks: KeptLocks, take: Take, failure: Failure
     ) -> None:
-        """`take` takes jobs with the client's rights. `failure` counts an error, and makes its response."""
+        """Set up a stream from the worker's first request, `start`.
+
+        `take` takes jobs with the client's rights. `failure` counts an error, and makes its response.
+        """
         assert start.take is not None
         super().__init__(start.take)
         self.group = start.group
@@ -135,7 +138,11 @@ class JobStream(Demand):
     # -- deliveries --------------------------------------------------------------------------------------------------
 
     def may_receive(self) -> bool:
-        """Whether the worker and its connection take more, and the user has the rights and no quota to wait for."""
+        """Whether a queue may send jobs to the worker straight from memory, without a take.
+
+        That needs a responsive worker, room in the connection and in the broker's memory, and a user who has the rights
+        and no fetch quota.
+        """
         session = self._context.session
         if session.rates.fetch is not None or not self._context.outlet.is_ready() or self._is_unresponsive():
             return False
@@ -153,7 +160,7 @@ class JobStream(Demand):
         return self._loop.time() > self._follow_up_due_s
 
     def receive(self, taken: Taken) -> None:
-        """Send jobs to the worker."""
+        """Send the worker the jobs that a queue has locked for it, and reduce its credit."""
         self._deliver([taken])
 
     def _deliver(self, taken: list[Taken]) -> None:
@@ -167,7 +174,10 @@ class JobStream(Demand):
         self._context.outlet.write(_HEAD.pack(len(body) + 4, DELIVERY) + body)
 
     def _count_sent(self, taken: list[Taken]) -> None:
-        """Take sent jobs off the worker's credit, let other workers go first, and keep the jobs' locks."""
+        """Take sent jobs off the worker's credit, and let other workers go first.
+
+        If the worker has asked for that, the broker also keeps the jobs' locks from expiring (kept_locks.py).
+        """
         count = credit_used(taken)
         self._sent_count += count
         self.request_id += 1
@@ -180,10 +190,14 @@ class JobStream(Demand):
             self._kept_locks.taken(self.group, taken, self._keep_ms, self._context, self._hold_jobs_back)
 
     def _hold_jobs_back(self) -> None:
-        """The worker lets a lock expire. Until its next request it gets no jobs, which would only lose attempts."""
+        """Send the worker no jobs until its next request, because it has let a lock expire.
+
+        Further jobs would only lose attempts there.
+        """
         self._follow_up_due_s = -inf
 
     async def _serve(self) -> None:
+        """The stream's task: each time a queue wakes the stream, take jobs and send them. An error ends the stream."""
         context = self._context
         try:
             while True:
@@ -203,7 +217,11 @@ class JobStream(Demand):
             raise
 
     async def _take_ready(self) -> list[Taken]:
-        """Take the jobs that are ready for the worker. Raises: as `take`."""
+        """Take the ready jobs that the worker has credit for or has offered to prefetch, and return them.
+
+        If the worker has lowered its credit or disconnected during the take, the jobs are given back. Raises: as
+        `take`.
+        """
         context = self._context
         if (bucket := context.session.rates.fetch) is not None:
             await bucket.paid()
@@ -222,7 +240,10 @@ class JobStream(Demand):
         return []
 
     def _use_offer(self) -> Prefetch | None:
-        """What is left of the offer after the jobs that have been sent since, and those for free slots."""
+        """Use up the worker's offer to prefetch, and return what a take may still prefetch under it, if anything.
+
+        The jobs that were sent since the offer, and those that the credit will bring, are deducted.
+        """
         offer, self._offer = self._offer, None
         if offer is None or offer.prefetch is None:
             return None
@@ -232,13 +253,20 @@ class JobStream(Demand):
         return replace(offer.prefetch, count=count, first_id=self._wanted.id, last_id=self.request_id)
 
     def _accept_offer(self, request: JobsRequest) -> None:
-        """Call this before the credit rises, so that one take serves both."""
+        """Keep a request's offer to prefetch and wake the stream for a take, if the worker's queues allow prefetching.
+
+        Call this before the credit rises, so that one take serves both the credit and the offer.
+        """
         if self._context.broker.queues.workers.may_prefetch(self.group, self.request.topics):
             self._offer = request
             self.wake()
 
     def _check_heartbeat(self) -> None:
-        """A worker that has frozen must not be given the jobs of the next hours. A wait for memory is not silence."""
+        """End the stream if the worker has been silent for too long, and otherwise schedule the next check.
+
+        A frozen worker must not be given the jobs of the next hours. The time in which the broker did not read the
+        connection, for lack of memory, does not count as silence.
+        """
         now_s = self._loop.time()
         silent_since_s = max(self._heard_s, min(self._context.outlet.unheard_until_s, now_s))
         left_s = silent_since_s + self._wanted.wait_ms / 1000 - now_s
@@ -248,6 +276,7 @@ class JobStream(Demand):
             self._give_up(JobsResponse())
 
     def _give_up(self, response: JobsResponse) -> None:
+        """End the stream, and tell the worker with this response if the connection is still open."""
         if self._context.outlet.is_open():
             self._push(response)
         self.end()
@@ -255,7 +284,12 @@ class JobStream(Demand):
     # -- the worker's requests ---------------------------------------------------------------------------------------
 
     def update(self, frame: Frame, request: JobsRequest) -> Update:
-        """Apply acknowledgements and a new limit. A higher one may wait until the acknowledgements are durable."""
+        """Handle a worker's request on the stream: apply its acknowledgements, time limits and new limit.
+
+        The limit is the total number of jobs that the broker may send on this stream. A lower limit applies at once. On
+        a single broker, a higher one applies only when the acknowledgements are durable. The returned `Update` gets its
+        response once they are.
+        """
         self._heard_s = self._loop.time()
         self._follow_up_due_s = inf
         context = self._context
@@ -298,7 +332,10 @@ class JobStream(Demand):
         return update
 
     def _is_about_to_deliver(self) -> bool:
-        """Whether it has been woken for jobs. An offer does not count, since it wakes it even if no job can start."""
+        """Whether a queue has woken the stream because it has jobs for this worker.
+
+        An offer to prefetch does not count, since an offer wakes the stream even if no job can start.
+        """
         return not self.is_waiting and self._offer is None and not self._is_prefetching
 
     def _on_heartbeat(self) -> None:
@@ -310,7 +347,7 @@ class JobStream(Demand):
             self.wake()
 
     def _terms(self) -> object:
-        """What a take depends on, apart from its queues."""
+        """The user's rights and produce quota, as a value that can be compared to notice when they change."""
         session = self._context.session
         return session.access, session.access.version, session.rates.produce
 
@@ -325,9 +362,10 @@ class JobStream(Demand):
                 update.callback(update)
 
     def _note_answer(self, update: Update, outcome: list[LogMQError | None] | LogMQError) -> None:
-        """Prepare the response to an update, from the errors of its acknowledgements.
+        """Set the response to an update, and apply the worker's new limit.
 
-        An error of the whole ends the stream.
+        `outcome` has the error of each acknowledgement, or None for a success. If it is a single error, the request has
+        failed as a whole, and the stream ends.
         """
         if isinstance(outcome, LogMQError):
             update.response = self._failure(outcome)
@@ -351,7 +389,11 @@ class JobStream(Demand):
         return tuple([(topic, task) for topic in readable for task in noted[topic]][:UNKNOWN_TASKS_NAMED_MAX])
 
     def _raise_limit(self) -> None:
-        """Apply the limit of the last request that is answered with all before it, unless a later one is lower."""
+        """Remove the answered requests from the front of the line, and apply their delayed limit and offers.
+
+        On a single broker, the limit of the last such request now counts, unless a later request has a lower one. In a
+        cluster, limits and offers were applied when they arrived.
+        """
         unanswered = self._unanswered
         limit = None
         while unanswered and unanswered[0].response is not None:

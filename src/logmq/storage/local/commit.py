@@ -67,12 +67,15 @@ class _LogAppends(Struct):
     """How many records those have."""
 
     def fail(self, error: LogMQError) -> None:
-        """Give all appends this error: what was left out may repeat one that fails."""
+        """Set this error as the result of every append for the log.
+
+        That includes the appends that were left out as repetitions, since they may repeat an append that has failed.
+        """
         for _, call, index in self.places:
             call.results[index] = error
 
     def restore_producers(self) -> None:
-        """Let the log forget the batches that were accepted, as they are not stored after all."""
+        """Undo what accepting the batches has changed in the log's state of producers, since they are not stored."""
         while self.producers_before:
             self.log.producers.restore(self.producers_before.pop())
 
@@ -89,7 +92,7 @@ class _RunningSync(Struct, frozen=True):
 
 
 class Commits:
-    """Turns calls into commits."""
+    """Writes appends to the journal and the logs, syncs them, and makes them visible. For one thread at a time."""
 
     def __init__(
         self,
@@ -183,7 +186,10 @@ class Commits:
             self.wait_for_sync()
 
     def _by_log(self, calls: Sequence[AppendCall]) -> tuple[Collection[_LogAppends], int]:
-        """The appends by log, in order, and their size. Those without a log get their result here."""
+        """Group the appends of these calls by log, in order. Returns the groups and the total size of the appends.
+
+        An append for an unknown partition, or one that does not fit the log's format, gets its error here.
+        """
         groups: dict[PartitionLog, _LogAppends] = {}
         size = 0
         for call in calls:
@@ -207,9 +213,10 @@ class Commits:
         return groups.values(), size
 
     def _accept(self, group: _LogAppends, timestamp_ms: int) -> tuple[list[Append], int]:
-        """Choose the appends that are to be stored in a log, and return them with their size.
+        """Choose the appends that are to be stored in a log, and return them with their total size.
 
-        Those that are repeated, out of order or refused, or fail their guards, are left out and get their results.
+        An append that is a repetition, is out of order, was refused or fails its guard is left out, and gets its result
+        here.
         """
         log = group.log
         offset = log.tail.end.offset
@@ -261,9 +268,9 @@ class Commits:
         return True
 
     def _write_to_logs(self, placed: Sequence[_Stored], timestamp_ms: int, *, atomic: bool) -> None:
-        """Write the appends to their logs (step 2), after which all of them have their results.
+        """Write the appends to their logs (step 2), and give each append its result.
 
-        The journal also learns which appends found no space.
+        If a log has no space, its appends fail, and a further record in the journal marks them as void.
         """
         failed: set[PartitionLog] = set()
         for group, place in placed:
@@ -289,7 +296,10 @@ class Commits:
     def _without(
         self, failed: Collection[PartitionLog], placed: Sequence[_Stored], timestamp_ms: int, *, atomic: bool
     ) -> list[_Stored]:
-        """Take back what these logs had no space for, or all of an atomic commit. Returns the rest."""
+        """Take back the appends for the `failed` logs, which had no space, and return the appends that remain.
+
+        An atomic commit is taken back as a whole.
+        """
         if atomic:
             self._make_void(placed, timestamp_ms)
             return []
@@ -297,7 +307,10 @@ class Commits:
         return [(group, place) for group, place in placed if group.log not in failed]
 
     def _make_void(self, placed: Sequence[_Stored], timestamp_ms: int) -> None:
-        """Take back a part of the last commit, of which nobody was told. Raises: OSError, SyncFailed."""
+        """Mark appends of the last commit as void in the journal, durably, and remove them from their logs.
+
+        No caller may have been told yet that they are stored. Raises: OSError, SyncFailed.
+        """
         parts = []
         for group, place in placed:
             where = place.before
@@ -309,7 +322,10 @@ class Commits:
         self._undo(placed)
 
     def _parts(self, placed: Iterable[_Stored]) -> tuple[list[bytes], list[Octets]]:
-        """The journal's parts of a commit, and the bytes of those that go inline."""
+        """Encode the journal's entry for each log of a commit. Returns the entries and the bytes that go inline.
+
+        A large range becomes a span: the journal has only its checksum, and its log's file is noted for the next sync.
+        """
         parts: list[bytes] = []
         inline: list[Octets] = []
         inline_size = 0
@@ -366,7 +382,7 @@ class Commits:
     def erase_journal(self) -> None:
         """Erase the journal files that may have deleted records, after a checkpoint if one is needed.
 
-        No other may be in progress. Raises: OSError, SyncFailed.
+        No other checkpoint may be in progress. Raises: OSError, SyncFailed.
         """
         if self.journal.needs_erasure:
             self.sync()
@@ -387,7 +403,7 @@ class Commits:
         self.publish()
 
     def begin_sync(self, done: Callable[[BaseException | None], None]) -> None:
-        """Start what `sync` does, so that it runs during the next `write`.
+        """Start to make everything written durable and visible in the background, so that the next `write` can overlap.
 
         `done` is called by another thread once everything is durable and visible, or with the error that
         `wait_for_sync` will raise. Without an executor all of this happens in `wait_for_sync`.
@@ -406,6 +422,7 @@ class Commits:
         self._transactions = {}
 
         def sync() -> None:
+            """Sync the files with this commit's spans, let readers see the commit, and call `done`."""
             try:
                 self._sync_spans(spans, journal_s)
                 _publish(ends, transactions)
@@ -457,7 +474,10 @@ class Commits:
         self._transactions.clear()
 
     def _reserve_journal_space(self, part_count: int, data_size: int) -> None:
-        """Continue in a free journal file if this one is full; if there is none, make a checkpoint to free one."""
+        """Make sure that the journal has room for a record with `part_count` parts and `data_size` bytes of data.
+
+        If the journal's file is full, the journal continues in a free file. If no file is free, a checkpoint frees one.
+        """
         if self.journal.begin_later is not None:
             self._checkpointer.run()
             self.journal.begin_later()
@@ -487,11 +507,15 @@ _NOT_YET = Unavailable("the append was not carried out")
 
 
 def _is_failure(result: AppendResult) -> bool:
+    """Whether an append has failed. The placeholder of an append that has no result yet does not count."""
     return isinstance(result, LogMQError) and result is not _NOT_YET
 
 
 def _as_refusal(error: OSError) -> RetriableError:
-    """The result of appends that could not be written. Raises: OSError: the error itself, if it is final."""
+    """Turn an error of the disk into the retriable error that the unwritten appends get as their result.
+
+    Raises: OSError: the error itself, if it is final.
+    """
     refusal = refusal_of(error)
     if refusal is None:
         raise error

@@ -68,15 +68,18 @@ class CommitListener(Protocol):
     """What the committer reports to, always on the loop."""
 
     def committed(self, calls: list[PendingCall]) -> None:
-        """These calls have their results; unless there is a sync interval, readers see what they wrote."""
+        """Answer the callers of a commit, whose calls now have their results.
+
+        Unless there is a sync interval, readers already see what the calls have written.
+        """
         ...
 
     def synced(self) -> None:
-        """With a sync interval: everything written is now durable and visible."""
+        """Note that everything written is now durable and visible. This is called only with a sync interval."""
         ...
 
     def failed(self, error: BaseException, items: list[Item]) -> None:
-        """Nothing can be committed any more. `items` have an unknown outcome, or were not carried out."""
+        """Note that nothing can be committed any more. `items` have an unknown outcome, or were not carried out."""
         ...
 
 
@@ -107,7 +110,11 @@ class Committer:
         self._thread.start()
 
     def submit(self, item: Item, *, at_once: bool = False) -> None:
-        """Accept an item. Items of one turn of the loop are carried out together, except with `at_once`."""
+        """Queue a call for the next commit, or a job for the commit thread.
+
+        The items from one turn of the event loop are carried out together. With `at_once`, the waiting items are handed
+        over now.
+        """
         self._waiting.append(item)
         if at_once:
             self._hand_over()
@@ -133,7 +140,11 @@ class Committer:
     # -- on the loop -------------------------------------------------------------------------------------------------
 
     def _gather(self, turn_count: int = 0, known_count: int = 0) -> None:
-        """Let the loop read its sockets again if more than `known_count` items wait; otherwise hand the items over."""
+        """Put the commit off for another turn of the loop, so that requests that have arrived can share it.
+
+        The items are handed over once a turn has brought no more than the `known_count` that were waiting before, or
+        after `GATHERING_TURNS_MAX` turns.
+        """
         if len(self._waiting) > known_count and turn_count < GATHERING_TURNS_MAX:
             self._loop.call_soon(self._gather, turn_count + 1, len(self._waiting))
         else:
@@ -190,10 +201,12 @@ class Committer:
         self._owner.committed(calls)
 
     def _job_done(self, job: CommitThreadJob, result: object, error: Exception | None) -> None:
+        """On the event loop, pass the result or the error of a job on the commit thread to the job's caller."""
         self._given_count -= 1
         set_outcome(job.future, result, error)
 
     def _end(self, error: BaseException, items: list[Item]) -> None:
+        """Stop committing after a final error, and report `items` and all items that still wait as failed."""
         # Nothing else takes from the queue now: the thread has ended, or it was idle.
         self._ended = True
         while not self._queue.empty():
@@ -205,6 +218,10 @@ class Committer:
     # -- on the thread -----------------------------------------------------------------------------------------------
 
     def _run(self) -> None:
+        """The commit thread's loop: carry out the queued items, and sync when the sync interval has passed.
+
+        The loop ends when the committer is closed, or after a final error, which it passes to the event loop.
+        """
         interval_s = None if self._sync.interval_ms is None else self._sync.interval_ms / 1000
         sync_due: float | None = None  # only with a sync interval: when the next sync is due
         items: list[Item] | None = []
@@ -221,7 +238,10 @@ class Committer:
             self._loop.call_soon_threadsafe(self._end, error, [*self._syncing, *(items or [])])
 
     def _take(self, due: float | None) -> list[Item] | None:
-        """All waiting items; an empty list if `due` came first or a sync has failed; None to end the thread."""
+        """Wait for items on the commit thread, until the time `due` at most, and return all that are queued.
+
+        Returns an empty list if `due` came first or a background sync has failed, and None if the thread has to end.
+        """
         try:
             items = self._queue.get(timeout=None if due is None else max(0.0, due - SYSTEM_CLOCK.monotonic()))
         except queue.Empty:
@@ -269,10 +289,11 @@ class Committer:
             self._loop.call_soon_threadsafe(self._calls_done, calls)
 
     def _commit_overlapping(self, calls: list[PendingCall]) -> None:
-        """Write a commit and start its sync."""
+        """Write a large commit and leave its sync to a work thread, so that the next commit can overlap with it."""
         began = SYSTEM_CLOCK.monotonic()
 
         def synced(error: BaseException | None) -> None:
+            """Let the event loop answer the callers, or wake the commit thread if the sync has failed."""
             if error is None:
                 took_s = SYSTEM_CLOCK.monotonic() - began
                 self._observe(took_s, own_s=took_s)
@@ -286,7 +307,7 @@ class Committer:
         self._commits.begin_sync(synced)
 
     def _commit(self, calls: list[PendingCall]) -> None:
-        """Carry out a commit, and note how long it took."""
+        """Write a commit, sync or publish it as the sync mode demands, and note how long that took."""
         began = SYSTEM_CLOCK.monotonic()
         timer = ThreadTimer() if self._watched_count > 0 else None
 
@@ -314,7 +335,10 @@ class Committer:
         self._commits.metrics.commit_seconds.observe(took_s)
 
     def _sync_in_time(self, interval_s: float, due: float | None) -> float | None:
-        """Sync if it is due; returns the time of the next sync, None if there is nothing to sync."""
+        """With a sync interval, sync if the time `due` has come.
+
+        Returns the time of the next sync, or None if nothing is left to sync.
+        """
         if not self._commits.unsynced:
             return None
         now = SYSTEM_CLOCK.monotonic()
@@ -327,6 +351,7 @@ class Committer:
         return None
 
     def _do(self, job: CommitThreadJob) -> None:
+        """Run a job on the commit thread, and send its result or error to the event loop. Raises: SyncFailed."""
         try:
             result = job.function()
         except SyncFailed:

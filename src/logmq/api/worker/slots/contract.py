@@ -20,7 +20,7 @@ class SlotOwner(Host, Protocol):
 
     @property
     def handles(self) -> Mapping[str, JobHandle]:
-        """One for each group."""
+        """The handle through which jobs reach the broker, for each of the worker's groups."""
 
     @property
     def is_aborted(self) -> bool:
@@ -33,13 +33,16 @@ class SlotOwner(Host, Protocol):
         """Stop without a grace period."""
 
     def on_ended(self, *attempts: Attempt) -> None:
-        """The handlers of jobs have ended, and the jobs have their outcomes. This is due for abandoned jobs too."""
+        """Report that the handlers of these jobs have ended, and that the jobs have their outcomes.
+
+        The slots have to report the end of an abandoned job too.
+        """
 
     def on_timed(self, attempt: Attempt, *, is_timed: bool) -> None:
-        """A job suspends its time limit, or starts it again."""
+        """Suspend a job's time limit, or with `is_timed` start it again."""
 
     def step(self) -> None:
-        """`free_count` or `are_available` has changed."""
+        """Let the worker reconsider its decisions, because `free_count` or `are_available` has changed."""
 
 
 class Slots(ABC):
@@ -61,18 +64,18 @@ class Slots(ABC):
 
     @abstractmethod
     def interrupt(self, attempt: Attempt, interruption: Interruption) -> None:
-        """Ask a job to end, if there is a way. It may have ended already."""
+        """Ask a job to end, if these slots have a way to do so. The job may have ended already."""
 
     @abstractmethod
     def abandon(self, attempt: Attempt) -> None:
         """End a job that the worker has given up, if there is a way."""
 
     def stack(self, attempt: Attempt) -> Stack:
-        """Where a job is now."""
+        """The frames in which a job is running now, for the error after its time limit. By default, there are none."""
         return []
 
     def problem(self) -> str:
-        """Why none of them can be used, for the operator; empty if that is not so."""
+        """In words for the operator, why no slot can be used; empty if some can."""
         return ""
 
     def free_count(self, unused_count: int) -> int:
@@ -80,15 +83,15 @@ class Slots(ABC):
         return unused_count
 
     def are_available(self) -> bool:
-        """By default, slots cannot fail."""
+        """Whether waiting jobs can expect a slot. By default they can, since slots do not fail."""
         return True
 
     def runs_in_parallel(self, attempt: Attempt) -> bool:
-        """By default, jobs run on an event loop."""
+        """Whether a job has a thread or a process of its own. By default, jobs share an event loop."""
         return False
 
     def take_held_up_s(self, attempt: Attempt) -> float:
-        """Ask the job, if it has hooks."""
+        """Return for how long other jobs have held a job up since the last call, as its hooks say; 0 without hooks."""
         hooks = self.hooks.get(attempt)
         return 0 if hooks is None else hooks.take_held_up_s()
 
@@ -106,4 +109,4 @@ class SupervisedSlots(Slots):
 
     @abstractmethod
     def end(self) -> None:
-        """On the event loop: there will be no more jobs."""
+        """Note that there will be no more jobs, and make `supervise` return. This is called on the event loop."""

@@ -63,7 +63,7 @@ class ThreadSlots(SupervisedSlots):
 
     @contextmanager
     def opened(self) -> Iterator[None]:
-        """The block of the program's lifespan."""
+        """Run the program's lifespan around a block, and clean up after the jobs' threads at the block's end."""
         with living(self._options.lifespan) as self._variables:
             try:
                 yield
@@ -73,7 +73,7 @@ class ThreadSlots(SupervisedSlots):
                     pools.leave_at_exit()
 
     def supervise(self) -> None:
-        """Start threads when they are needed."""
+        """On the caller's thread, start threads for jobs and for timeout hooks as they are needed, until `end`."""
         while (wanted_count := self._client.call(self._wait_for_shortage())) is not None:
             while self._thread_count < wanted_count:
                 threading.Thread(target=self._serve, name=f"job-{self._thread_count}", daemon=True).start()
@@ -84,7 +84,7 @@ class ThreadSlots(SupervisedSlots):
     # -- the event loop ----------------------------------------------------------------------------------------------
 
     async def _wait_for_shortage(self) -> int | None:
-        """The number of threads that are needed, once there are too few; None at the end."""
+        """Wait until a thread has to be started, and return how many threads the jobs need; None after `end`."""
         while not (self._has_ended or self._timeout_calls or self._needed_count > self._thread_count):
             await self._changes.wait()
         return None if self._has_ended else self._needed_count
@@ -111,7 +111,7 @@ class ThreadSlots(SupervisedSlots):
             hooks.cancel()
 
     def abandon(self, attempt: Attempt) -> None:
-        """The thread goes on."""
+        """Call the `cancel` hook of a job that the worker has given up, if it has hooks. Its thread keeps running."""
         if (hooks := self.hooks.get(attempt)) is not None:
             hooks.cancel()
 
@@ -121,7 +121,7 @@ class ThreadSlots(SupervisedSlots):
         return thread_stack(thread, caller)
 
     def runs_in_parallel(self, attempt: Attempt) -> bool:
-        """Each job does."""
+        """Return True, since each job has a thread of its own."""
         return True
 
     def _on_ended(self, attempt: Attempt) -> None:
@@ -139,6 +139,7 @@ class ThreadSlots(SupervisedSlots):
     # -- the threads of the jobs -------------------------------------------------------------------------------------
 
     def _serve(self) -> None:
+        """The loop of a job's thread: run one job after another, and report the end of each to the event loop."""
         contexts = JobContexts(self._options.kept, self._variables)
         with suppress(ClientClosed):
             while (attempt := self._next()) is not None:

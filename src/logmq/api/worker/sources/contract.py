@@ -15,16 +15,16 @@ class SourceListener(Protocol):
     """The driver, as a source sees it."""
 
     def on_delivered(self, attempts: list[Attempt]) -> None:
-        """Jobs have arrived."""
+        """Accept jobs that have arrived from the broker."""
 
     def on_cancelled(self, attempt: Attempt) -> None:
-        """A user has cancelled a job that was delivered."""
+        """Interrupt or give back a delivered job that a user has cancelled."""
 
     def on_closed(self) -> None:
-        """The source has stopped without being told to."""
+        """Stop the worker, because the source has stopped without being told to."""
 
     def step(self) -> None:
-        """The source's status has changed."""
+        """Let the worker reconsider its decisions, because the source's status has changed."""
 
     def expects_outcome(self) -> bool:
         """Whether a job is about to end, so that the outcomes so far should wait for it."""
@@ -33,16 +33,16 @@ class SourceListener(Protocol):
         """Whether so many jobs are prefetched that outcomes can wait for more to share their request."""
 
     def prefetch_offer(self, group: str) -> Prefetch | None:
-        """What to ask for beyond the credit, if a request is sent now."""
+        """The offer to prefetch jobs of a group beyond the credit, for a request that is sent now, if any."""
 
     def problem(self) -> str:
         """Why the worker can run no job at all; empty if it can, or is only busy."""
 
     def on_missed_turn(self, group: str) -> None:
-        """A group's credit was withdrawn while the broker was reading jobs for it."""
+        """Note that a group's credit was withdrawn while the broker was reading jobs for that group."""
 
     def on_round_trip(self, duration_s: float) -> None:
-        """The broker has taken so long to confirm an outcome."""
+        """Note how long the broker took to confirm an outcome."""
 
 
 class Source(SourceStatus, Protocol):
@@ -55,10 +55,10 @@ class Source(SourceStatus, Protocol):
     """Reaches the event loop from any thread. Raises: ClientClosed."""
 
     def attach(self, listener: SourceListener) -> None:
-        """Report to this listener. It is called before all other methods."""
+        """Set the listener to which the source reports. This is called before all other methods."""
 
     def set_credit(self, count: int) -> None:
-        """Ask for so many jobs, beyond those that have been delivered."""
+        """Ask the broker for up to `count` jobs, beyond those that have been delivered."""
 
     async def supply(self, *, outlasts_outages: bool) -> None:
         """Deliver jobs as the credit allows, until `end_supply` or `stop`. Raises: TimedOut; final errors."""

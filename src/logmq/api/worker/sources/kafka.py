@@ -25,7 +25,10 @@ _OUTAGE_CHECK_S = 0.5
 
 
 class KafkaSource:
-    """A `Source`. It leaves locks, and the outcomes that no stream sends, to a `JobWorker`. Not thread-safe."""
+    """The `Source` that gets one group's jobs over Kafka's protocol. Not thread-safe.
+
+    It leaves the renewal of locks, and the outcomes that no stream sends, to a `JobWorker`.
+    """
 
     def __init__(self, handle: WorkerHandle, on_reconnect: Callable[[], Awaitable[None]] | None = None) -> None:
         """Make a source for the worker behind `handle`. `on_reconnect` is the hook of `WorkerTopics.on_reconnect`."""
@@ -48,7 +51,7 @@ class KafkaSource:
         """Ends the long poll that takes the place of a stream."""
 
     def attach(self, listener: SourceListener) -> None:
-        """Report to this listener."""
+        """Set the listener that is told of deliveries, cancellations and the end of the worker."""
         self.listener = listener
         self.worker.on_change = self._on_change
         self.worker.on_cancelled = listener.on_cancelled
@@ -58,10 +61,7 @@ class KafkaSource:
             listener.on_closed()
 
     def _on_change(self) -> None:
-        """Tell the driver what has changed: the worker was closed, or jobs have arrived.
-
-        Otherwise let it take a step.
-        """
+        """Tell the driver that the worker was closed or that jobs have arrived, or else let the driver take a step."""
         state = self.worker.state
         if state.is_stopped and not self._was_told_to_stop:
             self.listener.on_closed()
@@ -99,7 +99,7 @@ class KafkaSource:
     # -- taking ------------------------------------------------------------------------------------------------------
 
     def set_credit(self, count: int) -> None:
-        """Ask for more jobs, or for fewer."""
+        """Set how many jobs the broker may send, and update the stream. Without credit, a long poll is ended."""
         self.credit = count
         if self._stream is not None:
             self._stream.update_soon()
@@ -129,13 +129,18 @@ class KafkaSource:
         return bool(attempts)
 
     def _has_streams(self) -> bool:
+        """Whether to try a stream. False if the broker was too old for that, and no connection has been lost since."""
         return self._streamless_at != self.worker.links.loss_count
 
     def _wants_jobs(self) -> bool:
-        """A worker without topics is only there to relay an outbox."""
+        """Whether to ask for jobs: the worker is running, and has credit, topics and no outcomes to send.
+
+        A worker without topics is only there to relay an outbox.
+        """
         return self.worker.state.is_idle and self.credit > 0 and bool(self.worker.plan.topics)
 
     def _wants_stream(self) -> bool:
+        """Whether to start a stream: to get jobs, or so that the broker knows a worker whose slots are all busy."""
         return self._wants_jobs() or (self._streams_when_busy and self.worker.state.is_idle)
 
     async def _supply(self, outlasts_outages: bool, stop: asyncio.Future[None]) -> list[Attempt]:
@@ -174,6 +179,7 @@ class KafkaSource:
         is_busy = False
 
         def on_start() -> None:
+            """Note that the broker has accepted the stream, so that earlier failures no longer count."""
             retry.restart()
             worker.topics.note_found()
             self._streams_when_busy = True
@@ -230,7 +236,10 @@ class KafkaSource:
     # -- outcomes, and the end ---------------------------------------------------------------------------------------
 
     def send_time_limits(self, attempts: list[Attempt]) -> None:
-        """They go to the connection that has brought the jobs. If that is lost, the next renewal has them."""
+        """Tell the broker the time limits of jobs that start now, on the connection that has brought the jobs.
+
+        If that connection is lost, the next renewal carries the limits.
+        """
         if self._stream is not None and self._stream.has_started:
             self._stream.send_time_limits(attempts)
         else:
@@ -242,5 +251,5 @@ class KafkaSource:
         self.worker.stop_soon()
 
     async def close(self, *, is_hurried: bool) -> None:
-        """Wait a limited time for the last answers."""
+        """Close the worker, and wait a limited time for the broker's answers to the last outcomes."""
         await self.worker.close(is_hurried=is_hurried)

@@ -56,7 +56,7 @@ class StreamOwner(Protocol):
 
 
 class _Receiver:
-    """Passes on what a link receives, any number of times."""
+    """Takes the place of a future on a link, and passes each response or loss of the connection to a callback."""
 
     __slots__ = ("set_exception", "set_result")
 
@@ -70,7 +70,7 @@ class _Receiver:
 
 
 class JobStream:
-    """One stream, on a connection that it has to itself. Not thread-safe."""
+    """The worker's end of a stream of jobs, on a connection that the stream has to itself. Not thread-safe."""
 
     def __init__(
         self,
@@ -79,7 +79,10 @@ class JobStream:
         on_start: Callable[[], None],
         timeout_s: float,
     ) -> None:
-        """`on_start` is called when the broker has accepted it. `timeout_s` is the limit for each answer."""
+        """Prepare a stream on `link`, which `run` starts.
+
+        `on_start` is called when the broker has accepted the stream. `timeout_s` is the limit for each answer.
+        """
         self._source = source
         self._state = source.worker.state
         self._link = link
@@ -124,7 +127,10 @@ class JobStream:
         return _DELIVERY_LAG_S if self._sends_early or self._prefetch_limit else 0
 
     async def run(self, stop: asyncio.Future[None]) -> JobsResponse:
-        """Receive jobs until `stop` is done or the broker ends the stream; returns its reason. Raises: LogMQError."""
+        """Start the stream, and receive jobs and send heartbeats until `stop` is done or the broker ends the stream.
+
+        Returns the response that says why the stream has ended. Raises: LogMQError.
+        """
         self._limit = self._source.credit
         take = self._state.new_take(self._state.plan.topics, self._limit, HEARTBEAT_S + _LATE_HEARTBEAT_S)
         self._link.deliveries = _Receiver(self._on_delivery, self._on_loss)
@@ -152,7 +158,11 @@ class JobStream:
     # -- sending -----------------------------------------------------------------------------------------------------
 
     def update_soon(self) -> None:
-        """Send the new outcomes and the credit, if they have changed by the end of this turn."""
+        """Schedule a request with the new outcomes and the credit, if either has changed.
+
+        The request is normally sent at the end of this turn of the event loop. Outcomes for which nobody waits may be
+        held back to share a request, for example while an earlier request is unanswered.
+        """
         if self._is_update_due:
             return
         pending = self._state.pending
@@ -191,11 +201,13 @@ class JobStream:
         return self._received_count + self._source.credit
 
     def _stop_sharing(self) -> None:
+        """Send the outcomes that have waited `_SHARING_S` for others, unless too many requests are unanswered."""
         self._sharing_timer = None
         if len(self._unanswered) < _UNANSWERED_MAX:
             self._update()
 
     def _stop(self, _: object) -> None:
+        """Send the last request, which ends the stream, with the outcomes that have not been sent yet."""
         self._update(is_last=True)
         self._last = self._last or JobsResponse()
 
@@ -229,6 +241,10 @@ class JobStream:
             self._send(exchange)
 
     def _add_offer(self, exchange: Exchange) -> None:
+        """Add the worker's offer to prefetch to a request, if there is one.
+
+        If the request has outcomes and no other is being timed, it also measures the round trip.
+        """
         if exchange.attempts and self._timed is None:
             self._timed = exchange, self._loop.time()
         if (offer := self._source.listener.prefetch_offer(self._state.plan.group)) is not None:
@@ -313,6 +329,7 @@ class JobStream:
         self._advance()
 
     def _start(self, exchange: Exchange, response: JobsResponse) -> None:
+        """Handle the answer to the first request: accept its jobs, or end the stream if it names another broker."""
         if response.coordinator is not None:
             self._end(response)
             return
@@ -371,11 +388,18 @@ class JobStream:
     # -- the end -----------------------------------------------------------------------------------------------------
 
     def _end(self, response: JobsResponse) -> None:
-        """The broker sends no more jobs, but still answers the requests that are under way."""
+        """Note that the stream ends for the reason in `response`.
+
+        The broker sends no more jobs, but still answers the requests that are under way.
+        """
         self._last = self._last or response
         self._limit = END_OF_STREAM
 
     def _on_loss(self, error: LogMQError) -> None:
+        """End the stream with an error of its connection, and mark all unanswered requests as failed.
+
+        If jobs may have been on their way, the worker's next take asks the broker to make those ready again.
+        """
         if self._ended.done():
             return
         may_have_started = self.has_started or isinstance(error, ConnectionLost)
@@ -387,7 +411,7 @@ class JobStream:
         self._finish(error)
 
     def _finish(self, outcome: JobsResponse | LogMQError) -> None:
-        """The outcomes that are still pending are left to the worker."""
+        """Make `run` return or raise `outcome`. The `JobWorker` then sends the outcomes that are still pending."""
         pending = self._state.pending
         pending[:] = [attempt for attempt in pending if attempt.state is not CONCLUDED]
         self._ended.set_result(outcome)

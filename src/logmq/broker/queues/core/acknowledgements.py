@@ -26,11 +26,13 @@ from logmq.wire.jobs import Ack, JobId, JobState, Outcome, Run, RunReport
 
 
 def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes] | None = None) -> None:
-    """Apply an acknowledgement in memory. Raises: UnknownJob, LockLost, JobFinished, InvalidJobRequest.
+    """Check that a worker holds the jobs of an acknowledgement, and apply its outcome to the queue.
 
-    If DONE stands for several acknowledgements that all have results, `results` has those, by offset.
-    PROGRESS and a resumable SAVE raise WrongJobState for a job that was cancelled.
-    DONE, REJECT and SAVE may raise Throttled.
+    The changes are in force at once, but the caller has to wait until they are stored. A repeated RETRY, REJECT or
+    RETURN does nothing. If one DONE stands for several acknowledgements with results, `results` has those, by offset.
+
+    Raises: UnknownJob, LockLost, JobFinished, InvalidJobRequest; WrongJobState, for PROGRESS or a resumable SAVE of a
+    cancelled job; Throttled, for DONE, REJECT or SAVE.
     """
     if ack.outcome in _REPORTS:
         _REPORTS[ack.outcome](queue, worker, ack)
@@ -85,7 +87,7 @@ def _apply(queue: Queue, ack: Ack, held: dict[Lock, list[int]], results: Mapping
 
 
 def _note_call(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
-    """Learn from an outcome whether a handler that takes batches works. Retries have their own back-off."""
+    """Note whether a call of a handler that takes batches has worked, since the queue pauses after failed calls."""
     if ack.is_rejected_batch:
         return
     failures = queue.batches.failures
@@ -98,6 +100,7 @@ def _note_call(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
 
 
 def _split(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
+    """Halve a failed batch for its next delivery, and count and record the failure."""
     queue.batches.failures.halve(lock.partition, offsets)
     if not ack.is_snooze:  # a worker of 0.11 asks for a split after a snooze too
         queue.counters.failed_batches += 1
@@ -105,7 +108,10 @@ def _split(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
 
 
 def _note_refusal(queue: Queue, ack: Ack) -> None:
-    """A worker may snooze a job because its code cannot run it. One that fails or snoozes itself has found its code."""
+    """Note that a worker has snoozed a job because its code cannot run the job, so that such jobs are parked.
+
+    If the job has failed or has snoozed itself instead, some worker has its code, and earlier refusals are forgotten.
+    """
     if ack.json and ack.duration_ms and (refusal := refusal_in(ack.json)):
         queue.parking.refusals.add(JobId(ack.partition, ack.offsets[0]), refusal, ack.duration_ms, ack.reason)
     elif queue.parking.refusals.is_in_use and (ack.outcome is Outcome.RETRY or (ack.duration_ms and not ack.reason)):
@@ -113,7 +119,10 @@ def _note_refusal(queue: Queue, ack: Ack) -> None:
 
 
 def _note_starts(lock: Lock, ack: Ack, now_ms: int) -> None:
-    """No job has started before it was locked, whatever its worker says."""
+    """Work out from the reported running times when the jobs of a lock started, if they had to wait for a slot.
+
+    No start is put before the time of the lock, whatever the worker says.
+    """
     durations_ms = zip(ack.offsets, ack.ran_ms, strict=False)
     lock.late_starts_ms = {offset: max(lock.started_ms, now_ms - max(0, ran_ms)) for offset, ran_ms in durations_ms}
 
@@ -154,7 +163,10 @@ def note_runs(queue: Queue, report: RunReport) -> None:
 
 
 def _was_acknowledged(queue: Queue, run: Run) -> bool:
-    """After a loss of data, the id may be that of another job. The queue then does not know the token."""
+    """Whether a reported run belongs to a job that this queue has handed out, and that is finished but not cancelled.
+
+    After a loss of data, the run's id may be that of another job. The queue then does not know the run's token.
+    """
     partition, offset, token = run.receipt
     jobs = queue.state.partitions.get(partition)
     if run.topic != queue.state.topic or jobs is None or not queue.state.has_had_token(token):
@@ -164,13 +176,17 @@ def _was_acknowledged(queue: Queue, run: Run) -> bool:
 
 
 def _check_not_cancelled(queue: Queue, ack: Ack) -> None:
+    """Raise WrongJobState if any job of an acknowledgement has been cancelled."""
     for offset in ack.offsets:
         if (id := JobId(ack.partition, offset)) in queue.cancelled:
             raise WrongJobState(f"job {id} of topic {queue.state.topic}", "cancelled", "continued")
 
 
 def _check_nothing_lost(queue: Queue, ack: Ack, held: dict[Lock, list[int]]) -> None:
-    """End a run that would build on lost work, without using an attempt. Raises: LockLost."""
+    """Check that the broker has not lost data on which an acknowledgement builds. Raises: LockLost.
+
+    If it may have, the job goes back to the queue without using an attempt, and resumes at its stored bookmark.
+    """
     for lock, offsets in held.items():
         if queue.runs.may_have_lost_work(lock, ack):
             queue.runs.count_return(lock, offsets, replace(ack, is_interrupted=True))
@@ -182,6 +198,7 @@ def _check_nothing_lost(queue: Queue, ack: Ack, held: dict[Lock, list[int]]) -> 
 
 
 def _note_progress(queue: Queue, worker: str, ack: Ack) -> None:
+    """Keep the progress that a worker reports for a job that it holds. Raises: as `acknowledge`."""
     _check_not_cancelled(queue, ack)
     for lock, offsets in _held(queue, worker, ack).items():
         if ack.json is not None:
@@ -189,6 +206,7 @@ def _note_progress(queue: Queue, worker: str, ack: Ack) -> None:
 
 
 def _save_bookmark(queue: Queue, worker: str, ack: Ack) -> None:
+    """Save the bookmark that a worker sends for a job that it holds. Raises: as `acknowledge`."""
     try:
         held = _held(queue, worker, ack)
     except (JobFinished, UnknownJob):
@@ -212,7 +230,11 @@ def _is_repeated(queue: Queue, ack: Ack) -> bool:
 
 
 def _held(queue: Queue, worker: str, ack: Ack) -> dict[Lock, list[int]]:
-    """The jobs of an acknowledgement by their locks. Raises: as `acknowledge`."""
+    """Check that the worker holds every job of an acknowledgement, and return their offsets grouped by lock.
+
+    The lock is identified by the acknowledgement's token, or without a token by the worker's name. Raises: as
+    `acknowledge`.
+    """
     jobs = queue.state.partitions.get(ack.partition) or PartitionState()
     held: dict[Lock, list[int]] = {}
     offsets = set(ack.offsets)
@@ -232,6 +254,7 @@ def _held(queue: Queue, worker: str, ack: Ack) -> dict[Lock, list[int]]:
 
 
 def _refusal(queue: Queue, jobs: PartitionState, id: JobId, token: int) -> LogMQError:
+    """The error that tells a worker why it does not hold a job, according to what has become of the job."""
     if token >= TOKEN_MIN and not queue.state.has_had_token(token):
         return unknown_attempt(queue.state.topic, id)
     job = f"job {id} of topic {queue.state.topic}"
@@ -252,7 +275,7 @@ def _refusal(queue: Queue, jobs: PartitionState, id: JobId, token: int) -> LogMQ
 
 
 def unknown_attempt(topic: str, id: JobId) -> LockLost:
-    """The refusal of a receipt that a broker may have given out, but of which this one has no record."""
+    """The error for a receipt that a broker may have given out, but of which this broker has no record."""
     causes = "it has crashed just after handing the job out or has been restored, or the group or topic is wrong"
     consequence = f"the broker has no record of this attempt: {causes}"
     return LockLost(f"job {id} of topic {topic}", consequence)

@@ -27,10 +27,10 @@ class DemandQueue(Protocol):
     """A queue, as a demand sees it."""
 
     def add_demand(self, demand: Demand) -> None:
-        """Serve a demand in its turn. Raises: the reason why the queue has ended."""
+        """Put a demand in line for this queue's jobs. Raises: the reason why the queue has ended."""
 
     def remove_demand(self, demand: Demand) -> None:
-        """Stop serving a demand, if it does."""
+        """Take a demand out of this queue's line, if it is there."""
 
 
 class Demand(ABC):
@@ -54,39 +54,39 @@ class Demand(ABC):
         self._woken: asyncio.Future[None] | None = None
 
     def register(self, topic: str, registered: RegisteredDemands) -> None:
-        """Count as a worker of a queue until `unregister` is called, even without credit."""
+        """Add this demand to the workers of a queue until `unregister` is called, even while it has no credit."""
         self._registrations[topic] = registered
         registered[self] = None
 
     def unregister(self) -> None:
-        """Undo all calls of `register`."""
+        """Remove this demand from the workers of all queues with which it is registered."""
         while self._registrations:
             del self._registrations.popitem()[1][self]
 
     def end(self) -> None:
-        """Get no more jobs."""
+        """Withdraw the worker's credit and unregister it, so that it gets no more jobs."""
         self.set_credit(0)
         self.unregister()
 
     def take_last_turn(self) -> None:
-        """Let all other workers be served before this one, which has just got jobs or has only now become free."""
+        """Give this demand the last turn, because its worker has just got jobs or has only now become free."""
         self.turn = next(_turns)
 
     @property
     def is_waiting(self) -> bool:
-        """Whether it has begun to wait, and has not been woken since."""
+        """Whether the demand is in a call of `wait`, and has not been woken."""
         return bool(self._queues)
 
     def may_receive(self) -> bool:
-        """Whether it can be handed jobs now, apart from its credit. If not, it is woken instead."""
+        """Whether a queue may call `receive` now, given credit. If not, the queue wakes the demand for a take."""
         return True
 
     @abstractmethod
     def receive(self, taken: Taken) -> None:
-        """Accept jobs that have been locked for it, and reduce the credit."""
+        """Accept jobs that a queue has locked for this worker, and reduce the credit."""
 
     async def wait(self, queues: Sequence[DemandQueue]) -> None:
-        """Receive the new jobs of these queues until `wake` is called."""
+        """Wait in line at these queues until `wake` is called. Meanwhile, ordinary jobs are passed to `receive`."""
         is_in_line = self.is_between_polls
         self.is_between_polls = False
         self._queues = queues
@@ -100,17 +100,21 @@ class Demand(ABC):
                 self.wake()
 
     def wake(self) -> None:
-        """End the wait, if there is one."""
+        """Leave the lines of all queues and make `wait` return, so that the demand's owner can make a take."""
         self._leave()
         self._queues = ()
         self._end_wait()
 
     def _end_wait(self) -> None:
+        """Make `wait` return, without leaving the lines of the queues."""
         if self._woken is not None:
             set_outcome(self._woken, None, None)
 
     def set_credit(self, credit: int) -> None:
-        """Change how many jobs the worker may get. Without credit it leaves the line, and with new credit it joins."""
+        """Set how many jobs the worker may get.
+
+        A demand without credit leaves the lines of its queues. When it gets credit again, it joins them at the end.
+        """
         had_credit = self.credit > 0
         self.credit = credit
         if not credit:
@@ -120,6 +124,7 @@ class Demand(ABC):
             self._join()
 
     def _join(self) -> None:
+        """Get in line at each queue that the demand waits for. If a queue has ended, wake the demand instead."""
         try:
             for queue in self._queues:
                 if self._queues:  # otherwise an earlier queue has woken it
@@ -128,5 +133,6 @@ class Demand(ABC):
             self.wake()  # the next take gets the error
 
     def _leave(self) -> None:
+        """Leave the line of each queue that the demand waits for."""
         for queue in self._queues:
             queue.remove_demand(self)

@@ -33,7 +33,7 @@ from logmq.wire.retries import RESUMABLE_HINT, RetryPolicy, retry_after
 
 
 def shortened(reason: str, job_count: int) -> str:
-    """A reason as it is stored while so many jobs have one."""
+    """Cut the reason for a failure to the size that may be stored for each of `job_count` jobs."""
     if len(reason) > JOB_REASON_SIZE_MAX:
         reason = reason[: JOB_REASON_SIZE_MAX - 3] + "..."
     data = reason.encode(errors="replace")
@@ -60,7 +60,11 @@ class Outcomes:
     # -- ending attempts -----------------------------------------------------------------------------------------------
 
     def done(self, lock: Lock, offsets: list[int], results: Mapping[int, bytes] | None) -> None:
-        """Finish running jobs that have succeeded. Either all of them have `results`, by offset, or none."""
+        """Finish running jobs that have succeeded, and store their results and records in the same change.
+
+        `results` has the result of every job by its offset, or is None. A job that was cancelled while it ran ends as
+        cancelled instead.
+        """
         self._count_attempts(lock, offsets, self._clock.now_ms())
         done = self._drop_cancelled(lock, offsets)
         records = self.records
@@ -68,7 +72,7 @@ class Outcomes:
         self._apply(Finished.of(self._state.number, lock.partition, done, ends, "done"))
 
     def reject(self, lock: Lock, offsets: list[int], reason: str) -> None:
-        """Let running jobs fail without another attempt, unless the queue never skips a job."""
+        """Fail running jobs without another attempt. In a queue that never skips a job, retry them instead."""
         if self._settings().never_skips:
             self.retry(lock, offsets, reason, None, self._clock.now_ms())
             return
@@ -77,9 +81,9 @@ class Outcomes:
             self._fail(lock, rejected, reason)
 
     def give_back(self, lock: Lock, offsets: Iterable[int], delay_ms: int | None = None, reason: str = "") -> None:
-        """Let jobs wait as if they had not been taken. Those that the lock no longer holds are left alone.
+        """Return running jobs to the queue without counting their attempts: ready at once, or after `delay_ms`.
 
-        The `reason` is kept only if there is a delay.
+        Jobs that the lock no longer holds are left alone. The `reason` is kept only if there is a delay.
         """
         ready_ms = self._clock.now_ms() + delay_ms if delay_ms else lock.started_ms
         jobs = Columns()
@@ -94,7 +98,11 @@ class Outcomes:
     def retry(
         self, lock: Lock, offsets: list[int], reason: str, delay_ms: int | None, failed_ms: int, is_crash: bool = False
     ) -> None:
-        """Schedule the next attempts, after `delay_ms` or the group's back-off. Jobs with none left fail."""
+        """End the failed attempts of running jobs, and schedule their next attempts. Jobs with none left fail.
+
+        The next attempt is due `delay_ms` after `failed_ms`, or with None after the group's back-off. `is_crash` says
+        that the lock has expired.
+        """
         self._count_attempts(lock, offsets, failed_ms)
         settings = self._settings()
         policy = RetryPolicy(settings.attempts_max, settings.backoff_ms, settings.backoff_max_ms)
@@ -127,7 +135,10 @@ class Outcomes:
             self._apply(Requeued(self._state.number, lock.partition, jobs.pack(), is_delayed, error, is_crash))
 
     def _with_hint(self, lock: Lock, offsets: list[int], reason: str) -> str:
-        """Name the option that would have saved these jobs, if it would. A worker that is alive does so itself."""
+        """Add a hint about the option `resumable` to the reason for a crash, if that option would have saved the jobs.
+
+        A worker that is still alive adds this hint itself.
+        """
         setbacks = map(self._state.partitions[lock.partition].setbacks.of, offsets)
         return f"{reason}\n{RESUMABLE_HINT}" if all(one.overcome and not one.forgiven for one in setbacks) else reason
 
@@ -153,14 +164,17 @@ class Outcomes:
         self.counters.running_s += count * duration_s
 
     def note_ending(self, lock: Lock, offsets: list[int], outcome: Outcome | None) -> None:
-        """Remember how these attempts have ended, in case the worker repeats its acknowledgement."""
+        """Remember how these attempts have ended, so that a repeated acknowledgement can be told from a late one.
+
+        `outcome` is None if the worker has lost the lock.
+        """
         if not lock.is_kafka:  # its client has no receipts
             now_ms = self._clock.now_ms()
             endings = [Ending(lock.token, offset, outcome, now_ms) for offset in offsets[-JOB_ENDINGS_KEPT_MAX:]]
             self._apply(AttemptsEnded(self._state.number, lock.partition, endings))
 
     def _drop_cancelled(self, lock: Lock, offsets: list[int]) -> list[int]:
-        """Finish those of these jobs that were cancelled while they ran. Returns the others."""
+        """Finish the jobs among `offsets` that were cancelled while they ran, and return the offsets of the others."""
         cancellations = self._state.partitions[lock.partition].cancellations
         if not cancellations.count or not (cancelled := set(filter(cancellations.get, offsets))):
             return offsets
@@ -172,11 +186,14 @@ class Outcomes:
     # -- ending jobs ---------------------------------------------------------------------------------------------------
 
     def finish(self, index: int, offsets: list[int], ends: list[JobResult] | None = None, outcome: str = "") -> None:
-        """Forget jobs, whatever their state. Their results and records are stored in the same row."""
+        """Remove jobs of the partition `index` from the queue, whatever their state.
+
+        Their results and records, `ends`, are stored in the same change.
+        """
         self._apply(Finished.of(self._state.number, index, offsets, ends or [], outcome))
 
     def end_unstarted(self, end: JobEnd) -> None:
-        """End a single job that waits for an attempt, with this record."""
+        """End a job that is waiting for an attempt, with the outcome and the record that `end` describes."""
         records = self.records.of_unstarted(end)
         if end.outcome == "failed":
             self._make_dead(end.partition, dict.fromkeys(end.offsets, end.attempts), end.error, records)
@@ -187,7 +204,11 @@ class Outcomes:
         self.finish(end.partition, end.offsets, records, end.outcome)
 
     def _make_dead(self, index: int, attempts: dict[int, int], reason: str, records: list[JobResult]) -> None:
-        """`attempts` has the jobs, by their offsets."""
+        """Mark jobs as failed for good, so that they move to the dead-letter topic, and store their records.
+
+        `attempts` has the number of attempts of each job, by offset. If the queue has no dead-letter topic, the jobs
+        are finished instead.
+        """
         offsets = list(attempts)
         if not self._settings().dead_letter_topic:
             self.finish(index, offsets, records, "failed")

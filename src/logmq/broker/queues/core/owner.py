@@ -26,15 +26,24 @@ class StateOwner:
         self._after: defaultdict[type, list[Callable[[Any], object]]] = defaultdict(list)
 
     def before(self, kind: type[C], listener: Callable[[C], object]) -> None:
-        """Call `listener` while the state still has what a change is about to replace. It may only move other jobs."""
+        """Call `listener` just before each change of this kind is applied, while the old state can still be read.
+
+        The listener may apply changes of its own, but only to other jobs than those in the change.
+        """
         self._before[kind].append(listener)
 
     def after(self, kind: type[C], listener: Callable[[C], object]) -> None:
-        """Call `listener` once a change is in force. Changes that it applies are stored with the same commit."""
+        """Call `listener` just after each change of this kind has been applied.
+
+        Changes that the listener applies are stored with the same commit.
+        """
         self._after[kind].append(listener)
 
     def apply(self, change: Change) -> None:
-        """Make a change now, and store it soon."""
+        """Apply a change to the queue's state in memory, queue it for the state log, and call its listeners.
+
+        Durability: none until the state log has been flushed.
+        """
         kind = type(change)
         for listener in self._before[kind]:
             listener(change)

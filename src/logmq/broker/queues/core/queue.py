@@ -100,7 +100,10 @@ _ACK_OVERHEAD = KIB
 
 
 def _result_size_max(context: QueueContext) -> int:
-    """The largest result that the Python API may send. A larger request would close its connection every time."""
+    """The size of the largest result that a worker may send.
+
+    It has to fit into a request, since the broker would close the connection each time a larger request arrives.
+    """
     return min(JOB_RESULT_SIZE_MAX, max(1, context.config.kafka_request_size_max_bytes - _ACK_OVERHEAD))
 
 
@@ -115,27 +118,28 @@ class QueueGate(Protocol):
     """What a queue and its parts need of the gate of their group. `Gate` builds on queues, so they cannot import it."""
 
     def gathering(self, queue: Queue) -> AbstractContextManager[None]:
-        """Look at the jobs that are gated within the block only at its end. It needs the lock of the queue's intake.
+        """Within a block, collect the jobs that a queue gates, and examine them only at the block's end.
 
-        Until then, an earlier job with the same key may be unread, or a parent may be about to be retried too.
+        Until then, an earlier job with the same key may be unread, or a parent may be about to be retried too. The
+        caller must hold the lock of the queue's intake.
         """
         ...
 
     def restart(self) -> None:
-        """Start again from the states of the queues, because one has been closed."""
+        """Rebuild the gate from the states of the group's queues, because one of those queues has been closed."""
         ...
 
     @property
     def has_unexamined_jobs(self) -> bool:
-        """Whether it has yet to read the conditions of some jobs."""
+        """Whether the gate has yet to read the conditions of some jobs."""
         ...
 
     def describe(self, queue: Queue, index: int, messages: list[Message]) -> None:
-        """Pass on what the intake has decoded of the jobs that it has just entered."""
+        """Give the gate the conditions that the intake has decoded for the jobs that it has just entered."""
         ...
 
     async def settle(self, queue: Queue, until: Callable[[], object] = bool) -> None:
-        """Wait until all that has happened has had its effects on a queue, or `until()` is true, but only so long."""
+        """Wait, for a limited time, until the gate has acted on all changes so far or `until()` is true."""
         ...
 
     async def catch_up(self, queue: Queue) -> None:
@@ -147,7 +151,7 @@ class QueueGate(Protocol):
         ...
 
     async def explain(self, queue: Queue, id: JobId) -> str:
-        """What a gated job waits for, with the uuid of its key's holder, which takes a read; empty without one."""
+        """Name the job that holds a gated job's exclusive key by its uuid, which takes a read; empty without one."""
         ...
 
     def early_jobs(self, queue: Queue) -> list[DueList]:
@@ -159,7 +163,7 @@ class Queue:
     """Hands out the jobs of one queue and tracks their locks. Not thread-safe."""
 
     def __init__(self, state: QueueState, log: StateLog, context: QueueContext, gate: QueueGate) -> None:
-        """Locks that were loaded start again, except those of Kafka clients, whose sessions have ended."""
+        """Start to serve a queue whose state has been created or loaded."""
         self.state = state
         self.log = log
         """The state log, only for waiting until changes are stored. They are made with `apply`."""
@@ -211,6 +215,10 @@ class Queue:
         self._resume()
 
     def _resume(self) -> None:
+        """Start the queue's listeners and timer, and let the locks in the loaded state run for their full time again.
+
+        The jobs that Kafka clients had locked go back to the queue instead, since those clients' sessions have ended.
+        """
         self._adopt_rate()
         self._listen()
         for lock in self.state.locks():
@@ -222,10 +230,11 @@ class Queue:
         self._set_timer(0.0)
 
     def close(self, error: LogMQError) -> None:
-        """Stop the timer and wake the waiting workers. Calls that are in progress fail with `error`.
+        """Stop the queue's background work, drop its jobs from memory, and wake all who wait for it.
 
-        It lets go of its jobs, so its log must be closed, or be told next that it is deleted. The queue itself is part
-        of reference cycles, and the garbage collector may not look at an old one for days.
+        Calls that are in progress fail with `error`. The state log must be closed, or be told next that the queue is
+        deleted. The jobs are dropped here because the queue is part of reference cycles, which the garbage collector
+        may not look at for days.
         """
         self.closed = error
         for chore in self._chores:
@@ -260,7 +269,10 @@ class Queue:
         return topic
 
     def report_problem(self, kind: str, message: str) -> None:
-        """Log a problem, unless it is known already, and show it in reports; a lasting one also in the broker's."""
+        """Log a problem unless it is already known, and show it in the queue's reports.
+
+        A problem of a lasting kind also appears among the broker's problems, until it is removed from `problems`.
+        """
         if self.problems.get(kind) != message:
             self.problems[kind] = message
             _log.error("%s", message, extra={"group": self.state.group, "topic": self.state.topic})
@@ -274,7 +286,7 @@ class Queue:
             )
 
     def chore(self, name: str, work: Callable[[], Awaitable[None]]) -> Chore:
-        """Background work for this queue, which ends when it is closed."""
+        """Create a piece of background work, which the caller starts, and which is cancelled when the queue closes."""
         name = f"{name} for the queue of group {self.state.group} on topic {self.state.topic}"
         self._chores.append(Chore(name, work, self.context.logs.store.metrics.problems))
         return self._chores[-1]
@@ -282,6 +294,7 @@ class Queue:
     # -- reacting to changes -------------------------------------------------------------------------------------------
 
     def _listen(self) -> None:
+        """Register the listeners that keep the order of keys, the timer and the waiting requests up to date."""
         owner = self.owner
         owner.after(MessagesRead, self._note_read)
         owner.before(Requeued, self._rejoin_failed)
@@ -305,10 +318,12 @@ class Queue:
             self._note_times(change)
 
     def _note_times(self, change: MessagesRead | Requeued) -> None:
+        """Set the timer for the earliest due time or deadline in the partition that a change concerns."""
         jobs = self.state.partitions[change.partition]
         self._note_due(min(jobs.delayed.wake_ms(), jobs.deadlines.wake_ms()))
 
     def _recall_followers(self, change: Requeued) -> None:
+        """Before jobs return to the queue, take back the later jobs with the same keys that their worker holds."""
         if self.followers.is_in_use:
             self.followers.recall(change.partition, packed_offsets(change.jobs))
 
@@ -325,11 +340,13 @@ class Queue:
             self.job_waiters.wake([JobId(index, offset) for offset in offsets])
 
     def _rejoin_failed(self, change: Requeued) -> None:
+        """Before failed jobs return to the queue, have them put back into the order of their keys."""
         failed = self.state.partitions[change.partition].failed
         if failed and (offsets := [offset for offset in packed_offsets(change.jobs) if offset in failed]):
             self.chains.rejoin(change.partition, offsets)
 
     def _rejoin_revived(self, change: Buried) -> None:
+        """Have jobs that were sent back from the dead letters put back into the order of their keys."""
         if change.is_revived:
             self.chains.rejoin(change.partition, packed_offsets(change.jobs))
 
@@ -350,6 +367,7 @@ class Queue:
             self._promote()
 
     def _adopt_rate(self) -> None:
+        """Create, replace or remove the limiter for starts of jobs, so that it matches the setting `rate_max`."""
         if (limit := self.settings.rate_max) is None:
             self._rate = None
         elif self._rate is None or self._rate.per_second != limit:
@@ -358,16 +376,17 @@ class Queue:
 
     @property
     def has_due_jobs(self) -> bool:
-        """Whether more jobs are about to become ready."""
+        """Whether a due time or a deadline may have passed that the queue has yet to act on."""
         return self._due_ms <= self._clock.now_ms()
 
     def _note_due(self, due_ms: int) -> None:
-        """Make sure that the timer runs at this time."""
+        """Make sure that the queue looks at its delayed jobs and deadlines by the date `due_ms`."""
         if due_ms < self._due_ms:
             self._due_ms = due_ms
             self._set_timer(min(_TIMER_MAX_S, (due_ms - self._clock.now_ms()) / 1000))
 
     def _set_timer(self, delay_s: float) -> None:
+        """Make the queue's timer run in `delay_s` seconds, unless it is already set to run earlier."""
         time_s = self._clock.monotonic() + delay_s
         if time_s < self._timer_s and self.closed is None:
             if self._timer is not None:
@@ -376,6 +395,10 @@ class Queue:
             self._timer = asyncio.get_running_loop().call_later(max(0.0, delay_s), self._on_timer)
 
     def _on_timer(self) -> None:
+        """Expire locks and make due jobs ready, and set the timer again.
+
+        If a rate limit or a filling batch may be holding jobs back, this also wakes the workers.
+        """
         self._timer, self._timer_s = None, float("inf")
         self.advance()
         delay_s = self._expiry_s - self._lock_clock.monotonic()
@@ -386,7 +409,11 @@ class Queue:
             self.wake()
 
     def _promote(self) -> None:
-        """Make due jobs ready, and blocked ones if keys no longer matter. It continues in the next turn if need be."""
+        """Drop the jobs that have passed their deadlines, make due jobs ready, and wake workers for them.
+
+        If the queue no longer runs keys in order, blocked jobs become ready too. After about `JOBS_PER_STEP` jobs, the
+        work continues in the next turn of the event loop.
+        """
         now_ms = self._clock.now_ms()
         budget = JOBS_PER_STEP
         partitions = self.state.partitions.values()
@@ -411,7 +438,10 @@ class Queue:
         self.wake()
 
     def _expire_jobs(self, index: int, offsets: Iterable[int]) -> None:
-        """Drop those of these jobs that have not started."""
+        """End jobs whose deadlines have passed as expired, unless they have started.
+
+        A job in its first attempt is checked again later, since its worker may still give it back.
+        """
         jobs = self.state.partitions[index]
         for offset in offsets:
             if jobs.is_unstarted(offset):
@@ -424,6 +454,7 @@ class Queue:
         self.apply(FactsSet(self.state.number, id.partition, {"deadlines": pack_run([id.offset], deadline_ms)}))
 
     def _expire_locks(self) -> None:
+        """End the locks whose time is up, for about `JOBS_PER_STEP` jobs at most, and note when to look again."""
         now_s = self._lock_clock.monotonic()
         now_ms = self._clock.now_ms()
         locks = [lock for lock in self.state.locks() if lock not in self._undelivered]
@@ -440,7 +471,11 @@ class Queue:
         self.wake()
 
     def _expire_lock(self, lock: Lock, expired_ms: int) -> None:
-        """Prefetched jobs may not have started, and those of a batch may be harmless. Both keep their attempts."""
+        """Take the jobs of an expired lock away from their worker, and retry them as after a crash.
+
+        Prefetched jobs and the jobs of a batch go back without using an attempt: the former may not have started, and
+        most of the latter are probably harmless.
+        """
         spared = set(self.followers.behind(lock.partition, lock.attempts))
         if lock.keeps_attempts:
             spared.update(lock.attempts)
@@ -466,7 +501,7 @@ class Queue:
     # -- handing out jobs ----------------------------------------------------------------------------------------------
 
     def waiting_workers(self) -> list[Demand]:
-        """The `waiters`, without those that only keep their places between two polls."""
+        """The demands of the waiting workers, without those that only keep their places between two polls."""
         return [demand for demand in self.waiters if not demand.is_between_polls]
 
     def workers(self) -> dict[str, WorkerProfile]:
@@ -489,7 +524,10 @@ class Queue:
         return count
 
     def capacity(self, *, is_batch: bool = False) -> int:
-        """How many more jobs may start now in the whole queue: by themselves, or as one batch."""
+        """How many more jobs the queue's limits allow to start now: singly, or with `is_batch` as one batch.
+
+        The limits are a pause, the rate, `running_max`, and the memory for results that have yet to be moved.
+        """
         if self.state.is_paused or self.state.unmoved_size > JOB_RESULTS_UNMOVED_SIZE:
             return 0
         if self.settings.never_skips and self._has_unreadable_jobs:
@@ -505,12 +543,14 @@ class Queue:
         return min(count, self.settings.running_max - self._running_count())
 
     def _running_count(self) -> int:
+        """How many jobs are locked by workers, in all partitions."""
         return sum([len(jobs.running) for jobs in self.state.partitions.values()])
 
     def _room_for_results(self) -> int:
-        """How many more jobs may start while large results wait to be moved, if theirs are as large as the newest.
+        """How many more jobs may start before their results would exceed the memory for unmoved results.
 
-        Outcomes never wait for memory, so this is the last point at which their number can be limited.
+        This assumes that their results are as large as the newest ones, and returns NEVER if those are small. Outcomes
+        never wait for memory, so the start of a job is the last point at which results can be limited.
         """
         values = (result.value for result in reversed(self.state.unmoved_results.values()))
         size = max(map(len, filter(None, itertools.islice(values, _RESULTS_SAMPLED))), default=0)
@@ -521,6 +561,7 @@ class Queue:
 
     @property
     def _has_unreadable_jobs(self) -> bool:
+        """Whether the messages of any unfinished jobs are damaged, or cannot be read for another reason."""
         return "damage" in self.problems or any(jobs.unreadable.count for jobs in self.state.partitions.values())
 
     def eligible_count(self, jobs: PartitionState, *, is_batch: bool = False) -> int:
@@ -549,7 +590,7 @@ class Queue:
         return ""
 
     def backpressure_problems(self) -> list[str]:
-        """A message for reports if the queue waits for its results to be moved."""
+        """A list with the message for reports if unmoved results keep the queue from handing out jobs; else empty."""
         if self.state.unmoved_size <= JOB_RESULTS_UNMOVED_SIZE:
             return []
         return [f"no jobs are handed out while {self.state.unmoved_size} bytes of results wait to be stored"]
@@ -575,7 +616,11 @@ class Queue:
         return max(0, self.settings.partition_locks_max - len(jobs.running))
 
     def wake(self) -> None:
-        """Wake as many workers as it takes to hand out the available jobs. Each calls this again when it ends."""
+        """Wake as many waiting workers as it takes to hand out the available jobs.
+
+        Each woken worker makes a take, and calls this again when that ends. If the rate limit allows no job now, the
+        timer is set instead.
+        """
         if not self.waiters:
             return
         lacks_keys = self.lacks_keys and any(jobs.blocked.count for jobs in self.state.partitions.values())
@@ -603,12 +648,16 @@ class Queue:
             demand.wake()
 
     def batching_of(self, request: TakeRequest) -> Batching | None:
-        """Which batches a worker gets, if any. An older broker that takes the queue over has to know their locks."""
+        """The batches that a worker wants from this queue; None if it gets single jobs.
+
+        No batches are made until all brokers of a cluster understand their locks, since any broker may take the queue
+        over.
+        """
         knows_locks = MemberFeature.KNOWS_PREFETCH in self.context.logs.cluster.membership.features
         return request.batching.get(self.state.topic) if knows_locks else None
 
     def full_batch_count(self, index: int, request: TakeRequest, batching: Batching) -> int:
-        """With how many jobs the next batch of a partition can grow no further."""
+        """How many jobs make a full batch in a partition, given the worker's wish and the limits on count and size."""
         size_max = min(request.size_max, self.context.logs.transit.answer_size_max)
         fitting_count = self.batches.filling.count_within(index, size_max)
         return min(batching.size, ceiling_of(self.settings).job_count, fitting_count)
@@ -644,11 +693,11 @@ class Queue:
         return wait_s > 0
 
     def next_ordinary_jobs(self, index: int, demand: Demand, batching: Batching | None) -> list[int]:
-        """The jobs of a partition that a waiting worker gets next; empty if any of them needs the care of a take.
+        """The offsets of the jobs that a waiting worker gets next from a partition; empty if they need a take.
 
-        A take compares priorities, offers parked jobs, and sends a job alone that may crash its worker. It also waits
-        for a commit if a job has passed the gate, or follows another job with the same key. With `batching`, the jobs
-        are one batch, unless a take has to choose the jobs of that batch or its time.
+        A take is needed to compare priorities, to offer parked jobs, and for a job that has had an attempt, which may
+        have to run alone. A take also waits for a commit if a job has passed the gate, or the queue runs keys in order.
+        With `batching`, the jobs are one batch, unless a take has to choose the jobs of that batch or its time.
         """
         partitions = demand.request.topics[self.state.topic]
         if partitions is not None and index not in partitions:
@@ -693,7 +742,7 @@ class Queue:
         demand.receive(self.taken(lock, messages, demand.request, is_plain=is_plain))
 
     def taken(self, lock: Lock, messages: Selection, request: TakeRequest, *, is_plain: bool) -> Taken:
-        """Count the jobs of a lock as taken, and return them as their worker gets them."""
+        """Count the jobs of a lock as taken, and build the `Taken` that carries their messages to the worker."""
         self.counters.taken += len(messages.found)
         payloads = messages.payloads() if request.wants_values else None
         if payloads is not None:
@@ -744,7 +793,7 @@ class Queue:
         return False
 
     def is_suspect(self, index: int, offset: int, attempts: int) -> bool:
-        """Whether a job that has failed so often is handed out alone, as it may be what crashes its workers."""
+        """Whether a job with this many used attempts may be crashing its workers, and so is handed out alone."""
         jobs = self.state.partitions[index]
         harmless = jobs.setbacks.of(offset).harmless if jobs.setbacks.count else 0
         return attempts - harmless >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
@@ -752,7 +801,8 @@ class Queue:
     def next_jobs(self, index: int, count: int, *, is_batch: bool = False) -> tuple[list[int], list[int]]:
         """The offsets and the used attempts of up to `count` of a partition's most urgent jobs that can start now.
 
-        With keys in order, it leaves out jobs for which keys are unread, and may block some that seemed to be ready.
+        If the queue runs keys in order, jobs are left out until the keys before them have been read, and ready jobs
+        that turn out to be behind another job with their key are blocked.
         """
         jobs = self.state.partitions[index]
         if jobs.deadlines.count:
@@ -775,7 +825,11 @@ class Queue:
         return offsets, attempts
 
     def lock_jobs(self, index: int, request: TakeRequest, credit: int) -> Lock | None:
-        """Lock the `next_jobs`. `credit` is how many the request still lacks. If it only blocks jobs, call it again."""
+        """Lock up to `credit` of a partition's next jobs for a request. Returns None if there are none to lock.
+
+        A suspect is locked only alone, for a request that has no other job yet. If this returns None after blocking
+        jobs that wait for their keys, another call may find more. The lock cannot expire before `deliver` is called.
+        """
         offsets, attempts = self.next_jobs(index, credit)
         if any(attempts):
             for number, tried in enumerate(attempts):
@@ -794,7 +848,10 @@ class Queue:
         return lock
 
     def lock_batch(self, index: int, request: TakeRequest, batching: Batching) -> Lock | None:
-        """Lock jobs for one slot: a batch if one is due, or a job that cannot be in any."""
+        """Lock jobs for one slot of a handler that takes batches: a batch, or a single job that cannot be in one.
+
+        Returns None if no job can start, or the batch has to wait for longer.
+        """
         jobs = self.state.partitions[index]
         if not jobs.ready.count or self._batch_wait_s(index, request, batching):
             return None
@@ -832,7 +889,11 @@ class Queue:
     def lock_chosen(
         self, index: int, request: TakeRequest, attempts: dict[int, int], after: dict[int, int], *, is_batch: bool
     ) -> Lock:
-        """Lock the jobs that prefetch.py or batches.py has chosen."""
+        """Lock the jobs that prefetch.py or batches.py has chosen. If this lock expires, its jobs keep their attempts.
+
+        `attempts` has the number of each job's attempt, by offset. `after` says which job has to succeed before another
+        job with the same key may start.
+        """
         lock = self._new_lock(index, request, request.id, request.count_max, attempts)
         lock.keeps_attempts = True
         lock.is_batch = is_batch
@@ -843,12 +904,19 @@ class Queue:
         return lock
 
     def deliver(self, lock: Lock) -> None:
-        """Start the time of either kind of lock, whose request is over. A slow disk must not have used it up."""
+        """Let a lock's time count from now, as its jobs are being sent to the worker.
+
+        The time for reading the messages and storing the lock does not count, so a slow disk cannot use a lock up.
+        """
         self._undelivered.discard(lock)
         self._start_lock(lock)
 
     def _new_lock(self, index: int, request: TakeRequest, id: int, credit: int, attempts: dict[int, int]) -> Lock:
-        """Start a lock for a request that now has this id, and still lacks `credit` jobs. The caller stores it."""
+        """Create a lock with a new token for these jobs, and count them against the rate limit.
+
+        `id` is the request's present id, and `credit` is how many jobs the request still lacks. The caller applies the
+        change `Locked`.
+        """
         if self._rate is not None:
             self._rate.spend(len(attempts))
         self._token += 1
@@ -959,7 +1027,10 @@ class Queue:
     # -- running jobs --------------------------------------------------------------------------------------------------
 
     def check_room_for(self, results: Collection[bytes]) -> None:
-        """A single result may take the queue past its limit, but several may not. Raises: Throttled."""
+        """Check that the queue has memory for these results until they are moved. Raises: Throttled.
+
+        A single result may take the queue past its limit, but several may not.
+        """
         size = sum(map(len, results)) if len(results) > 1 else 0
         if self.state.unmoved_size + size > UNMOVED_SIZE_MAX:
             problem = self.problems.get("results", "results arrive faster than a quota or the disk allows")
@@ -972,7 +1043,10 @@ class Queue:
                 self.outcomes.give_back(lock, list(lock.attempts))
 
     def extend(self, lock: Lock, offsets: list[int], duration_ms: int) -> None:
-        """Let a lock hold these jobs for so long from now on."""
+        """Renew the lock of these jobs, so that it expires `duration_ms` from now.
+
+        The lock's other jobs keep their time. A change is stored only if the lock is split or gets another duration.
+        """
         if len(offsets) < len(lock.attempts) or duration_ms != lock.duration_ms:
             attempts = {offset: lock.attempts[offset] for offset in offsets}
             workers = {offset: lock.workers[offset] for offset in offsets if offset in lock.workers}
@@ -993,7 +1067,7 @@ class Queue:
         self.cancelled.forget_old(now_ms)
 
     def wake_job_waiters(self) -> None:
-        """Wake those whose jobs have ended without being named, as purged jobs do."""
+        """Wake the requests that wait for jobs which have ended without a change that names them, as in a purge."""
         for id in self.job_waiters.by_key:
             jobs = self.state.partitions.get(id.partition)
             if jobs is not None and jobs.has_read(id.offset) and jobs.state_of(id.offset) in {None, JobState.DEAD}:

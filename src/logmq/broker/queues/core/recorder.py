@@ -38,7 +38,10 @@ class Recorder:
 
     @property
     def is_on(self) -> bool:
-        """Whether new records are made. The summary needs those of a handler, even if the queue keeps none."""
+        """Whether records are made now: they are needed, and the unmoved ones are within their limit.
+
+        The queue of a handler needs records for its summary, even if it keeps none.
+        """
         is_needed = self._is_wanted() or self._state.summary.handler is not None
         return is_needed and self._state.unmoved_size <= UNMOVED_SIZE_MAX
 
@@ -62,7 +65,7 @@ class Recorder:
         return self._records(lock.partition, suffix, self._ends_of(lock, offsets, outcome, error))
 
     def of_cancelled(self, index: int, offsets: list[int]) -> list[JobResult]:
-        """The records of jobs that are cancelled while they do not run. They may be thousands, so they share one."""
+        """Return one shared record for jobs that are cancelled while they do not run, since they may be thousands."""
         if not (offsets and self.is_on):
             return []
         jobs = self._state.partitions[index]
@@ -137,19 +140,24 @@ class Recorder:
         return ends
 
     def _records(self, index: int, suffix: bytes, ends: list[JobEnd]) -> list[JobResult]:
+        """Wrap each end as a record without a result. Its key is the key of its first job, followed by `suffix`."""
         now_ms = self._clock.now_ms()
         keys = self._state.result_keys(index, [end.offsets[0] for end in ends])
         return [JobResult(key + suffix, None, now_ms, "", end) for key, end in zip(keys, ends, strict=True)]
 
 
 def _with_returns(end: JobEnd, jobs: PartitionState) -> JobEnd:
+    """Add to the end of a job how often the job was snoozed or interrupted."""
     returns = jobs.returns.of(end.offsets[0])
     is_restart = end.is_restart or returns.snoozes + returns.interruptions > 0
     return replace(end, snoozes=returns.snoozes, interruptions=returns.interruptions, is_restart=is_restart)
 
 
 def _letters(lists: Mapping[Destination, JobList], offsets: list[int]) -> list[tuple[Destination, dict[int, int]]]:
-    """Where the dead letters of those of these jobs are that are in `lists`."""
+    """Find the dead letters of these jobs in `lists`.
+
+    Returns each dead-letter partition that has any, with the offset of each letter by the offset of its job.
+    """
     letters = []
     for destination, jobs in lists.items():
         entries = filter(None, map(jobs.get, offsets)) if jobs.count else ()

@@ -54,10 +54,11 @@ class Gate(QueueGate):
         """How far the queues had read when missing parents were last looked up for a tool."""
 
     def queues(self) -> list[ServedQueue]:
-        """The queues in which parents can be."""
+        """The group's queues that are open and have their topic. The parents of a job can be in any of them."""
         return [one for one in self._all_queues() if one.queue.closed is None and not one.queue.awaits_topic]
 
     def _partitions(self) -> list[PartitionState]:
+        """The state of every partition in the group's open queues."""
         return [jobs for served in self.queues() for jobs in served.queue.state.partitions.values()]
 
     def restart(self) -> None:
@@ -68,12 +69,13 @@ class Gate(QueueGate):
             self._work.start()
 
     def _in_use(self) -> Conditions:
+        """Return the object that tracks the conditions of jobs, and create it when the first job needs it."""
         if self._conditions is None:
             self._conditions = Conditions(self.queues, self._announce_step, self._clock)
         return self._conditions
 
     def stop(self) -> None:
-        """Forget everything, and stop the background work."""
+        """Forget the conditions of all jobs, and stop the background work. The jobs stay gated in their queues."""
         self._work.cancel()
         self._resolving.cancel()
         if self._timer is not None:
@@ -102,7 +104,10 @@ class Gate(QueueGate):
         served.results.on_stored(self._note_recorded)
 
     def _note_read(self, queue: Queue, change: MessagesRead) -> None:
-        """Examine newly read jobs that have conditions, and tell the dependants of those that have failed."""
+        """Examine the newly read jobs that have conditions.
+
+        If messages have failed or were skipped as they were read, also tell the jobs that may wait for them as parents.
+        """
         if change.gated:
             self._examine(Source(queue, change.partition), change.gated)
         if self._conditions is None:
@@ -115,9 +120,9 @@ class Gate(QueueGate):
 
     @contextmanager
     def gathering(self, queue: Queue) -> Iterator[None]:
-        """Look at the jobs that are gated within the block only at its end.
+        """Within a block, collect the jobs that a queue gates, and examine them only at the block's end.
 
-        This needs the lock of the queue's intake.
+        The caller must hold the lock of the queue's intake.
         """
         self._gathered[queue] = []
         try:
@@ -128,19 +133,22 @@ class Gate(QueueGate):
                     self._examine(source, offsets)
 
     def describe(self, queue: Queue, index: int, messages: list[Message]) -> None:
-        """Take over what the intake has decoded of the jobs that it has just entered in the partition `index`."""
+        """Keep the conditions of newly entered jobs, which the intake has decoded, so that they are not read again."""
         self._in_use().describe(Source(queue, index), messages)
 
     def _note_requeued(self, queue: Queue, change: Requeued) -> None:
+        """Examine jobs that have been put back at the gate."""
         if change.is_gated:
             self._examine(Source(queue, change.partition), packed_offsets(change.jobs))
 
     def _note_revived(self, queue: Queue, change: Buried) -> None:
+        """Examine the jobs that have been sent back from the dead letters, if they now wait at the gate."""
         source = Source(queue, change.partition)
         if change.is_revived and (gated := list(filter(source.jobs.gated.get, packed_offsets(change.jobs)))):
             self._examine(source, gated)
 
     def _examine(self, source: Source, offsets: list[int]) -> None:
+        """Have the conditions of these gated jobs checked in the background. Within `gathering`, only collect them."""
         if source.queue in self._gathered:
             self._gathered[source.queue].append((source, offsets))
         else:
@@ -170,6 +178,7 @@ class Gate(QueueGate):
             self._start_if_due()
 
     def _start_if_due(self) -> None:
+        """Start the background work if the watch for parents has something to do at once."""
         if self._conditions is not None and not self._conditions.dependencies.watch.due_ms():
             self._work.start()
 
@@ -179,14 +188,16 @@ class Gate(QueueGate):
             self._resolving.start()
 
     async def _resolve_deadlocks(self) -> None:
+        """Search for children that hold up their own parents, and note it if that has changed the lines for keys."""
         conditions = self._conditions
         if conditions is not None and await conditions.deadlocks.resolve():
             conditions.exclusion.note_reordered()
 
     async def reclaim_keys(self, queue: Queue) -> None:
-        """Take exclusive keys from the jobs that key order blocks, if others can use them. Call it every second or so.
+        """Take exclusive keys away from jobs that are blocked by key order, if other jobs can use those keys.
 
-        The job that blocks one may itself be waiting for its key, so that neither would ever start.
+        The job that blocks such a job may itself be waiting for the exclusive key, so that neither would ever start.
+        Call this every second or so.
         """
         conditions = self._conditions
         if conditions is not None and any(jobs.blocked.count for jobs in queue.state.partitions.values()):
@@ -262,6 +273,7 @@ class Gate(QueueGate):
     # -- in the background ---------------------------------------------------------------------------------------------
 
     async def _run(self) -> None:
+        """Check conditions and release jobs for as long as anything is due. Then set a timer for the next due time."""
         conditions = self._conditions
         if conditions is None:
             return
@@ -288,10 +300,12 @@ class Gate(QueueGate):
             self._timer = asyncio.get_running_loop().call_later(delay_s, self._work.start)
 
     def _announce_step(self) -> None:
+        """Wake the callers of `settle`, so that they check whether their wait is over."""
         self._has_stepped.set()
         self._has_stepped.clear()
 
     async def _pause(self, error: LogMQError) -> None:
+        """Report a problem on each queue with gated jobs, and wait before the conditions are checked again."""
         for served in self.queues():
             if any(jobs.gated.count for jobs in served.queue.state.partitions.values()):
                 served.queue.report_problem(_PROBLEM, f"jobs wait, since their conditions cannot be checked: {error}")
@@ -302,4 +316,5 @@ class Gate(QueueGate):
 
 
 def _same_key(holder: str | JobId) -> str:
+    """In words, the job that holds the exclusive key for which another job waits."""
     return f"job {holder}, which has the same key"

@@ -44,7 +44,11 @@ class Admission:
         self._clock = queue.context.clock
 
     def enter(self, progress: MessagesRead, found: list[Found], *, is_in_turn: bool) -> None:
-        """Store that a partition was read as far as `progress` says, together with the jobs that were found."""
+        """Enter the messages that were `found` in a partition as jobs, and move the cursor as `progress` says.
+
+        Each message becomes a ready, delayed, gated or failed job, or ends at once as a duplicate. `is_in_turn` is
+        False if earlier messages of the partition were skipped for these.
+        """
         index = progress.partition
         now_ms = self._clock.now_ms()
         new = NewJobs(self._exclusive_ms.get(index, 0))
@@ -82,7 +86,10 @@ class Admission:
             self.report_malformed(index, min(new.failed), new.failed[min(new.failed)].reason)
 
     def _with_dedup_ids(self, progress: MessagesRead, ids: Deduplication) -> tuple[MessagesRead, list[JobResult]]:
-        """The row with the new ids, and for each duplicate a record that names the first job with its id."""
+        """Add the new deduplication ids to a change. Returns that change, and a record for each duplicate.
+
+        Each record names the first job with the same id. There are no records unless the queue keeps them.
+        """
         if not self._queue.settings.keeps_records:
             return replace(progress, dedup_ids=ids.times_ms), []
 
@@ -90,7 +97,7 @@ class Admission:
         return row, self._queue.records.of_duplicates(progress.partition, ids.originals)
 
     def _join_chains(self, index: int, order: KeyOrder, messages: list[Message], found: list[Found]) -> None:
-        """Put the jobs of these messages into their chains, and those of the runs that were found."""
+        """In a queue that runs keys in order, put each new job behind the earlier jobs with the same key."""
         jobs = self._state.partitions[index]
         of_messages = {message.first_offset: message.key for message in messages}
         of_runs: Keys = {}
@@ -104,7 +111,10 @@ class Admission:
             order.add(keys, jobs.running.keys())
 
     def _failure_of(self, index: int, batch: UnreadableBatch) -> Failure:
-        """One dead job stands for the whole batch, since a few bytes can claim to be billions of messages."""
+        """Return the failure for the first message of an unreadable batch, and report the other messages as lost.
+
+        One dead job stands for the whole batch, since a few bytes can claim to be billions of messages.
+        """
         if others := batch.next_offset - batch.first_offset - 1:
             self.report_lost(others, f"in partition {index}, {batch}")
         return Failure(0, str(batch), self._clock.now_ms())
@@ -115,7 +125,10 @@ class Admission:
         self._queue.report_problem("messages", f"the messages of up to {count} jobs are deleted or unreadable: {cause}")
 
     def report_malformed(self, index: int, offset: int, reason: str) -> None:
-        """Report the first job that can never run. A group without dead letters would otherwise leave no trace."""
+        """Report a problem for the first job with a malformed message, if the queue has no dead-letter topic.
+
+        Such a job would otherwise be discarded without a trace.
+        """
         if "malformed" not in self._queue.problems and not self._queue.settings.dead_letter_topic:
             problem = f"jobs with malformed messages are discarded, starting with {JobId(index, offset)}: {reason}"
             self._queue.report_problem("malformed", problem)

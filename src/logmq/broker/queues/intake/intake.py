@@ -48,7 +48,10 @@ _IDS_AT_ONCE = 20_000
 
 
 def _is_worth_a_read(window: Window, count: int) -> bool:
-    """Whether decoding so many messages takes longer than splitting their batch, which the next read has to repeat."""
+    """Whether it pays to stop in the middle of a window after decoding `count` of its messages.
+
+    The next read has to split the same batch again, so stopping pays only if no batch is much larger than `count`.
+    """
     return all(header.record_count <= 10 * count for _, header in window.headers)
 
 
@@ -61,7 +64,7 @@ class Intake:
     """Follows a queue's topic, and decides which of its messages to read when. Not thread-safe."""
 
     def __init__(self, queue: Queue, damage: Damage, hand_out: Callable[[TopicMetadata], None]) -> None:
-        """`hand_out` serves the waiting workers, after a commit has brought new jobs."""
+        """Start to follow the queue's topic. `hand_out` serves the waiting workers when a commit has brought jobs."""
         self.lock = asyncio.Lock()
         """Held while messages are read, and by whoever else moves a cursor or adds jobs."""
         self._taken_s = float("-inf")
@@ -95,7 +98,7 @@ class Intake:
     # -- the positions in partitions -----------------------------------------------------------------------------------
 
     def _position(self, index: int) -> int:
-        """The offset that is read next: the cursor, or one in a gap before it."""
+        """The offset at which a partition is read next: the first readable offset in a gap, or else the cursor."""
         jobs = self._state.partitions[index]
         return self._damage.unread(index).start if jobs.gaps else jobs.cursor
 
@@ -104,7 +107,10 @@ class Intake:
         return self.backlog.end_of(self.backlog.bounds(index) or Bounds(0, 0, 0, 0))
 
     def _behind(self, indexes: Collection[int]) -> list[int]:
-        """The partitions among `indexes` that may have unread messages."""
+        """Return the partitions among `indexes` that may have unread messages.
+
+        For each other partition, note that its next messages arrive after this moment.
+        """
         behind = []
         for index in indexes:
             bounds = self.backlog.bounds(index)
@@ -119,7 +125,7 @@ class Intake:
         return self.backlog.count(topic, index) + self.unstable.unread_count(index)
 
     def _with_capacity(self, topic: TopicMetadata) -> list[int]:
-        """The partitions in which the queue reads ahead."""
+        """The indexes of the partitions of which the queue may read more messages now."""
         return [index for index in range(topic.partition_count) if self._has_capacity(topic, index)]
 
     def _has_capacity(self, topic: TopicMetadata, index: int) -> bool:
@@ -130,7 +136,10 @@ class Intake:
         return jobs.ready.count + jobs.blocked.count < _read_ahead_count(topic)
 
     async def refresh(self) -> TopicMetadata:
-        """The topic, after asking the leaders of its partitions where they end. Raises: UnknownTopic, Unavailable."""
+        """Ask the leaders of the topic's partitions where those end, and return the topic.
+
+        Raises: UnknownTopic, Unavailable, PartitionUnreadable.
+        """
         partitions = self._queue.topic().partitions()
         try:
             await self._logs.refresh_bounds(partitions)
@@ -142,7 +151,10 @@ class Intake:
     # -- on request ----------------------------------------------------------------------------------------------------
 
     def note_take(self) -> None:
-        """Note that a worker asks for jobs. After a quiet time it may wait for the priorities in a backlog again."""
+        """Note that a worker asks for jobs.
+
+        If no worker has asked for a while, the limit on waiting for the priorities in a backlog starts afresh.
+        """
         now_s = self._clock.monotonic()
         if self._catch_up_end_s is not None and now_s > max(self._taken_s, self._catch_up_end_s) + _IDLE_AFTER_S:
             self._catch_up_end_s = None
@@ -151,7 +163,8 @@ class Intake:
     async def fill(self, partitions: Collection[int] | None, count: int, *, is_refreshed: bool = False) -> None:
         """Read until `count` jobs are ready in these partitions, or to their end. Raises: UnknownTopic, Unavailable.
 
-        `is_refreshed` says that the caller has just asked their leaders where they end.
+        With None for `partitions`, all are read. `is_refreshed` says that the caller has just asked the partitions'
+        leaders where they end.
         """
         queue = self._queue
         if not (self._logs.alone or is_refreshed or queue.ready_count(partitions)):
@@ -171,7 +184,10 @@ class Intake:
                 await asyncio.sleep(0)
 
     async def fill_batches(self, topic: TopicMetadata, full_count: Callable[[int], int]) -> None:
-        """Read until each partition has the jobs for a full batch. `full_count` says how many, by its index."""
+        """Read until each partition has enough jobs for a full batch, but only about `BATCH_READS` chunks in all.
+
+        `full_count` takes the index of a partition, and returns how many jobs make a full batch there.
+        """
         partitions = self._state.partitions
         filling = self._queue.batches.filling
         reads_left = BATCH_READS
@@ -186,9 +202,10 @@ class Intake:
             reads_left -= len(short)
 
     async def find_priorities(self, topic: TopicMetadata, partitions: Collection[int] | None, count: int) -> None:
-        """Read the messages so far that may be among the `count` most urgent jobs. Raises: as `fill`.
+        """Search the backlog for priorities, and read the messages that may be among the `count` most urgent jobs.
 
-        If that takes long, it continues in the background. Later calls do not wait until the queue has caught up.
+        After `QUEUE_CATCH_UP_S`, the search continues in the background, and later calls return without waiting for it.
+        Raises: as `fill`.
         """
         if not self._logs.alone and (self._state.has_priorities or self._has_backlog(topic)):
             await self.refresh()
@@ -204,21 +221,29 @@ class Intake:
         self._catch_up_end_s = None
 
     def may_have_urgent_jobs(self, topic: TopicMetadata, count: int) -> bool:
-        """On a single broker, whether `find_priorities` has anything to do."""
+        """Whether unread messages may be more urgent than the next `count` ready jobs. Only for a single broker."""
         if topic.format is Format.PLAIN or self._has_read_all(topic):
             return False
         return self._catch_up_end_s is not None or bool(self._to_catch_up(range(topic.partition_count), count))
 
     def _has_read_all(self, topic: TopicMetadata) -> bool:
-        """Whether the intake waits at the end of every partition. This is quicker than looking at each."""
+        """Whether the intake waits at the end of every partition, with no new messages to enter.
+
+        This is quicker than looking at the bounds of each partition.
+        """
         watches_all = self._watch is not None and len(self._watch[1]) == topic.partition_count
         return watches_all and not self._arrived and not self._queue.context.ends.has_pending_commit(topic.name)
 
     def _has_backlog(self, topic: TopicMetadata) -> bool:
+        """Whether any partition has so many jobs in memory that the queue has stopped reading ahead in it."""
         return len(self._with_capacity(topic)) < topic.partition_count
 
     def _to_catch_up(self, indexes: Collection[int], count: int) -> dict[int, int]:
-        """The ends of those partitions that have messages to search, or urgent ones to read."""
+        """Find the partitions that have messages to search for priorities, or urgent messages to read.
+
+        A message is urgent if it may be among the `count` next jobs. Returns the end offset of each such partition, by
+        its index.
+        """
         lookahead = self._lookahead
         ends = {}
         for index in indexes:
@@ -231,7 +256,10 @@ class Intake:
         return ends
 
     async def _catch_up(self, ends: dict[int, int], count: int, end_s: float) -> bool:
-        """Search partitions in turns, and read what is urgent. Returns whether it was done by the time `end_s`."""
+        """Search partitions for priorities, a chunk of each in turn, and read the messages that are urgent.
+
+        `ends` has the offset at which to stop in each partition. Returns False if the time `end_s` has come first.
+        """
         failure = None
         turns = deque(ends)
         async with self._lock_urgently():  # throughout, since reading ahead would take most of the time otherwise
@@ -253,7 +281,10 @@ class Intake:
 
     @asynccontextmanager
     async def _lock_urgently(self) -> AsyncIterator[None]:
-        """Hold the lock, and ask `_read` to release it soon. Decoding a compressed chunk can take seconds."""
+        """Hold the intake's lock within a block, and ask a `_read` that has the lock to release it soon.
+
+        Otherwise the wait could be long, since decoding a compressed chunk can take seconds.
+        """
         self._catch_up_count += 1
         try:
             async with self.lock:
@@ -262,11 +293,17 @@ class Intake:
             self._catch_up_count -= 1
 
     def _should_give_way(self) -> bool:
-        """Whether `_read` should leave its partitions to a catch-up, which reads them only if there are priorities."""
+        """Whether `_read` should stop early, because a search for priorities is waiting for the lock.
+
+        Without priorities in the queue, that search would read no jobs, so `_read` goes on.
+        """
         return self._catch_up_count > 0 and self._state.has_priorities
 
     async def _catch_up_chunk(self, index: int, end: int, count: int) -> bool:
-        """Search or read one chunk before the offset `end`. Returns whether it got any further."""
+        """Search the next chunk before the offset `end` for priorities, or else read the most urgent chunk.
+
+        Returns whether that has made any progress.
+        """
         lookahead = self._lookahead
         if (start := lookahead.position(index)) < end:
             await lookahead.search(index)
@@ -279,7 +316,10 @@ class Intake:
         return self._damage.unread(index, unread.start).start != unread.start
 
     async def read_ahead(self) -> None:
-        """Do now what the background task would do for the messages stored so far. Raises: as `fill`."""
+        """Read the messages stored so far, up to the limit on reading ahead, without waiting for the background task.
+
+        The backlog that remains is measured afterwards. Raises: as `fill`.
+        """
         topic = await self.refresh()
         ends = {index: self._end(index) for index in range(topic.partition_count)}
         while behind := [index for index in self._with_capacity(topic) if self._position(index) < ends[index]]:
@@ -303,7 +343,10 @@ class Intake:
             await self._read_out_of_turn(index, choose)
 
     async def read_jobs(self, index: int, offsets: list[int]) -> None:
-        """Read these ascending offsets of a backlog with priorities, and little else. Raises: as `fill`."""
+        """Read the messages at these ascending offsets out of turn, and as few others as possible.
+
+        This does nothing unless the queue has priorities. Raises: as `fill`.
+        """
         if not self._state.has_priorities:
             return
         end = min(self._end(index), offsets[-1] + 1)
@@ -313,7 +356,7 @@ class Intake:
         await self._read_out_of_turn(index, partial(self._lookahead.range_with, index, self._end(index), offsets))
 
     async def _read_out_of_turn(self, index: int, choose: Callable[[], Range | None]) -> None:
-        """Read the ranges that `choose` returns, until there is none."""
+        """Read the ranges of a partition that `choose` returns, until it returns None or a read makes no progress."""
         while choose():
             async with self.lock:
                 if (unread := choose()) is None:  # it was read during the wait for the lock
@@ -325,14 +368,20 @@ class Intake:
             await asyncio.sleep(0)
 
     async def read_duplicates(self) -> None:
-        """Merge what has just arrived into the unique jobs that are about to start. Raises: as `fill`."""
+        """Read newly arrived messages, so that duplicates among them are merged before their unique jobs start.
+
+        Raises: as `fill`.
+        """
         if behind := self._behind(self._with_capacity(self._queue.topic())):
             await self._read(behind)
         if self._queue.gate.has_unexamined_jobs:
             await self._queue.gate.settle(self._queue, until=lambda: not self._queue.gate.has_unexamined_jobs)
 
     async def read_latest(self) -> None:
-        """Read the next chunk of each partition, which is all unless there is a backlog. Raises: as `fill`."""
+        """Read the next chunk of each partition, and so all new messages unless there is a backlog.
+
+        Raises: as `fill`.
+        """
         topic = self._queue.topic()
         if behind := self._behind(self._with_capacity(topic)):
             await self._read(behind)
@@ -363,6 +412,11 @@ class Intake:
     # -- in the background ---------------------------------------------------------------------------------------------
 
     async def _follow(self) -> None:
+        """The background task: read new messages into the queue, and wait whenever there are none or enough are ready.
+
+        While no worker is waiting, it reads new messages only every `_IDLE_PAUSE_S`. After an error, it pauses and
+        tries again.
+        """
         loop = asyncio.get_running_loop()
         read_s = float("-inf")
         while True:
@@ -385,6 +439,7 @@ class Intake:
                 await asyncio.sleep(QUEUE_RETRY_S)  # a worker that asks gets the error itself
 
     async def _catch_up_alone(self) -> None:
+        """Search the backlog for priorities in the background, in short turns, until all of it has been searched."""
         with suppress(LogMQError):  # a worker that asks gets the error itself
             topic = self._queue.topic()
             with suppress(PartitionUnreadable):
@@ -395,7 +450,11 @@ class Intake:
             self._catch_up_end_s = None
 
     async def _wait(self, indexes: list[int], timeout_s: float | None = None) -> bool:
-        """Wait for new messages in these partitions. Returns False after the timeout or an interruption."""
+        """Wait until there are messages to read from the log in these partitions.
+
+        On a single broker, `_receive` enters ordinary messages meanwhile, without ending the wait. With no partitions,
+        this only pauses. Returns False after the timeout or a call of `_interrupt`.
+        """
         uncommitted = self._queue.settings.reads_uncommitted
         try:
             async with asyncio.timeout(timeout_s) as timeout:
@@ -415,9 +474,10 @@ class Intake:
         return True
 
     def _receive(self, indexes: Collection[int], read: ReadArrival) -> bool:
-        """Note a commit to these partitions, and serve the waiting workers. Raises: UnknownTopic.
+        """Handle a commit to these partitions: enter the new messages from memory, and serve the waiting workers.
 
-        Returns False if the background task has to read the new messages from the log.
+        If all workers are busy, the messages are entered when a worker gets credit, or after `_IDLE_PAUSE_S`. Returns
+        False if the background task has to read the messages from the log instead. Raises: UnknownTopic.
         """
         queue = self._queue
         self._arrived.update(indexes)
@@ -436,7 +496,10 @@ class Intake:
         return False
 
     def _end_pause(self) -> None:
-        """Enter the messages that no worker has asked for, since some may be due, or be the parents of other jobs."""
+        """Enter the new messages for which no worker has had credit within `_IDLE_PAUSE_S`.
+
+        They cannot wait for a worker, since some may be due, or be the parents of other jobs.
+        """
         self._pause = None
         try:
             self.enter_arrivals()
@@ -452,7 +515,11 @@ class Intake:
             self._interrupt()
 
     def _enter(self, topic: TopicMetadata, read: ReadArrival) -> bool:
-        """Enter the new messages of all partitions that have had commits. Returns False if some need the log."""
+        """Make ready jobs of the new messages in memory, in all partitions that have had commits.
+
+        Returns False if some messages have to be read from the log instead, for example because they have job headers,
+        their partition has enough jobs in memory, or the queue runs keys in order.
+        """
         queue = self._queue
         if self._watch is None or self.lock.locked() or queue.settings.is_ordered or queue.chains.orders is not None:
             return False
@@ -480,7 +547,10 @@ class Intake:
         return self._watch is not None and bool(self._watch[1]) and not self._arrived
 
     def watch_again(self) -> None:
-        """Start the wait for new messages again if it no longer covers what it should. Raises: UnknownTopic."""
+        """Restart the wait for new messages if it covers the wrong partitions, or the isolation level has changed.
+
+        Raises: UnknownTopic.
+        """
         topic = self._queue.topic()
         if self._watch is None:
             return
@@ -497,6 +567,7 @@ class Intake:
         self._interrupt()
 
     def _interrupt(self) -> None:
+        """End the background task's wait for new messages, so that the task looks at the partitions again."""
         if self._watch is not None and not self._watch[0].expired():
             self._watch[0].reschedule(0)
         self._watch = None
@@ -530,7 +601,10 @@ class Intake:
     # -- reading -------------------------------------------------------------------------------------------------------
 
     async def _read(self, indexes: list[int]) -> None:
-        """Read one chunk of each of these partitions. If one cannot be read, the others still are."""
+        """Read one chunk of each of these partitions into the queue, and wake the workers for the new jobs.
+
+        If a partition cannot be read, the others are still read, and its error is raised afterwards.
+        """
         async with self.lock:
             with self._queue.gate.gathering(self._queue):
                 failure = await self._read_each(self._behind(indexes))
@@ -540,13 +614,16 @@ class Intake:
         await self._wait_for_gate()  # or it would read the whole backlog before any of these jobs is ready
 
     async def _wait_for_gate(self) -> None:
-        """Wait until those of the jobs just read are ready that have conditions and meet them."""
+        """If jobs with conditions have just been read, wait until the gate has released those that may run."""
         if self.admission.has_gated:
             self.admission.has_gated = False
             await self._queue.gate.settle(self._queue)
 
     async def _read_each(self, indexes: list[int]) -> LogMQError | None:
-        """Read these partitions in turn, and return the last failure."""
+        """Read one chunk of each of these partitions. Returns the last error of an unreadable partition, if any.
+
+        The caller must hold `lock`. This stops early if a search for priorities needs the lock.
+        """
         failure = None
         prefetcher = Prefetcher(self._logs.records, indexes, self._planned)
         for number, index in enumerate(indexes):
@@ -560,10 +637,15 @@ class Intake:
         return failure
 
     def _planned(self, index: int) -> PlannedRead:
+        """The next read of a partition, which the prefetcher may start in advance."""
         return PlannedRead(self.backlog.partition(index), self._position(index), READ_SIZE)
 
     async def _read_chunk(self, topic: TopicMetadata, index: int, unread: Range, may_stop: Callable[[], bool]) -> None:
-        """Read the first chunk of a range. If that takes several steps, `may_stop` is asked between them."""
+        """Read the first chunk of an unread range, and enter its messages as jobs.
+
+        A damaged range is skipped and left as a gap, and deleted messages are reported as lost. If decoding takes
+        several steps, `may_stop` is asked between them whether to leave the rest unread.
+        """
         queue = self._queue
         jobs = self._state.partitions[index]
         bounds = self.backlog.bounds(index)
@@ -600,7 +682,11 @@ class Intake:
             reader.keep((topic.id, index), window)
 
     def _progress(self, index: int, unread: Range, end: int, anchors: list[Anchor] | None = None) -> MessagesRead:
-        """The row, still without jobs, for having read a range up to `end`."""
+        """The change that says that the range `unread` has been read up to `end`. The caller adds the jobs.
+
+        It shortens a gap if the range is before the cursor. Otherwise it moves the cursor, and any messages that were
+        skipped become a gap.
+        """
         jobs = self._state.partitions[index]
         end = min(end, unread.end)
         if unread.end <= jobs.cursor:
@@ -609,7 +695,7 @@ class Intake:
         return MessagesRead(self._state.number, index, end, gaps=gaps, anchors=anchors)
 
     def _skip_damaged(self, index: int, damaged: Range) -> None:
-        """Go on after a damaged range, and leave a gap for what has not been read of it."""
+        """Move a partition's cursor past a damaged range, keep the unread part as a gap, and report the damage."""
         jobs = self._state.partitions[index]
         self._damage.note(index, damaged)
         if damaged.end > jobs.cursor:
@@ -620,7 +706,11 @@ class Intake:
         self._damage.report()
 
     def _anchors(self, index: int, window: Window, bounds: Bounds | None) -> list[Anchor] | None:
-        """The partition's anchors after this chunk. The early one is replaced when its message has been deleted."""
+        """The two anchors that a partition has after reading this window; None if they stay as they are.
+
+        An anchor is the offset and checksum of a batch, by which the queue notices if the topic's files are replaced.
+        The earlier anchor is kept until its message has been deleted, and the later one is the window's last batch.
+        """
         latest = window.anchor(len(window.offsets) - 1) if window.offsets else None
         if latest is None:
             return None

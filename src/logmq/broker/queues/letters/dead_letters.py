@@ -73,7 +73,7 @@ def reason_in(letter: BatchRecord) -> str:
 
 
 class DeadLetters:
-    """The dead letters of one queue. Belongs to the event loop's thread."""
+    """Moves the failed jobs of one queue to its dead-letter topic, and reads their messages. Not thread-safe."""
 
     def __init__(self, queue: Queue, damage: Damage) -> None:
         self.lookup = LetterLookup(queue)
@@ -96,7 +96,7 @@ class DeadLetters:
         self._start()
 
     def close(self) -> None:
-        """Let go of those who wait for a move."""
+        """End the wait of all callers of `wait`, because the queue is being closed."""
         self._release(self._waiting)
 
     def topic_name(self) -> str | None:
@@ -122,24 +122,28 @@ class DeadLetters:
             self._start()
 
     def _start(self) -> None:
+        """Start the background task that moves failed jobs, if there are any."""
         if self._has_work():
             self._moving.start()
 
     async def wait(self) -> None:
-        """Wait until the jobs that have failed so far are moved, unless something is in the way."""
+        """Wait until the jobs that have failed so far are in the dead-letter topic, or an error or quota intervenes."""
         if self._moving.is_running and "dead letters" not in self._queue.problems and self._queue.closed is None:
             self._waiting.append(asyncio.get_running_loop().create_future())
             await self._waiting[-1]
 
     def _has_work(self) -> bool:
+        """Whether the queue is open, and has failed jobs to move or an interrupted move to finish."""
         has_failed = any(jobs.failed for jobs in self._state.partitions.values())
         return self._queue.closed is None and (has_failed or self._state.move is not None)
 
     def _release(self, waiting: list[asyncio.Future[None]]) -> None:
+        """End the wait of these callers of `wait`."""
         for future in waiting:
             set_outcome(future, None, None)
 
     async def _run(self) -> None:
+        """Move failed jobs until none is left. After an error, report a problem and try again after a pause."""
         while self._has_work():
             waiting = self._waiting
             self._waiting = []
@@ -166,8 +170,9 @@ class DeadLetters:
     # -- moving --------------------------------------------------------------------------------------------------------
 
     async def _move_all(self) -> bool:
-        """Move the jobs that have failed by now. Returns whether some have to wait for a user's quota.
+        """Move all jobs that have failed by now to the dead-letter topic, after finishing any interrupted move.
 
+        If the queue has no such topic, the jobs are dropped. Returns whether some jobs have to wait for a user's quota.
         Raises: LogMQError, after moving all that can be moved.
         """
         if self._state.move is not None:
@@ -210,18 +215,25 @@ class DeadLetters:
         return failed
 
     def _charge(self, user: str, size: int) -> bool:
-        """Charge letters to a user's produce quota. Returns whether it is exceeded."""
+        """Charge `size` bytes of dead letters to a user's produce quota, and return whether the quota is exceeded."""
         users = self._context.users()
         return bool(user and users is not None and users.charge_produce(user, size))
 
     def _unread(self, index: int, offset: int, letter: BatchRecord) -> Damaged | None:
-        """The damage that keeps a letter from having the copy of its message, for which it has to wait."""
+        """The error for a letter that lacks the copy of its message because the message is damaged; otherwise None.
+
+        Such a job is not moved until its message can be read again.
+        """
         damaged = self._damage.around(index, offset)
         if damaged is None or not self._queue.settings.copies_dead_letters or _TIME_HEADER in dict(letter.headers):
             return None
         return Damaged(str(TopicPartition(self._state.topic, index)), *damaged)
 
     async def _open_target(self, name: str) -> TopicMetadata:
+        """Return the dead-letter topic with this name, after creating it if it is automatic and missing.
+
+        Raises: InvalidSetting, UnknownTopic or ValuesOnly, if the topic may not or cannot take the letters.
+        """
         source = self._queue.topic()
         topics = self._logs.topics
         if name == source.name:
@@ -242,7 +254,7 @@ class DeadLetters:
         return target
 
     def _check_rights(self, target: str) -> None:
-        """Dead letters are copied with the rights of the user who named their topic. Raises: InvalidSetting."""
+        """Check that the user who named the dead-letter topic may copy messages there. Raises: InvalidSetting."""
         users = self._context.users()
         source = self._state.topic
         if (named_by := self._queue.settings.dead_letter_topic_named_by) is not None:
@@ -258,6 +270,10 @@ class DeadLetters:
         return {offset: self._letter(index, offset, record, failed[offset]) for offset, record in records.items()}
 
     def _letter(self, index: int, offset: int, record: BatchRecord | None, failure: Failure) -> BatchRecord:
+        """Build the dead letter of a failed job, with headers that say which job has failed, how often and why.
+
+        The letter also has a copy of the job's message, `record`, if that exists and the queue's settings ask for it.
+        """
         facts = {"delivery.count": failure.attempts, "message": failure.reason}
         record = record if self._queue.settings.copies_dead_letters else None
         if record is not None:
@@ -268,6 +284,7 @@ class DeadLetters:
         return BatchRecord(0, 0, record.key, record.value, original_of(record, offset).headers + added)
 
     async def _move(self, index: int, letters: dict[int, BatchRecord], destination: Destination) -> None:
+        """Note in the queue's state that these letters are about to be moved (step 1), and then append them."""
         producer_id, epoch = await self._producer.next()
         move = Move(index, list(letters), destination, producer_id, epoch)
         self._queue.apply(Moving(self._state.number, move))
@@ -287,6 +304,7 @@ class DeadLetters:
             self._queue.apply(Moving(self._state.number, None))
 
     async def _append(self, move: Move, letters: list[BatchRecord]) -> None:
+        """Once the move is durable, append its letters to their topic (step 2), and note their offsets (step 3)."""
         await self._queue.log.flush()
         count = len(letters)
         now_ms = self._queue.context.clock.now_ms()
@@ -327,7 +345,10 @@ class DeadLetters:
         return None
 
     async def messages(self, index: int, offsets: list[int]) -> dict[int, BatchRecord | None]:
-        """The messages of the first of these jobs, from the topic or else from their dead letters."""
+        """Read the messages of the first of these jobs, as many as one read gives, and return them by offset.
+
+        If the topic no longer has a message, the job's dead letter stands in for it, or else None.
+        """
         return await self._messages(Selection(READ_SIZE), index, offsets)
 
     async def each_message(self, index: int, offsets: list[int]) -> AsyncIterator[tuple[int, BatchRecord | None]]:
@@ -347,7 +368,10 @@ class DeadLetters:
                 await asyncio.sleep(0)
 
     async def keys(self, index: int, offsets: list[int]) -> Keys:
-        """The keys of the same messages, most of which are not decoded. One that cannot be read has None."""
+        """Read the message keys of the first of these jobs, mostly without decoding the messages.
+
+        Returns the keys by offset, with None for a message that cannot be read.
+        """
         keys: Keys = {}
         selection = Selection(READ_SIZE, keys=keys)
         records = await self._messages(selection, index, offsets)
@@ -366,7 +390,10 @@ class DeadLetters:
     # -- keeping -------------------------------------------------------------------------------------------------------
 
     def needed(self, *, with_dead: bool) -> dict[str, dict[int, int]]:
-        """By topic and partition, the offset of the first letter of a job that was sent back, or also of a dead one."""
+        """By topic and partition, the offset from which retention has to keep this queue's dead letters.
+
+        The letters of jobs that were sent back count, and with `with_dead` also those of jobs that are still dead.
+        """
         needed: dict[str, dict[int, int]] = {}
         is_limited = self._context.registry.is_limited(self._state.group, self._state.topic)
         for jobs in self._state.partitions.values() if self._queue.settings.holds_retention and not is_limited else ():
@@ -402,6 +429,7 @@ class DeadLetters:
                 self._starts[destination] = start
 
     async def _forget_before(self, index: int, destination: Destination, start: int) -> None:
+        """Finish the dead jobs of a partition whose letters in `destination` were before the offset `start`."""
         dead = self._state.partitions[index].dead[destination]
         offset = 0
         while some := list(islice(dead.entries(offset), JOBS_PER_STEP)):

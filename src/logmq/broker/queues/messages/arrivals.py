@@ -129,7 +129,7 @@ class TopicEnds:
             self._loop.call_soon(self._hand_over, end)
 
     def _hand_over(self, end: _TopicEnd) -> None:
-        """Tell the waiting queues of the commits since the last hand-over, and decide when the next one is."""
+        """Tell the waiting queues of the commits since the last hand-over, and decide when the next hand-over is."""
         changed = end.changed
         end.changed = {}
         commit_count = max(changed.values(), default=0)
@@ -147,9 +147,10 @@ class TopicEnds:
             self._loop.call_later(pause_s, self._hand_over, end)
 
     def read(self, topic: TopicMetadata, index: int, offset: int) -> Arrival | None:
-        """All messages of a partition from an offset on, which the `JobReader` keeps for their workers.
+        """Read a partition from an offset to its end from memory, and describe those messages as ready jobs.
 
-        None unless they are few, ordinary, and in memory, with no transaction open. Raises: UnknownTopic.
+        The `JobReader` keeps the messages for the workers. Returns None if the messages have to be read from the log
+        instead: they are too many, are not ordinary or not in memory, or a transaction is open. Raises: UnknownTopic.
         """
         partition = TopicPartition(topic.name, index)
         bounds = self._store.bounds(partition)

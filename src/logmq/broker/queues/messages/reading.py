@@ -59,6 +59,7 @@ class _Payloads(Struct, frozen=True):
     window: Window
 
     def batch(self) -> bytes:
+        """Encode the messages as one record batch, with the time of their commit."""
         first = self.offsets[0]
         time_ms = self.window.commit_time_ms(first)
         return batch_of(
@@ -84,7 +85,10 @@ class _SoundBatch(Struct, frozen=True, gc=False):
 
 
 class Selection(Struct):
-    """What was read for some offsets. Those that are in neither list were left out because of the size limit."""
+    """The messages that were read for some offsets.
+
+    An offset that is neither in `found` nor in `missing` was left out because of the size limit.
+    """
 
     size_max: int
     needs_one: bool = True
@@ -117,7 +121,7 @@ class Selection(Struct):
         return offset < self.log_start_offset or offset in self.compacted
 
     def fits(self, size: int) -> bool:
-        """Whether it can take a single further message that needs so many bytes."""
+        """Whether the selection has room for one further message of `size` bytes."""
         return self.size + size <= self.size_max or (self.needs_one and not self.found)
 
     def add(self, batch: bytes, offsets: Sequence[int], size: int = 0) -> None:
@@ -184,7 +188,7 @@ class Positions:
         return self._by_header.get(header)
 
     def keep(self, split: Split) -> None:
-        """Keep those of a split."""
+        """Remember the record positions of a split batch, and forget the least recently used ones beyond the limit."""
         self._count += len(split.positions) - len(self._by_header.pop(split.header, ()))
         self._by_header[split.header] = split.positions
         while self._count > QUEUE_POSITIONS_COUNT:
@@ -231,12 +235,12 @@ class Window:
 
     @property
     def message_count(self) -> int:
-        """How many messages it has."""
+        """How many messages the window has."""
         return len(self.offsets) if self.is_plain else sum([header.record_count for _, header in self.headers])
 
     @property
     def expands(self) -> bool:
-        """Whether its compressed batches hold more than an uncompressed chunk would. They may hold gigabytes."""
+        """Whether the window's batches decompress to more than `READ_SIZE` bytes. They may hold gigabytes."""
         if self._expands is None:
             self._expands = not self.is_plain and not is_small(self.chunk.data, READ_SIZE)
         return self._expands
@@ -261,7 +265,10 @@ class Window:
         return next((mark.timestamp_ms for mark in self.chunk.marks if mark.offset > offset), NO_TIME)
 
     def select_ordinary(self) -> Selection | None:
-        """All messages, if they are sound, have no job headers, and are neither compressed nor in a transaction."""
+        """Select all messages of the window if they are ordinary, and otherwise return None.
+
+        Ordinary messages are well formed, have no job headers, and are neither compressed nor in a transaction.
+        """
         data = self.chunk.data
         selection = Selection(NEVER)
         if self.is_plain:
@@ -324,7 +331,10 @@ class Window:
         return []
 
     def _select_frames(self, offsets: list[int], into: Selection) -> None:
-        """Works on whole lists, since it runs for every job."""
+        """Add the messages at these offsets of a plain topic to a selection, until the selection is full.
+
+        This works on whole lists instead of single messages, since it runs for every job.
+        """
         if self._payloads is None:
             starts = [offset - self.chunk.first_offset for offset in self.offsets]
             payloads = frames.cut(self.chunk.data, starts, len(self.chunk.data))
@@ -390,7 +400,10 @@ class Window:
         return len(offsets)
 
     def _split_inline(self, header: BatchHeader, batch: bytes, into: Selection) -> Split | None:
-        """None if that would hold up the event loop. Raises: MalformedRecord, CannotDecompress."""
+        """Decompress a batch and find its records on the event loop; None if that would take too long there.
+
+        Raises: MalformedRecord, CannotDecompress.
+        """
         self._split = None
         if header.record_count > _INLINE_COUNT_MAX:
             return None
@@ -404,9 +417,11 @@ class Window:
         return split
 
     def _known(self, header: BatchHeader) -> array[int] | None:
+        """The remembered record positions of a large batch, if it has been split lately."""
         return self._positions.get(header) if header.record_count >= _LARGE_COUNT else None
 
     def _keep(self, split: Split) -> None:
+        """Keep a split batch for the next selection, and count its decompressed size as part of the window's."""
         self._split = split
         if split.header.record_count >= _LARGE_COUNT:
             self._positions.keep(split)
@@ -414,6 +429,7 @@ class Window:
 
 
 def _split(header: BatchHeader, batch: bytes, size_max: int, positions: array[int] | None) -> Split:
+    """Decompress a batch up to `size_max` bytes, and find its records unless their `positions` are known."""
     return Split(header, body_of(header, batch, size_max), positions)
 
 
@@ -422,7 +438,7 @@ _Source = tuple[int, int]
 
 
 class JobReader:
-    """Reads for all queues of a broker. Not thread-safe."""
+    """Reads the messages of jobs for all queues of a broker, and caches the latest chunks. Not thread-safe."""
 
     def __init__(self, logs: TopicLogs, config: Config) -> None:
         self.idle_turns = asyncio.Semaphore(_IDLE_QUEUES_PER_TURN)
@@ -446,7 +462,7 @@ class JobReader:
         self._new_source: _Source | None = None
 
     async def read(self, topic: TopicMetadata, index: int, offset: int, size_max: int, *, uncommitted: bool) -> Window:
-        """Read a chunk. Raises: as `RecordStore.read`."""
+        """Read a chunk of a partition from an offset on, and return the window on it. Raises: as `RecordStore.read`."""
         chunk = await read(self._logs, TopicPartition(topic.name, index), offset, size_max, uncommitted=uncommitted)
         return self.window_of(topic, index, chunk)
 
@@ -465,7 +481,10 @@ class JobReader:
         return await self.select_into(Selection(size_max, needs_one), topic, index, offsets)
 
     def select_cached(self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int) -> Selection | None:
-        """The messages at ascending offsets, on a single broker. None unless the cache has them all, and they fit."""
+        """Select the messages at ascending offsets from the cache, without waiting. Only for a single broker.
+
+        Returns None unless the cache has all the messages, and they fit into `size_max` bytes.
+        """
         source = (topic.id, index)
         if offsets[0] < self._records.bounds(TopicPartition(topic.name, index)).log_start_offset:
             return None  # the cache may still have what was deleted
@@ -515,7 +534,11 @@ class JobReader:
     async def _read_around(
         self, topic: TopicMetadata, index: int, offset: int, count: int, into: Selection
     ) -> tuple[Window | None, int]:
-        """The window with this offset; or None, and the offset up to which nothing can be read."""
+        """Read the chunk with the message at `offset`, sized for about `count` jobs, and return its window.
+
+        If the message cannot be read, the window is None, and the second value is the offset at which reading can go
+        on.
+        """
         size_max = min(READ_SIZE, _READ_SIZE_MIN + count * _SIZE_PER_JOB)
         try:
             if self._records.is_remote:
@@ -560,6 +583,7 @@ class JobReader:
         self._new_source = source
 
     def _evict(self, window: Window) -> None:
+        """Remove a window from the cache."""
         source, size = self._sizes.pop(window)
         self._size -= size
         self._windows[source].remove(window)

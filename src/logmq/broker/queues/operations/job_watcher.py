@@ -51,6 +51,8 @@ _QUEUE_CHECKS_PER_S = 100
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Watch:
+    """One job that the client waits for, under the id that the client has chosen for the watch."""
+
     id: int
     queue: _QueueName
     job: JobId
@@ -60,6 +62,11 @@ class JobWatcher:
     """The watches of one client, by ids that the client chooses. A watch ends with its report. Not thread-safe."""
 
     def __init__(self, queues: Queues, drop: Callable[[int], None], has_news: asyncio.Event, transit: Transit) -> None:
+        """Make the watcher of one client.
+
+        `drop` is called with the id of each watch that ends without a report. `has_news` is set when `take` has
+        reports.
+        """
         self._transit = transit
         self._share = Share(transit.answers)
         self._queues = queues
@@ -79,7 +86,11 @@ class JobWatcher:
         self._news_size = 0
 
     def open(self, new: NewJobWatch) -> None:
-        """Begin to watch a job. It replaces a watch with the same id."""
+        """Begin to watch a job, so that `take` returns the job's report once it has ended.
+
+        The new watch replaces any watch with the same id. It is dropped at once if the broker already has
+        `AWAITED_JOBS_MAX` watches, or the names are too long to be those of a queue.
+        """
         self.close(new.id)
         if self._queues.awaited_count >= AWAITED_JOBS_MAX or len(new.group) + len(new.topic) > _NAMES_LENGTH_MAX:
             self._tell_dropped(new.id)
@@ -105,7 +116,10 @@ class JobWatcher:
         self._share.release()
 
     def take(self, may_read: Callable[[str, str], bool]) -> list[JobNews]:
-        """The jobs that have ended since the last call. Those of a queue that may not be read are dropped instead."""
+        """Return and forget the reports of the jobs that have ended since the last call.
+
+        `may_read` takes a group and a topic. If it returns False, the watch is dropped instead of being reported.
+        """
         allowed = []
         for queue, news in self._news:
             if may_read(*queue):
@@ -123,6 +137,7 @@ class JobWatcher:
         return self._watches.get(watch.id) is watch
 
     def _fail(self, watches: Iterable[_Watch], error: LogMQError) -> None:
+        """Handle an error of a lookup or a poll: defer these watches if the error may pass, and otherwise drop them."""
         for watch in filter(self._is_open, watches):
             if isinstance(error, _PASSING):
                 self._defer(watch)
@@ -133,7 +148,7 @@ class JobWatcher:
     # -- looking up --------------------------------------------------------------------------------------------------
 
     def _look_up_soon(self, watches: Iterable[_Watch]) -> None:
-        """Put them ahead of the new watches, whose jobs are less likely to have ended."""
+        """Have the jobs of these watches looked up before those of new watches, which are less likely to have ended."""
         for watch in filter(self._is_open, watches):
             self._unread[watch.id] = watch
             self._unread.move_to_end(watch.id, last=False)
@@ -199,6 +214,7 @@ class JobWatcher:
     # -- polling -----------------------------------------------------------------------------------------------------
 
     def _poll_soon(self, queue: _QueueName, watches: Iterable[_Watch]) -> None:
+        """Add watches whose jobs have not ended to the next poll of their queue, and start that poll if necessary."""
         if still_open := list(filter(self._is_open, watches)):
             if queue not in self._unpolled:
                 self._unpolled[queue] = []
@@ -206,6 +222,10 @@ class JobWatcher:
             self._unpolled[queue] += still_open
 
     async def _poll(self, queue: _QueueName) -> None:
+        """Wait up to `_POLL_MS` until any of a queue's watched jobs ends, for at most `_POLL_JOBS_MAX` watches.
+
+        The jobs that have ended are then looked up for their reports, and the others are polled again.
+        """
         unpolled = self._unpolled[queue]
         if self._poll_count >= _PROMPT_POLLS_MAX and len(unpolled) < _POLL_JOBS_MAX:
             await asyncio.sleep(_GATHER_S)
@@ -230,12 +250,14 @@ class JobWatcher:
     # -- a queue that is not there -----------------------------------------------------------------------------------
 
     def _defer(self, watch: _Watch) -> None:
+        """Set a watch aside until its queue exists and has a coordinator."""
         if watch.queue not in self._deferred:
             self._deferred[watch.queue] = {}
             self._tasks.start(self._await_queue(watch.queue))
         self._deferred[watch.queue][watch.id] = watch
 
     async def _await_queue(self, queue: _QueueName) -> None:
+        """Check a missing or unavailable queue repeatedly until it answers, and then look up its deferred watches."""
         while self._deferred[queue]:
             await asyncio.sleep(max(_QUEUE_CHECK_S, len(self._deferred) / _QUEUE_CHECKS_PER_S))
             try:

@@ -90,7 +90,7 @@ def results_topic(group: str, topic: str) -> str:
 
 
 class Results:
-    """The results and records of one queue. Not thread-safe."""
+    """Moves the results and records of one queue to its results topic, and looks them up. Not thread-safe."""
 
     def __init__(self, queue: Queue, dead_letters: DeadLetters) -> None:
         self.move_count = 0
@@ -121,15 +121,15 @@ class Results:
         self._listeners.append(listener)
 
     def close(self) -> None:
-        """Stop counting."""
+        """Stop counting the queue's activity, and release the memory that was reserved for unmoved results."""
         self.summaries.activity.close()
         self._share.release()
 
     @asynccontextmanager
     async def deleting(self) -> AsyncIterator[None]:
-        """Delete the topic, and keep moves from creating it again while the block deletes the queue.
+        """Delete the results topic, and keep moves from creating it again while the block deletes the queue.
 
-        In the other order, nothing would tell after a crash that the topic has to go. Raises: Unavailable.
+        If the queue were deleted first, nothing would tell after a crash that the topic has to go. Raises: Unavailable.
         """
         async with self._moving:
             with suppress(UnknownTopic):
@@ -139,9 +139,10 @@ class Results:
     # -- finding -------------------------------------------------------------------------------------------------------
 
     async def find(self, id: JobId, message: BatchRecord | None) -> StoredEnd | None:
-        """How the job with this message has ended, unless that is unknown or has expired.
+        """Look up how a job has ended, among the unmoved results and then in the results topic.
 
-        Raises: Damaged, Unavailable.
+        `message` is the job's message if it still exists, and tells the job from an earlier job with the same id.
+        Returns None if the end is unknown or has expired. Raises: Damaged, Unavailable.
         """
         if (unmoved := self._unmoved_end(id)) is not None:
             needs_more = message is None or (unmoved.end is not None and unmoved.end.original is not None)
@@ -205,7 +206,7 @@ class Results:
         return list(dict.fromkeys(records))  # a move may have been repeated
 
     async def unmoved_ends(self, ids: Iterable[JobId]) -> dict[JobId, StoredEnd]:
-        """How those of these jobs have ended whose records have yet to be moved. Raises: Unavailable."""
+        """By id, the ends of those of these jobs whose records are still in the queue's state. Raises: Unavailable."""
         unmoved = list(filter(None, map(self._unmoved_end, ids)))
         messages = await self._messages(unmoved)
         return {end.id: end for one in unmoved for end in ends_of(one, messages) if not self._is_only_counted(end)}
@@ -213,7 +214,7 @@ class Results:
     async def last_ends(
         self, uuids: Collection[str], damage: list[Damaged], *, with_results: bool
     ) -> dict[str, StoredEnd]:
-        """The newest that the topic has for each of these jobs, even if it has expired.
+        """By uuid, the newest record that the results topic has for each of these jobs, even if it has expired.
 
         For `damage`, see `JobIndex.messages_of_uuids`. Raises: Unavailable.
         """
@@ -252,14 +253,14 @@ class Results:
         return max(found)[1] if found else None
 
     async def _is_current(self, end: StoredEnd) -> bool:
-        """Whether something in the topic is about the job that has its id now."""
+        """Whether a stored record is about the job that has its id now, and not an earlier job with that id."""
         if end.version == self._state.version:
             return True
         messages = await self._dead_letters.messages(end.id.partition, [end.id.offset])
         return self.belongs_to(end, messages.get(end.id.offset))
 
     async def _stored_ends(self, key: str | JobId) -> AsyncGenerator[tuple[int, StoredEnd], None]:
-        """What the topic has for a job and has not expired, each with its offset."""
+        """Yield the offset and content of each unexpired record in the results topic for a job's uuid or id."""
         try:
             index = self._index_of(await self._logs.topics.find(self._name))
         except UnknownTopic:
@@ -295,9 +296,10 @@ class Results:
         return end.record.enqueued_ms is None or not self._queue.settings.records_only_tasks
 
     def belongs_to(self, end: StoredEnd, message: BatchRecord | None) -> bool:
-        """Whether something in the topic is about the job with this message.
+        """Whether a stored record is about the job with this message, and not an earlier job with the same id.
 
-        A queue gets another version when its offsets are set, but also when a loss of data gives ids to new jobs.
+        A queue gets another version when its offsets are set, but also when a loss of data gives ids to new jobs. So a
+        record from another version is compared with the message, by its time and uuid.
         """
         if end.version == self._state.version:
             return True
@@ -316,7 +318,7 @@ class Results:
         return self._index
 
     def index(self) -> JobIndex | None:
-        """The index of the topic, if there is one."""
+        """The index of the results topic; None if that topic does not exist."""
         topic = self._logs.topics.by_name.get(self._name)
         return None if topic is None else self._index_of(topic)
 
@@ -334,10 +336,11 @@ class Results:
             await failed.match_queue()
 
     async def _store_table(self, key: bytes, table: bytes) -> int:
+        """Append a table of the index to the results topic, and return its offset."""
         return await self._append_batch([BatchRecord(0, self._queue.context.clock.now_ms(), key, table)])
 
     async def _append_batch(self, messages: list[BatchRecord]) -> int:
-        """Returns the offset of the first message."""
+        """Append messages to the results topic as one batch, and return the offset of the first."""
         time_ms = max([message.timestamp_ms for message in messages])
         partition = TopicPartition(self._name, 0)
         append = Append(partition, encode(messages), (0,), (0,), len(messages), time_ms, is_outcome=True)
@@ -347,7 +350,7 @@ class Results:
 
     @property
     def has_topic(self) -> bool:
-        """Whether the topic exists."""
+        """Whether the queue's results topic exists."""
         return self._name in self._logs.topics.by_name
 
     @property
@@ -358,7 +361,7 @@ class Results:
 
     @property
     def hold_step_ms(self) -> int:
-        """By how much a hold moves on at once."""
+        """The step, in milliseconds, by which the hold on the results topic's retention moves on."""
         return min(_HOLD_STEP_MAX_MS, self._queue.settings.result_retention_ms // RETAINED_SEGMENTS)
 
     async def whole_hold(self) -> dict[str, dict[int, int]]:
@@ -373,7 +376,10 @@ class Results:
         return {self._name: {0: min([self.duplicates.start, *self.hold.get(self._name, {}).values()])}}
 
     async def keep_from(self, time_ms: int) -> None:
-        """Let `hold` keep all that was stored from this time on, which may be NEVER. Raises: Unavailable."""
+        """Set `hold` so that retention keeps all results that were stored from this time on.
+
+        With NEVER, nothing is held. Raises: Unavailable.
+        """
         if time_ms == NEVER or not self.has_topic:
             self.hold = {}
             return
@@ -383,15 +389,16 @@ class Results:
         self.hold = {self._name: {0: offset}}
 
     def settled_before_ms(self) -> int:
-        """A time before which all ends have expired, and have been moved to the topic."""
+        """A time before which all records have expired, and have been moved to the results topic."""
         expired_ms = self.expired_ms()
         oldest = next(iter(self._state.unmoved_results.values()), None)
         return expired_ms if oldest is None else min(expired_ms, oldest.time_ms)
 
     async def copy_forward(self, uuids: Collection[str], before_ms: int) -> dict[str, StoredEnd]:
-        """Copy those of the `last_ends` of these jobs that were stored before a time. Returns all, without results.
+        """Append the newest record of each of these jobs again if it was stored before `before_ms`, so that it is kept.
 
-        Durability: when it returns. Raises: Damaged, DiskFull, Unavailable.
+        Returns the newest record of each job by its uuid, copied or not, without its result. Durability: when it
+        returns. Raises: Damaged, DiskFull, Unavailable.
         """
         damage: list[Damaged] = []
         async with self._moving:  # so that no newer end gets between an end and its copy
@@ -417,7 +424,7 @@ class Results:
                 del offsets[: await self._copy_batch(offsets[:_BATCH_COUNT])]
 
     async def _copy_batch(self, offsets: list[int]) -> int:
-        """Copy as many of these messages as fit into a batch, and return their number."""
+        """Append copies of the first records at these offsets, as many as fit into a batch, and return their number."""
         context = self._queue.context
         selection = await context.reader.select(self._logs.topics.get(self._name), 0, offsets, _BATCH_SIZE)
         if unreadable := [offset for offset in selection.missing if not selection.is_deleted(offset)]:
@@ -438,7 +445,7 @@ class Results:
                 await self.summaries.tidy(HOUR_MS)
 
     async def adopt_retention(self) -> None:
-        """Give the topic, if there is one, the group's retention. Raises: DiskFull, Unavailable."""
+        """Set the retention of the results topic, if it exists, to the group's. Raises: DiskFull, Unavailable."""
         retention_ms = self._queue.settings.result_retention_ms
         with suppress(UnknownTopic):
             if self._logs.topics.get(self._name).settings.retention_ms != retention_ms:
@@ -485,7 +492,11 @@ class Results:
                 self._queue.problems.pop(_PROBLEM, None)
 
     async def _move(self) -> float:
-        """Move the oldest results. Returns how long to wait before the next move."""
+        """Move the oldest results and records from the queue's state to the results topic, and add them to the summary.
+
+        The state log is flushed first, so that only durable results are moved. Returns the seconds to wait before the
+        next move, for more results to gather or for a user's quota.
+        """
         chosen = self._oldest()
         has_more = len(chosen) < len(self._state.unmoved_results)
         await self.summaries.note_gap()
@@ -567,12 +578,16 @@ class Results:
         return batches
 
     def _expect_report(self, acknowledged: StoredEnd, message: Enqueued) -> None:
+        """Keep what an acknowledged job's message says until its run is reported, so that it need not be read again."""
         self._unreported[acknowledged.report_key] = message
         if len(self._unreported) > _UNREPORTED_COUNT_MAX:
             self._unreported.popitem(last=False)
 
     async def _messages(self, results: Sequence[JobResult]) -> Messages:
-        """What the messages of these results' jobs say, or else their dead letters."""
+        """Read the task, uuid and time of enqueueing of these results' jobs, which their records need.
+
+        They come from the jobs' messages. If a message is gone, its dead letter or an earlier record is used instead.
+        """
         if self._only_counts:  # the summary has the handler's name, so events that were handled need not be read again
             results = [one for one in results if one.end is not None and one.end.outcome != "done"]
         ids = jobs_of(*results)
@@ -597,7 +612,10 @@ class Results:
         return messages
 
     async def _add_acknowledged(self, id: JobId, messages: dict[Place, Enqueued]) -> None:
-        """Add what the provisional record of a job says, if retention has deleted its message while it ran."""
+        """If `messages` lacks a job, take its task and uuid from the provisional record of its acknowledgement.
+
+        Retention may have deleted the job's message while the job ran.
+        """
         if id in messages:
             return
         async for _, end in self._stored_ends(id):
@@ -606,7 +624,7 @@ class Results:
         await asyncio.sleep(0)
 
     async def _add_letters(self, end: JobEnd, messages: dict[Place, Enqueued]) -> None:
-        """Add what the dead letters say for the jobs that `messages` lacks."""
+        """For the jobs of `end` that `messages` lacks, add what their dead letters say about the original messages."""
         index = end.partition
         for destination, places in end.letters:
             lacking = [offset for offset in end.offsets if offset in places and JobId(index, offset) not in messages]
@@ -626,7 +644,10 @@ class Results:
         self._queue.wake()
 
     async def _copy_messages(self) -> None:
-        """Let retention delete the messages that only records need. On a full disk, nothing else may make room."""
+        """Keep in memory what the unmoved records need from their jobs' messages, so that retention may delete those.
+
+        This is for when a move has failed. On a full disk, nothing else may make room.
+        """
         copies = self._queue.records.copies
         unmoved = list(self._state.unmoved_results.values())
         async for start in in_turns(range(0, len(unmoved), _COPIES_PER_TURN), 1):
@@ -675,7 +696,7 @@ class Results:
 
 
 def _append_of(partition: TopicPartition, ends: list[StoredEnd]) -> Append:
-    """One batch, whose records have the times at which their jobs were done."""
+    """Encode results and records as one batch for the results topic, each dated with the end of its job."""
     count = len(ends)
     times_ms = list(map(attrgetter("time_ms"), ends))
     first_ms = min(times_ms)

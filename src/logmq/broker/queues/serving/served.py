@@ -79,7 +79,10 @@ class Handout:
         """For a request with `prefetch`: how many of the worker's slots these jobs will keep busy."""
 
     def turn_to_prefetch(self, prefetch: Prefetch) -> None:
-        """Collect jobs that wait at the worker from now on, for the slots that will soon be free."""
+        """Switch from collecting jobs for free slots to collecting prefetched jobs, which wait at the worker.
+
+        The number of jobs is reduced by the share of the worker's slots that slow jobs will keep busy.
+        """
         self.count_left = prefetch.count * max(0, prefetch.slots - self.slow_count) // prefetch.slots
         self.size_left = min(self.size_left, prefetch.size_max)
 
@@ -90,16 +93,20 @@ class Handout:
 
     @contextmanager
     def noting_failure(self) -> Iterator[None]:
-        """Keep an error of reading as `failure`, and go on."""
+        """A block in which an error from an unreadable partition is kept in `failure` instead of being raised."""
         try:
             yield
         except READ_FAILURES as error:
             self.failure = error
 
     async def load(self, select: Callable[[int], Awaitable[Selection]], *, is_first: bool, is_batch: bool) -> Selection:
-        """Select the messages of a lock within the memory that there is. Only the first lock may wait for more."""
+        """Read the messages of a lock by calling `select` with a size limit that fits the broker's memory for answers.
+
+        Only the handout's first lock may wait for memory. A later lock gets a smaller limit instead.
+        """
 
         def size_of(selection: Selection) -> float:
+            """The memory that a selection needs; infinite for a batch of jobs that was cut short."""
             return inf if is_batch and selection.is_full else selection.size  # a batch should stay whole
 
         if is_first:
@@ -109,14 +116,15 @@ class Handout:
         return await select(self.size_left)
 
     def _size(self) -> int:
+        """The size in bytes of the messages that have been collected so far."""
         return sum([len(one.data) for one in self.taken])
 
     def note_size(self) -> None:
-        """Keep only the memory that its jobs have turned out to need."""
+        """Reduce the handout's share of the broker's memory to the size of the messages that it has collected."""
         self.share.hold(self._size())
 
     def deliver(self) -> None:
-        """Start the time of the locks, since the jobs are on their way to the worker."""
+        """Start the timers of all locks and release the handout's memory, as the jobs are now being sent."""
         self.share.release()
         for queue, lock in self.locks:
             queue.deliver(lock)
@@ -162,18 +170,25 @@ class ServedQueue:
         self._ask_for_takes()
 
     def remind_workers(self) -> None:
-        """Let the next heartbeats and polls look for jobs or errors, unless there can be none. Call it every second."""
+        """Have each worker's next heartbeat or poll make a take, if the queue may have jobs or an error for it.
+
+        Call this every second.
+        """
         queue = self.queue
         has_jobs = any(jobs.ready.count or jobs.blocked.count for jobs in queue.state.partitions.values())
         if (has_jobs or queue.parking.is_in_use or not self.intake.is_at_end) and not queue.state.is_paused:
             self._ask_for_takes()
 
     def _ask_for_takes(self) -> None:
+        """Mark every worker of the queue, busy or waiting, so that its next heartbeat or poll makes a take."""
         for demand in (*self.queue.registered, *self.queue.waiters):
             demand.is_take_due = True
 
     def add_demand(self, demand: Demand) -> None:
-        """Let a worker with credit wait for jobs, or serve it now. Raises: the reason why the queue has ended."""
+        """Put a worker with credit in line for this queue's jobs, and serve it at once if jobs are ready.
+
+        Raises: the reason why the queue has ended.
+        """
         self._put_in_line(demand)
         self.queue.advance()
         self.intake.enter_arrivals()
@@ -184,6 +199,7 @@ class ServedQueue:
         self.intake.watch_again()
 
     def _put_in_line(self, demand: Demand) -> None:
+        """Add a worker's demand to the queue's waiters, which stay sorted by their turns."""
         waiters = self.queue.waiters
         is_in_order = not waiters or next(reversed(waiters)).turn < demand.turn
         waiters[demand] = None
@@ -193,7 +209,8 @@ class ServedQueue:
     def _hand_out(self, topic: TopicMetadata) -> None:
         """Send ready jobs from memory to the waiting workers, and wake workers for the jobs that need a take.
 
-        Workers and partitions take turns, as they do in takes. Only for a single broker.
+        A take is the slower way, which may wait for a read or a commit. Workers and partitions are served in turn. Only
+        a single broker calls this, since a cluster has to store each lock before it sends the jobs.
         """
         queue = self.queue
         partitions = queue.state.partitions
@@ -210,7 +227,10 @@ class ServedQueue:
             queue.wake()
 
     def _send_from_memory(self, topic: TopicMetadata, index: int, demand: Demand) -> bool:
-        """Send a worker the next jobs of a partition. If that needs a take, it returns False, and no job has moved."""
+        """Lock the next jobs of a partition and send them to a worker, if they are ordinary and cached.
+
+        Returns False if the jobs need a take instead. No job has then been locked.
+        """
         queue = self.queue
         request = demand.request
         batching = queue.batching_of(request) if request.batching else None
@@ -238,7 +258,11 @@ class ServedQueue:
         self.queue.waiters.pop(demand, None)
 
     async def take(self, handout: Handout) -> None:
-        """Add the jobs that are ready now to a handout. Raises: UnknownPartition, and as `Intake.fill`."""
+        """Lock the jobs that can start now, read their messages, and add them to a handout.
+
+        This reads more of the topic if too few jobs are ready, but does not wait for new messages.
+        Raises: UnknownPartition, and as `Intake.fill`.
+        """
         queue = self.queue
         topic = self.queue.topic()
         partitions = handout.request.topics[topic.name]
@@ -258,7 +282,7 @@ class ServedQueue:
         await self._take_next(topic, partitions, handout)
 
     async def _take_next(self, topic: TopicMetadata, partitions: list[int] | None, handout: Handout) -> None:
-        """Go on until the handout has got jobs, or no job of these partitions can start."""
+        """Read messages and lock jobs until the handout has gained some, or no job of these partitions can start."""
         queue = self.queue
         count = len(handout.taken)
         while True:
@@ -292,6 +316,7 @@ class ServedQueue:
                 return
 
     async def _take_in_turn(self, topic: TopicMetadata, indexes: Sequence[int], handout: Handout) -> None:
+        """Add ready jobs to a handout from one partition after another, starting with the one whose turn it is."""
         queue = self.queue
         first = self._turn
         for number in range(first, first + len(indexes)):
@@ -305,7 +330,10 @@ class ServedQueue:
                     return
 
     async def _take_by_priority(self, topic: TopicMetadata, indexes: Sequence[int], handout: Handout) -> None:
-        """Take from whichever partition has the most urgent jobs, again and again. Equal ones take turns."""
+        """Fill a handout by repeatedly taking from the partition with the most urgent ready jobs.
+
+        Partitions whose jobs are equally urgent take turns.
+        """
         queue = self.queue
         partitions = self.queue.state.partitions
         used = set[int]()
@@ -330,6 +358,7 @@ class ServedQueue:
                 await asyncio.sleep(0)
 
     def _is_suspect_next(self, index: int) -> bool:
+        """Whether a partition's most urgent ready job has failed so often that it has to be handed out alone."""
         jobs = self.queue.state.partitions[index]
         if not jobs.ready.count:
             return False
@@ -338,6 +367,11 @@ class ServedQueue:
         return self.queue.is_suspect(index, offsets[0], attempts[0])
 
     async def _take_from(self, topic: TopicMetadata, index: int, handout: Handout) -> None:
+        """Lock the next jobs of one partition, read their messages, and add them to a handout.
+
+        If the worker cannot run some of the jobs, those are parked and none is added. If the partition cannot be read,
+        the jobs go back to the queue, and the error is kept in the handout.
+        """
         queue = self.queue
         jobs = self.queue.state.partitions[index]
         batching = queue.batching_of(handout.request) if handout.request.batching else None
@@ -390,7 +424,11 @@ class ServedQueue:
             handout.slow_count += prefetch.slots if is_alone else len(slow[:1] if taken.is_batch else slow)
 
     def _commit_if_last(self, lock: Lock, handout: Handout) -> asyncio.Future[LogMQError | None] | None:
-        """Store a lock that fills its handout while its messages are read. In a cluster, each takes a round trip."""
+        """If a lock fills its handout, start to store the lock now, and return the future for that commit.
+
+        The commit then overlaps with reading the messages; in a cluster, each takes a round trip. Returns None if the
+        handout may get further locks.
+        """
         if len(lock.attempts) != handout.count_left or lock.keeps_attempts or handout.request.prefetch is not None:
             return None
         commit = asyncio.get_running_loop().create_future()
@@ -398,7 +436,10 @@ class ServedQueue:
         return commit
 
     async def prefetch(self, handout: Handout, prefetch: Prefetch) -> None:
-        """Add jobs that may wait at their worker. A job that needs a free slot fills the handout. Raises: as `take`."""
+        """Add jobs to a handout that may wait at the worker until a slot is free.
+
+        The handout counts as full at the first job that may not wait like that. Raises: as `take`.
+        """
         queue = self.queue
         topic = queue.topic()
         self.intake.note_take()
@@ -424,7 +465,7 @@ class ServedQueue:
                 return
 
     async def _read_ahead(self, topic: TopicMetadata, handout: Handout, count: int) -> None:
-        """Find the next `count` jobs, including those that wait for their keys."""
+        """Read enough of the topic to know the next `count` jobs, including those that wait for their keys."""
         queue = self.queue
         if queue.parking.is_in_use:
             queue.unpark_for(handout.request, count)
@@ -449,7 +490,11 @@ class ServedQueue:
         return [index for index, priority in priorities.items() if priority == highest]
 
     async def _add_prefetched(self, topic: TopicMetadata, lock: Lock, handout: Handout, prefetch: Prefetch) -> bool:
-        """Add the jobs of a lock, up to the first whose message rules that out. Returns whether there was none."""
+        """Read the messages of a lock, and add its jobs to a handout as prefetched jobs.
+
+        The first job that is slow, or that the worker cannot run, goes back to the queue with all later ones. Returns
+        True if jobs were added and none was unsuited.
+        """
         queue = self.queue
         handout.locks.append((queue, lock))
         try:
@@ -487,7 +532,12 @@ class ServedQueue:
         return selection
 
     async def _read(self, topic: TopicMetadata, lock: Lock, handout: Handout, *, needs_one: bool = False) -> Selection:
-        """The messages of a new lock. It keeps only the jobs that are found; empty if it has ended meanwhile."""
+        """Read the messages of a new lock, and reduce the lock to the jobs whose messages were found.
+
+        Jobs with malformed messages are rejected, and those that do not fit into the handout go back to the queue. The
+        selection is empty if the lock has lost jobs during the read. With `needs_one`, the first message is read
+        whatever its size.
+        """
         queue = self.queue
         offsets = list(lock.attempts)
         select = partial(queue.context.reader.select, topic, lock.partition, offsets, needs_one=needs_one)
@@ -508,7 +558,7 @@ class ServedQueue:
         return selection
 
     def _reject_malformed(self, lock: Lock, errors: dict[int, str]) -> None:
-        """Make dead letters of jobs whose messages no worker could decode."""
+        """Reject the jobs of a lock whose messages no worker could decode. `errors` has the reasons, by offset."""
         by_reason: dict[str, list[int]] = {}
         for offset in sorted(errors.keys() & lock.attempts):
             by_reason.setdefault(reason_for(errors[offset]), []).append(offset)
@@ -518,9 +568,10 @@ class ServedQueue:
             self.intake.admission.report_malformed(lock.partition, offsets[0], reason)
 
     async def _replace_missing(self, lock: Lock, selection: Selection) -> Selection:
-        """Drop the jobs whose messages are known to be deleted, and set the others aside until they can be read.
+        """Deal with the jobs of a lock whose messages were not found, and return the selection to hand out.
 
-        If one has a dead letter instead, select that job alone.
+        A job whose message is known to be deleted is dropped, and any other is set aside until it can be read. If a job
+        was sent back from the dead letters, its dead letter replaces the message, and only that job is selected.
         """
         index = lock.partition
         lost = list[int]()

@@ -51,7 +51,7 @@ _TOKEN_RANGES_MAX = 32
 
 
 class QueueState:
-    """The state of one queue."""
+    """The unfinished jobs of one queue, and everything else about the queue that is stored in the state log."""
 
     def __init__(self, created: Created) -> None:
         self.number = created.queue
@@ -91,7 +91,10 @@ class QueueState:
         self.summary = Summary()
 
     def result_key(self, id: JobId) -> bytes:
-        """The key of a job's result. With another version, the same id may be another job, or one that runs again."""
+        """The key of a job's result in the results topic: the job's id and the queue's version.
+
+        In another version of the queue, the same id may be another job, or a job that runs again.
+        """
         return self.result_keys(id.partition, [id.offset])[0]
 
     def result_keys(self, index: int, offsets: Iterable[int]) -> list[bytes]:
@@ -133,7 +136,7 @@ class QueueState:
         return [lock for jobs in self.partitions.values() for lock in jobs.locks()]
 
     def uses(self, topic: str) -> bool:
-        """Whether its jobs or any of its dead letters are in this topic."""
+        """Whether the queue's jobs or any of its dead letters are in this topic."""
         return topic == self.topic or any(one.topic == topic for jobs in self.partitions.values() for one in jobs.dead)
 
     def is_moving(self, index: int, offset: int) -> bool:
@@ -172,6 +175,7 @@ class QueueState:
                 self._note(change)
 
     def _note_in_partition(self, jobs: PartitionState, change: PartitionNote) -> None:
+        """Apply a change that moves no job: failed attempts, facts about jobs, or a search for priorities."""
         match change:
             case AttemptsEnded():
                 self._add_endings(change.endings)
@@ -212,12 +216,16 @@ class QueueState:
             self.last_start_ms = lock.started_ms
 
     def _tokens_to_keep(self) -> list[Range]:
-        """The newest ranges, and those of running jobs. Loading their locks would otherwise push newer ones out."""
+        """The ranges of lock tokens to keep when a new range begins: the newest, and those of running jobs.
+
+        If the range of a running job were dropped, loading the job's lock would push a newer range out.
+        """
         old = self.tokens[: 1 - _TOKEN_RANGES_MAX]
         in_use = [one for one in old if any(one.start <= lock.token < one.end for lock in self.locks())]
         return [*in_use, *self.tokens[1 - _TOKEN_RANGES_MAX :]]
 
     def _requeue(self, jobs: PartitionState, change: Requeued) -> None:
+        """Make jobs wait again as ready, delayed or gated, and note the error or the reason for their snooze."""
         columns = Columns.unpack(change.jobs)
         jobs.take_out(columns.offsets.tolist())
         if change.is_gated:
@@ -259,18 +267,21 @@ class QueueState:
             self.dedup_ids.update(change.dedup_ids, change.dedup_jobs)
 
     def _set_facts(self, jobs: PartitionState, change: FactsSet) -> None:
+        """Set facts about jobs, such as their deadlines, from the packed lists in a change."""
         for name, packed in change.facts.items():
             jobs.fact(name).update_packed(packed)
         if jobs.dead_priorities.count:  # they may be sent back
             self._rank(jobs)
 
     def _add_endings(self, endings: list[Ending]) -> None:
+        """Remember how attempts have failed, and forget the oldest beyond `JOB_ENDINGS_KEPT_MAX`."""
         for ending in endings:
             self.endings[ending.token, ending.offset] = ending
             if len(self.endings) > JOB_ENDINGS_KEPT_MAX:
                 self.endings.popitem(last=False)
 
     def _add_block(self, block: Block) -> None:
+        """Add a block to the index of its log, replacing blocks that it overlaps or that are of another generation."""
         blocks = self.blocks.setdefault(block.log, [])
         while blocks and (blocks[-1].generation != block.generation or blocks[-1].end > block.start):
             blocks.pop()
@@ -315,6 +326,7 @@ class QueueState:
             jobs.ready = RankedList(jobs.ready, jobs.priorities)
 
     def _note_error(self, id: JobId, error: str, *, is_crash: bool) -> None:
+        """Remember why a job's last attempt has failed, and forget the oldest error beyond `JOB_ERRORS_KEPT_MAX`."""
         self.errors.pop(id, None)
         self.errors[id] = error
         if is_crash:
@@ -327,11 +339,13 @@ class QueueState:
             self.crashes.discard(oldest)
 
     def _note_snooze(self, id: JobId, reason: str) -> None:
+        """Remember why a job was snoozed, and forget the oldest reason beyond `JOB_SNOOZE_REASONS_KEPT_MAX`."""
         self.snooze_reasons[id] = reason
         if len(self.snooze_reasons) > JOB_SNOOZE_REASONS_KEPT_MAX:
             self.snooze_reasons.popitem(last=False)
 
     def _forget_snoozes(self, index: int, offsets: Iterable[int]) -> None:
+        """Forget why these jobs of a partition were snoozed."""
         for offset in offsets:
             self.snooze_reasons.pop(JobId(index, offset), None)
 
@@ -355,6 +369,7 @@ class QueueState:
             jobs.cancelled.add(unread)
 
     def _bury(self, jobs: PartitionState, change: Buried) -> None:
+        """Note where the dead letters of failed jobs are, or with `is_revived` that these jobs have been sent back."""
         letters = Columns.unpack(change.jobs)
         if not change.is_revived:
             jobs.bury(letters, change.destination)
@@ -365,12 +380,17 @@ class QueueState:
             jobs.revive(letters.offsets.tolist(), change.time_ms)
 
     def _purge(self, jobs: PartitionState, change: Purged) -> None:
+        """Drop all waiting jobs and unread gaps of a partition before the offset in the change."""
         jobs.forget_waiting(0, change.end)
         self._forget_snoozes(change.partition, [id.offset for id in self.snooze_reasons if id.offset < change.end])
         jobs.gaps = jobs.gaps_without(0, change.end)
         jobs.update_zones()
 
     def _seek(self, jobs: PartitionState, change: Sought) -> None:
+        """Set a partition's cursor, and forget the jobs from there on, whose messages are then read as new jobs.
+
+        Unless the change `keeps_earlier`, the waiting and running jobs before the cursor are dropped too.
+        """
         start = change.offset if change.keeps_earlier else 0
         jobs.take_out([offset for offset in jobs.running if offset >= start])
         jobs.take_out([offset for offset in jobs.failed if offset >= change.offset])
@@ -395,6 +415,7 @@ class QueueState:
 
 
 def _add_conditions(jobs: PartitionState, change: MessagesRead) -> None:
+    """Move the newly read jobs that wait for other jobs to `gated`, and note all conditions and deadlines."""
     jobs.gated.add(jobs.delayed.pop(change.gated))
     jobs.conditional.add(Columns.unpack(change.conditional))
     jobs.deadlines.update_packed(change.deadlines)

@@ -81,7 +81,10 @@ class StateLog:
     """Stores the changes of the queues of one partition, and loads them again. Not thread-safe."""
 
     def __init__(self, store: LogStore, partition: TopicPartition, write_size_max: int) -> None:
-        """`store` must be this broker's own. More than `write_size_max` bytes of changes take several commits."""
+        """Make the state log of a partition that this broker leads. `store` must be this broker's own.
+
+        If the changes for one write exceed `write_size_max` bytes, they take several commits.
+        """
         self.queues: dict[int, QueueState] = {}
         """By their numbers."""
         self.damage: Damaged | None = None
@@ -163,7 +166,7 @@ class StateLog:
         self.rewrite()
 
     def close(self) -> None:
-        """Store nothing more."""
+        """Stop storing changes, and fail all callers that are waiting for a write."""
         self.is_closed = True
         for task in (self._writer, self._timer, self._sharing_timer):
             if task is not None:
@@ -177,12 +180,16 @@ class StateLog:
     # -- changing ------------------------------------------------------------------------------------------------------
 
     def next_number(self) -> int:
-        """The number for a new queue. None is used twice, as a deleted queue may still make a change."""
+        """Return the number for a new queue. No number is used twice, as a deleted queue may still make a change."""
         self._last_number = (self._last_number or max(self.queues, default=0)) + 1
         return self._last_number
 
     def change(self, change: Created | Deleted | Change) -> None:
-        """Apply a change now, and store it soon."""
+        """Apply a change to a queue's state in memory, and add its rows to the next write.
+
+        That write starts after `QUEUE_WRITE_DELAY_S`, or earlier if somebody waits for it with `flush` or
+        `when_stored`.
+        """
         if isinstance(change, (Created, Deleted)):
             rows = [_encode(change)]
             _apply(self.queues, change)
@@ -208,13 +215,18 @@ class StateLog:
         self._write_soon()
 
     def delete_old_rows(self, size_max: float) -> None:
-        """Store a snapshot soon, if it may leave out any data, and the last one was no larger than this."""
+        """Store a snapshot soon, so that the log's older rows, which may have users' data, can be deleted.
+
+        This does nothing if no rows would go, if rows are unreadable, or if the last snapshot was larger than
+        `size_max`.
+        """
         if self.gap is not None or self._snapshot_size > size_max:
             return
         if self._weight or self._has_old_rows or self._dedup_id_count() != self._saved_id_count:
             self.rewrite()
 
     def _dedup_id_count(self) -> int:
+        """How many deduplication ids all queues of this log remember."""
         return sum([len(state.dedup_ids) for state in self.queues.values()])
 
     def _write_soon(self) -> None:
@@ -225,8 +237,8 @@ class StateLog:
     async def flush(self, *, may_wait: bool = False) -> None:
         """Wait until all changes so far are stored. Durability: as an append.
 
-        With `may_wait`, it waits a moment for a commit that is made anyway.
-        Raises: Unavailable: they are in force, but may be undone by a restart.
+        With `may_wait`, the changes wait a moment for a commit that is made anyway. Raises: Unavailable: the changes
+        are in force, but may be undone by a restart.
         """
         future: asyncio.Future[None] = self._loop.create_future()
         self.when_stored(partial(set_outcome, future, None), may_wait=may_wait)
@@ -297,7 +309,11 @@ class StateLog:
             self._write(at_once=True)
 
     def _write(self, *, at_once: bool) -> None:
-        """Store the pending rows. There is one write at a time, so that a failed one leaves no gap in the log."""
+        """Start to store the pending rows, or a snapshot in their place if one is due.
+
+        There is one write at a time, so that a failed write leaves no gap in the log. If another write is in progress,
+        this only notes that the next one is due.
+        """
         if self._writing is not None:
             self._is_write_due = True
             return
@@ -331,7 +347,7 @@ class StateLog:
         self._end_write(result if isinstance(result, LogMQError) else None)
 
     async def _write_slowly(self, rows: list[bytes] | None) -> None:
-        """Write rows once the store has capacity; or with None, a snapshot."""
+        """Write rows once the store has capacity, or with None a snapshot. Then tell the callers that wait."""
         try:
             await (self._write_snapshot() if rows is None else self._write_in_pieces(rows))
         except LogMQError as error:
@@ -340,7 +356,10 @@ class StateLog:
             self._end_write(None)
 
     async def _write_in_pieces(self, rows: list[bytes]) -> None:
-        """Store rows, and empty the list. A commit is copied several times, and many large results can come at once."""
+        """Store rows in commits of about `write_size_max` bytes each, and remove them from the list as they are stored.
+
+        That limits the memory in use: a commit is copied several times, and many large results can come at once.
+        """
         while rows:
             ends = list(accumulate(map(len, rows)))
             count = max(1, bisect_right(ends, self._write_size_max))
@@ -361,7 +380,7 @@ class StateLog:
             stored(None if error is None else _not_stored(str(error)))
 
     def _recover(self, error: LogMQError) -> None:
-        """Continue with a snapshot, after a pause."""
+        """After a failed write, report the problem, drop the pending rows, and store a snapshot after a pause."""
         self._needs_snapshot = True
         self._pending = []
         self._writing = []
@@ -386,6 +405,10 @@ class StateLog:
                 self._store.request_commit(self._write_if_due)
 
     async def _write_snapshot(self) -> None:
+        """Store the state of all queues in pieces, while the queues keep changing, and then trim the older rows.
+
+        The older rows are kept if some of them are unreadable, since those may come back.
+        """
         self._needs_snapshot = False
         self._weight = 0
         self._snapshot_size = 0
@@ -415,6 +438,7 @@ class StateLog:
                 self._has_old_rows = False
 
     def _snapshot(self) -> Iterator[Row]:
+        """Yield the rows of a snapshot. Each queue is captured as it is when its turn comes."""
         yield SnapshotStart(is_provisional=self.gap is not None)
         for number in sorted(self._unsaved):
             self._unsaved.remove(number)
@@ -435,6 +459,7 @@ class StateLog:
 
 
 def _replay(queues: dict[int, QueueState], row: Created | Deleted | Tagged | Scanned) -> None:
+    """Apply the changes in one stored row to the queues that are being loaded."""
     if isinstance(row, Scanned):
         for change in changes_in(row):
             _apply(queues, change)
@@ -443,6 +468,7 @@ def _replay(queues: dict[int, QueueState], row: Created | Deleted | Tagged | Sca
 
 
 def _apply(queues: dict[int, QueueState], row: Created | Deleted | Change) -> None:
+    """Create, delete or change a queue's state in memory. A change to a queue that does not exist is ignored."""
     if isinstance(row, Created):
         queues[row.queue] = QueueState(row)
     elif isinstance(row, Deleted):
@@ -452,9 +478,10 @@ def _apply(queues: dict[int, QueueState], row: Created | Deleted | Change) -> No
 
 
 def _no_cursor(_index: int) -> int:
-    """A queue that has been deleted has no cursors. Its rows are ignored when they are loaded."""
+    """Return 0 as the cursor of a deleted queue. The value does not matter, since loading ignores that queue's rows."""
     return 0
 
 
 def _not_stored(reason: str) -> Unavailable:
+    """The error for a change that is in force in memory, but could not be made durable."""
     return Unavailable(f"the change to the queue could not be stored, so a restart may undo it: {reason}")

@@ -44,7 +44,10 @@ _NOT_SERVED = failure_of(RetriableError("the broker is stopping, or the request 
 
 
 async def take_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
-    """Wait for jobs or cancellations. The connection cancels this to end the wait, and the worker then gets no jobs."""
+    """Handle TakeJobs: wait for jobs or for cancellations, or store a worker's report of its runs.
+
+    The connection cancels this coroutine to end the wait, and the worker then gets no jobs.
+    """
     response = JobsResponse()
     names_unanswered = False
     try:
@@ -80,7 +83,10 @@ async def take_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
 
 
 async def acknowledge_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
-    """Apply acknowledgements, and answer when they are durable."""
+    """Handle AcknowledgeJobs: apply the outcomes, and answer when they are durable.
+
+    If the request also asks for jobs, the response has those that are ready.
+    """
     response = JobsResponse()
     try:
         request = _request(frame, JOBS_TAKEN_MAX)
@@ -108,7 +114,7 @@ async def acknowledge_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
 
 
 def stream_jobs_frame(frame: Frame, context: KafkaContext) -> Answer:
-    """Start a stream of jobs, or pass a request on to it."""
+    """Handle StreamJobs: start a stream of jobs, or pass the request to the stream that its connection has."""
     try:
         request = _request(frame, JOBS_TAKEN_MAX)
         if request.take is not None:
@@ -128,6 +134,10 @@ def stream_jobs_frame(frame: Frame, context: KafkaContext) -> Answer:
 
 
 async def _start_stream(frame: Frame, request: JobsRequest, context: KafkaContext) -> bytes:
+    """Replace the connection's stream of jobs by a new one, and return the response with the first jobs.
+
+    If another broker has the group's queues, no stream starts, and the response has that broker's address.
+    """
     _end_stream(context)
     response = JobsResponse(coordinator=_coordinator(request.group, context))
     if not context.outlet.is_open():
@@ -146,6 +156,7 @@ async def _start_stream(frame: Frame, request: JobsRequest, context: KafkaContex
 
 
 def _end_stream(context: KafkaContext) -> None:
+    """End the connection's stream of jobs, if it has one."""
     if (stream := context.shared.job_streams.pop(context, None)) is not None:
         stream.end()
 
@@ -173,7 +184,10 @@ def _request(frame: Frame, ack_count_max: int) -> JobsRequest:
 
 
 def _check_parts(parts: _Parts) -> None:
-    """Refuse a large request before it is decoded, which takes twenty times its size. Raises: InvalidJobRequest."""
+    """Refuse a request with too many acknowledgements or too large a take. Raises: InvalidJobRequest.
+
+    This runs before the request is decoded, since decoding needs twenty times the request's size in memory.
+    """
     head = bytes(memoryview(parts.acks)[:5])
     if head[0] == _LONG_ARRAY and (count := int.from_bytes(head[1:])) > JOBS_TAKEN_MAX:
         raise InvalidJobRequest(f"a request can have {JOBS_TAKEN_MAX} acknowledgements, not {count}")
@@ -182,6 +196,7 @@ def _check_parts(parts: _Parts) -> None:
 
 
 async def _take(group: str, request: TakeRequest, context: KafkaContext) -> list[Taken]:
+    """Take jobs with the client's rights, and charge their messages to its fetch quota."""
     require_work(context.session.access, group, request.topics)
     bucket = context.session.rates.fetch
     if len(context.job_workers) < _WORKERS_NOTED_MAX:
@@ -195,9 +210,10 @@ async def _take(group: str, request: TakeRequest, context: KafkaContext) -> list
 
 
 async def _take_elsewhere(group: str, request: TakeRequest, context: KafkaContext) -> list[Taken]:
-    """Take what another broker has ready. The worker then does its waiting at that broker.
+    """Take the jobs that are ready at another broker, which has the group's queues, without waiting for more.
 
-    This is not cancelled, because jobs that are on their way here would stay locked.
+    The worker then does its waiting at that broker. This ignores cancellation, because jobs that are on their way here
+    would stay locked.
     """
     taking = asyncio.ensure_future(_take(group, replace(request, wait_ms=0), context))
     while not taking.done():
@@ -216,7 +232,10 @@ async def _cancellations(group: str, query: CancellationQuery, context: KafkaCon
 
 
 async def _report_runs(group: str, report: RunReport, size: int, context: KafkaContext) -> None:
-    """A report is stored, so it counts towards the produce quota. Raises: NotAuthorized, and as `report_runs`."""
+    """Store a worker's report of its runs, and charge its `size` in bytes to the produce quota.
+
+    Raises: NotAuthorized, and as `WorkerOperations.report_runs`.
+    """
     require_work(context.session.access, group, {run.topic for run in report.runs})
     if (bucket := context.session.rates.produce) is not None:
         await bucket.paid()

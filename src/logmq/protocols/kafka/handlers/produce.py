@@ -44,7 +44,12 @@ _index_of = attrgetter("partition")
 
 
 def handle_frame(frame: Frame, context: KafkaContext) -> Answer:
-    """Append to all partitions of a request in one call, after creating missing topics where allowed."""
+    """Handle a Produce request: check its batches, and append them to all its partitions in one call.
+
+    Missing topics are created first, where that is allowed. Returns the response, or an object that gives the response
+    after the commit. The usual request needs no asyncio task; a coroutine is returned only for a request that has to
+    wait for something else first, or is slow to check.
+    """
     bucket = context.session.rates.produce
     if bucket is not None:
         bucket.spend(len(frame.data))
@@ -83,7 +88,10 @@ def _can_repeat(request: ProduceRequest) -> bool:
 
 
 class _SamePartition:
-    """Appends to the partition of a request whose successors differ from it only in their records."""
+    """A shortcut for a connection whose Produce requests go to one partition, and differ only in their records.
+
+    It keeps the parsed request and the fixed parts of the response, so that neither has to be worked out again.
+    """
 
     __slots__ = ("_after", "_before", "_context", "_partition", "_topic", "_topics_version")
 
@@ -97,7 +105,10 @@ class _SamePartition:
         self._topics_version = context.broker.topics.version
 
     def append(self, frame: Frame, records: Octets) -> _Appending | None:
-        """The response once these are stored; None if the whole request has to be parsed."""
+        """Start to store the records of a repeated request, and return its future response.
+
+        Returns None if the shortcut does not apply or the records are refused. The whole request is then parsed.
+        """
         context = self._context
         if context.broker.topics.version != self._topics_version:
             context.repeats.append = None  # the topic may have another id or layout by now
@@ -113,6 +124,7 @@ class _SamePartition:
         return _Appending(appending, partial(self._finish, frame, outcome))
 
     def _finish(self, frame: Frame, outcome: PartitionResult, results: list[AppendResult]) -> bytes | None:
+        """Encode the response to a repeated request from the result of its one append."""
         (result,) = results
         if isinstance(result, Appended):
             stored = pack_stored(frame, self._context, self._partition, outcome, result)
@@ -127,6 +139,7 @@ def _highest_partition(topic: TopicData) -> Named:
 
 
 def _named(topic: TopicData, context: KafkaContext) -> TopicData:
+    """Fill in the name of a topic that a request gives by its id. The name is empty if the id is unknown."""
     found = find_topic(topic.topic_id, context.broker.topics)
     return replace(topic, name="" if found is None else found.name)
 
@@ -155,7 +168,10 @@ def _needs_keys(request: ProduceRequest, data: TopicData, context: KafkaContext,
 
 
 async def _admit_and_append(frame: Frame, request: ProduceRequest, context: KafkaContext) -> Response | None:
-    """Handle a request with the first records of a topic, or the first of a transaction in some partition."""
+    """Create or convert a request's topics and join its transaction, then store its batches and return the response.
+
+    This handles the first records of a topic, and the first records of a transaction in a partition.
+    """
     admission = await _admit(frame, request, context)
     try:
         answer = _append(frame, request, context, admission)
@@ -184,6 +200,7 @@ async def _admit(frame: Frame, request: ProduceRequest, context: KafkaContext) -
 
 
 async def _completed(answer: _Appending | bytes | None) -> Response | None:
+    """Return the response from `_append`, after waiting for the appends if they are still in progress."""
     if not isinstance(answer, _Appending):
         return answer
     await answer.appending
@@ -191,7 +208,11 @@ async def _completed(answer: _Appending | bytes | None) -> Response | None:
 
 
 async def _append_in_turns(frame: Frame, context: KafkaContext) -> Response | None:
-    """Handle a request with many or unknown partitions, or slow checks, in turns with others. Later requests wait."""
+    """Handle a Produce request in small steps, between which other clients are served, and return its response.
+
+    This is for a request with many or unknown partitions, or with batches that are slow to check. Later requests on the
+    same connection wait meanwhile.
+    """
     request = await asyncio.to_thread(read_produce, frame)
     await look_up(map(_highest_partition, request.topics), context.broker)
     if frame.version >= _IDS_SINCE:
@@ -273,7 +294,7 @@ def _store(request: ProduceRequest, context: KafkaContext, appends: list[Append]
 
 
 def _misplaced(request: ProduceRequest, context: KafkaContext) -> dict[TopicPartition, Throttled]:
-    """The errors of the partitions whose keys LogMQ's client has placed by a layout that does not hold now."""
+    """Return an error for each partition whose keys LogMQ's client has placed by a key layout that is not in force."""
     refusals = {}
     for topic in request.topics:
         for one in topic.partitions:
@@ -283,7 +304,10 @@ def _misplaced(request: ProduceRequest, context: KafkaContext) -> dict[TopicPart
 
 
 def _prepare(request: ProduceRequest, context: KafkaContext, admission: Admission) -> tuple[list[Append], Topics]:
-    """The appends of a request, none without admission, and the outcome of each partition. Raises: TakesLong."""
+    """Check the batches of a request. Returns the appends for the valid ones, and the outcome of each partition.
+
+    If the request was not admitted, there are no appends, and each partition has the error. Raises: TakesLong.
+    """
     appends: list[Append] = []
     topics: Topics = []
     error = admission.error or _request_error(request, context)
@@ -326,7 +350,10 @@ async def _prepare_in_turns(
 
 
 def _charge_for_compressed(request: ProduceRequest, context: KafkaContext) -> None:
-    """Charge the bytes that LogMQ's client has saved by compression. The request itself has been charged."""
+    """Charge the produce quota for the bytes that LogMQ's client has saved by compression.
+
+    `handle_frame` has already charged the size of the request itself.
+    """
     if (bucket := context.session.rates.produce) is None:
         return
     for topic in request.topics:
@@ -364,6 +391,7 @@ def _checked(
 async def _checked_on_thread(
     topic: TopicData, data: PartitionData, context: KafkaContext, guard: int, allowance: Allowance
 ) -> EncodedBatches | LogMQError:
+    """Check the batches for one partition on a thread. Returns their append, or the error that refuses them."""
     partition = TopicPartition(topic.name, data.partition)
     try:
         return await encode_batches_on_thread(context, partition, data.records, guard, data.original_size, allowance)

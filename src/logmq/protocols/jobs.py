@@ -74,7 +74,10 @@ def _may_keep(access: Access, topic: str) -> bool:
 async def opening(
     broker: BrokerCore, security: Security, session: Session, group: str, topic: str
 ) -> AsyncIterator[None]:
-    """Surrounds a client's operation that creates its queue if that is missing. Raises: DiskFull, Unavailable."""
+    """Surround a client's operation that may create a queue, and call `opened` afterwards.
+
+    Raises: DiskFull, Unavailable.
+    """
     registry = broker.queue_registry
     if topic not in registry.of_group(group):
         await broker.groups.refresh_queues()
@@ -100,9 +103,10 @@ async def opened(
 async def take_for(
     broker: BrokerCore, security: Security, session: Session, group: str, request: TakeRequest
 ) -> list[Taken]:
-    """Take jobs for a client that had the rights when it asked, unless it has lost them while it waited.
+    """Take jobs for a client whose rights the caller has checked, after creating any missing queues.
 
-    Raises: NotAuthorized, and as `WorkerOperations.take`.
+    If the client has lost its rights during the wait, the jobs are given back. Raises: NotAuthorized, and as
+    `WorkerOperations.take`.
     """
     if unopened := unopened_for(broker, session.access, group, request.topics):
         await broker.queues.workers.prepare_take(group, request)

@@ -198,7 +198,10 @@ class JobHandle(ABC):
         self.save(attempt, ack)
 
     def job(self, kind: type[J], attempt: Attempt, codec: ValueCodec) -> J | None:
-        """The job for the program; None if its value does not have the topic's type, in which case it is rejected."""
+        """Build the job object that the program gets for an attempt, with its value decoded by the topic's codec.
+
+        If the value does not have the topic's type, the job is rejected, and this returns None.
+        """
         for record in (attempt.record, *attempt.others):
             if attempt.is_plain:
                 record.next_offset = record.offset + frames.HEADER_SIZE + len(record.value or b"")
@@ -229,13 +232,17 @@ class WorkerHandle(JobHandle):
     def __init__(
         self, worker: JobWorker, call_soon: Callable[[Callable[[], object]], object], *, raise_errors: bool
     ) -> None:
-        """`call_soon` reaches the worker's loop from any thread, and raises ClientClosed if it cannot."""
+        """Wrap a worker for use by the program.
+
+        `call_soon` reaches the worker's event loop from any thread, and raises ClientClosed if it cannot.
+        """
         self.worker = worker
         self.group = worker.plan.group
         self.call_soon = call_soon
         self.raise_errors = checked(raise_errors, bool, "raise_errors")
 
     def __del__(self) -> None:
+        """Close the worker once neither the program nor any job refers to it."""
         with suppress(ClientClosed, AttributeError):  # the constructor may have failed
             self.call_soon(self.worker.close_soon)
 
@@ -280,7 +287,7 @@ class WorkerHandle(JobHandle):
         return None
 
     def jobs(self, kind: type[J], attempts: list[Attempt], codecs: dict[str, ValueCodec]) -> list[J]:
-        """The jobs for the program, as `job`."""
+        """Build the job objects for these attempts. Those whose values do not decode are rejected and left out."""
         return [job for attempt in attempts if (job := self.job(kind, attempt, codecs[attempt.topic])) is not None]
 
 
@@ -368,7 +375,11 @@ class HeldJob(Record[T_co], eq=False, gc=True):
 
     @contextmanager
     def _saving(self, value: object, may_stop: bool) -> Iterator[Ack]:
-        """All of `save_bookmark` but the request, which the block has to make."""
+        """Check and encode a bookmark, and yield its acknowledgement, which the block has to send to the broker.
+
+        Afterwards this notes the result, and with `may_stop` ends the run if the job was cancelled or its worker is
+        stopping.
+        """
         checked(may_stop, bool, "may_stop")
         attempt: Attempt = self._attempt
         host: SaveHost | None = self._handle.host
@@ -397,6 +408,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
             self._stop_if_due(is_cancelled)
 
     def _checked_save(self, value: object) -> Ack:
+        """Check that the job may save this bookmark now, and return the acknowledgement that saves it."""
         attempt: Attempt = self._attempt
         if not attempt.keeps_bookmarks:
             raise too_old("save a bookmark")
@@ -463,7 +475,11 @@ class HeldJob(Record[T_co], eq=False, gc=True):
                 _log.warning("%s: %s", attempt, _DROPPED)
 
     def _decide(self, outcome: Outcome, wait: bool, delay: Duration | None = None, reason: object = "") -> bool:
-        """Send the outcome in the background, and return `wait`. Raises: TypeError, ValueError, JobFinished."""
+        """Give the job its outcome, and begin to send that to the broker.
+
+        Returns `wait`, which says whether the caller waits for the confirmation next. Raises: TypeError, ValueError;
+        JobFinished, if the job already has another outcome, or the broker has accepted this one.
+        """
         delay_ms = None if delay is None else duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
         attempt = self._attempt
         text = "" if reason == "" else reason_text(reason)
@@ -484,6 +500,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         return wait
 
     def _begin_block(self) -> None:
+        """Tell the observer of messages, if there is one, that a `with` block for this job begins."""
         if (observer := hooks.for_messages) is not None:
             observer.block_begins(self)
 
@@ -495,6 +512,10 @@ class HeldJob(Record[T_co], eq=False, gc=True):
             return self._decide_block(error)
 
     def _decide_block(self, error: BaseException | None) -> bool:
+        """Log the error of a `with` block if it is suppressed, and give the job an outcome unless it has one.
+
+        Returns whether the caller has to wait for the confirmation.
+        """
         attempt = self._attempt
         if error is None:
             error = attempt.stop_at_bookmark
@@ -508,6 +529,10 @@ class HeldJob(Record[T_co], eq=False, gc=True):
             return False
 
     def _decide_by_error(self, error: BaseException | None) -> bool:
+        """Give the job the outcome for how its `with` block has ended: done, retried, or released after Ctrl-C.
+
+        Returns whether the caller has to wait for the confirmation.
+        """
         if error is None:
             return self._decide(Outcome.DONE, wait=True)
         with suppress(ClientClosed):
@@ -532,13 +557,14 @@ class HeldJob(Record[T_co], eq=False, gc=True):
 
 
 def _already_decided(attempt: Attempt) -> ServerError:
+    """The JobFinished error for an attempt that already has an outcome, with that outcome in its message."""
     assert attempt.ack is not None
     why = attempt.given_up_because and f", since {attempt.given_up_because}"
     return ServerError("JOB_FINISHED", f"this attempt at {attempt} has already been {_PAST[attempt.ack.outcome]}{why}")
 
 
 def log_rejection(attempt: Attempt, reason: str) -> None:
-    """Log that the worker fails a job at once."""
+    """Log that the worker fails a job without a retry, or for a batch that the batch has failed."""
     if attempt.others:
         _log_failed_batch(attempt, reason, None)
     else:

@@ -66,10 +66,11 @@ class LockKeeper:
             self._renewing[worker] = self._tasks.start(self._keep(worker, first_s, lock_s))
 
     async def close(self) -> None:
-        """Stop renewing."""
+        """Stop renewing the locks of all workers."""
         await self._tasks.cancel()
 
     async def _keep(self, worker: JobWorker, pause_s: float, lock_s: float) -> None:
+        """Renew a worker's locks and report the progress of its jobs, until this task is cancelled."""
         reporting = self._tasks.start(report_progress(self._cluster, worker, self._tasks))
         try:
             await self._renew_forever(worker, pause_s, lock_s)
@@ -77,6 +78,10 @@ class LockKeeper:
             reporting.cancel()
 
     async def _renew_forever(self, worker: JobWorker, pause_s: float, lock_s: float) -> None:
+        """After `pause_s`, renew a worker's locks `RENEWALS_PER_LOCK` times in each `lock_s`.
+
+        After a transient error, the next renewal comes sooner. Other errors are logged.
+        """
         interval_s = lock_s / RENEWALS_PER_LOCK
         problem = ""
         with closing(JobLinks(self._cluster)) as links:
@@ -95,6 +100,7 @@ class LockKeeper:
                         _log.warning("cannot renew the locks of worker %s: %s", worker.plan.name, error)
 
     async def _renew(self, links: JobLinks, worker: JobWorker, interval_s: float) -> None:
+        """Renew the lock of every job that a worker holds, except those that are lost or past their time limit."""
         by_lock: dict[tuple[float, bool, str, int, int, int], list[Attempt]] = {}
         now_s = monotonic()
         for attempt in list(worker.state.held):
@@ -116,7 +122,11 @@ class LockKeeper:
     async def _extend(
         self, links: JobLinks, worker: JobWorker, parts: list[list[Attempt]], interval_s: float
     ) -> list[list[Attempt]]:
-        """Extend the lock of each part. A part is refused as a whole, so its jobs are returned to be tried singly."""
+        """Send one request that renews the lock of each part, which is a list of jobs with the same lock.
+
+        The broker refuses a part as a whole, so the jobs of a refused part are returned, to be tried singly. A single
+        job that is refused has lost its lock.
+        """
         acks = [_extension(part, worker.state) for part in parts]
         request = JobsRequest(worker.plan.group, acks, None, keeps_locks=True)
         timeout_s = min(max(2 * interval_s, 2.0), self._cluster.timeout_s)
@@ -145,23 +155,32 @@ class LockKeeper:
 
 
 async def _renew_on_stream(worker: JobWorker, acks: list[Ack]) -> JobsResponse | None:
-    """The response; None if the worker has no stream that works. The worker may belong to another event loop."""
+    """Send renewals on the worker's stream of jobs, and return the response; None if it has no stream that works.
+
+    The worker may belong to another event loop.
+    """
     if (renew := worker.renew_on_stream) is None or worker.loop.is_closed():
         return None
     return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(renew(acks), worker.loop))
 
 
 def count_for_one_request(locks: Sequence[Sized]) -> int:
-    """How many of these locks, each given as its jobs, a broker renews at once."""
+    """How many of the first of these locks fit into one request for renewals. Each lock is given as its jobs."""
     job_counts = list(accumulate(map(len, locks[:JOBS_TAKEN_MAX])))
     return max(1, bisect_right(job_counts, JOBS_ACKNOWLEDGED_MAX))
 
 
 def _offsets_of(part: list[Attempt]) -> list[int]:
+    """The offsets of all jobs in these attempts, including every job of a batch."""
     return [offset for one in part for offset in one.offsets]
 
 
 def _extension(part: list[Attempt], state: WorkerState) -> Ack:
+    """Build the acknowledgement that renews the lock of these jobs.
+
+    It also tells the broker for how long to keep renewing if the worker falls silent, which follows from the jobs' time
+    limits.
+    """
     first = part[0]
     offsets = _offsets_of(part)
     deadlines_s = [one.renewed_until_s for one in part]

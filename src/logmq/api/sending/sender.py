@@ -79,9 +79,11 @@ class _Request:
         self.sent: dict[tuple[str, int], PartitionQueue] = {}
 
     def done(self) -> bool:
+        """Whether the response is no longer wanted, because the sender is closed."""
         return self._sender._is_closed
 
     def set_result(self, response: bytes) -> None:
+        """Decode the broker's response, and pass the result for each partition to the sender."""
         try:
             results = self._results_in(response)
         except (KeyError, MalformedMessage, struct.error):
@@ -90,6 +92,7 @@ class _Request:
             self._sender._answered(self.queues, results)
 
     def _results_in(self, response: bytes) -> dict[PartitionQueue, ProduceResult]:
+        """Decode a Produce response into the result for each queue whose batch was sent."""
         if len(self.sent) == 1:
             (queue,) = self.sent.values()
             if (stored := queue.prepared.stored(response)) is not None:
@@ -99,6 +102,7 @@ class _Request:
         return {self.sent[one.topic, one.partition]: one for one in produce_results(response)}
 
     def set_exception(self, error: Exception) -> None:
+        """End the attempt with an error of the connection. The broker may or may not have stored the batches."""
         for queue in self.sent.values():
             _retry_of(queue).in_doubt = True
             if queue.wait is not None:
@@ -148,7 +152,10 @@ class Sender:
         """The token of each partition, if the sender is for one topic and may be fenced off (fencing.py)."""
 
     def submit(self, topic: str, messages: list[Outgoing]) -> None:
-        """Queue messages. Ordering: those of one partition are stored in the order in which they were submitted."""
+        """Queue messages for sending. The owner of each message is told when it is stored or has failed.
+
+        Ordering: the messages of one partition are stored in the order in which they were submitted.
+        """
         if self._is_closed:
             report_failed(messages, ClientClosed())
             return
@@ -157,7 +164,10 @@ class Sender:
         self._placer.add(topic, messages)
 
     async def warm_up(self, topic: str) -> None:
-        """Ask at once for all that a topic's first message needs, without creating it. A send reports any failure."""
+        """Request a topic's layout and a producer id in advance, so that the first message need not wait for them.
+
+        This does not create the topic, and ignores failures, which a later send reports.
+        """
         route = self._routes.setdefault(topic, Route(self._cluster, topic))
         requests = route.refresh(self._attempt_s, create=False), self._new_producer(self._attempt_s)
         await asyncio.gather(*requests, return_exceptions=True)
@@ -176,7 +186,7 @@ class Sender:
             self._timer = self._loop.call_soon(self._expire)
 
     async def close(self) -> None:
-        """Fail what is still under way."""
+        """Stop sending, and fail all messages: those in flight with OutcomeUnknown, the others with ClientClosed."""
         self._is_closed = True
         self._ready.clear()
         if self._timer is not None:
@@ -190,9 +200,13 @@ class Sender:
             report_failed(self._placer.unplaced.popitem()[1], ClientClosed())
 
     def _start(self, work: Coroutine[Any, Any, None], resume: Callable[[], None]) -> None:
-        """Run `work`. `asyncio.run` cancels all tasks before the client is closed; then `resume` takes over."""
+        """Run `work` in a background task, and call `resume` if that task is cancelled while the sender is open.
+
+        That happens when `asyncio.run` ends, since it cancels all tasks before the client is closed.
+        """
 
         def ended(task: asyncio.Task[None]) -> None:
+            """Call `resume` if something other than `close` has cancelled the task."""
             if task.cancelled() and not self._is_closed:
                 resume()
 
@@ -201,6 +215,7 @@ class Sender:
     # -- deadlines -----------------------------------------------------------------------------------------------------
 
     def _set_timer(self, delay_s: float) -> None:
+        """Check the messages' deadlines in `delay_s` seconds, but not sooner than in `_TIMER_MIN_S`."""
         delay_s = max(_TIMER_MIN_S, delay_s)
         self._timer = self._loop.call_later(delay_s, self._on_timer, self._loop.time() + delay_s)
 
@@ -212,7 +227,7 @@ class Sender:
             self._expire()
 
     def _expire(self) -> None:
-        """Fail the messages whose time is up, and set the timer for the next."""
+        """Fail the messages whose time is up, and set the timer for the next deadline."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -238,15 +253,22 @@ class Sender:
             self._set_timer(min(left_s, self._cluster.timeout_s))
 
     def _note_progress(self, retry: Retry, moved_s: float) -> None:
+        """Note that bytes last moved on the connection at `moved_s`, so that timeouts count from then."""
         age_s = monotonic() - moved_s  # the loop may have another clock
         retry.moved_s = max(retry.moved_s, self._loop.time() - age_s)
 
     def _expire_unsent(self, unsent: list[Outgoing], retry: Retry) -> None:
+        """Remove the unsent messages whose time is up, and fail them with TimedOut."""
         if late := self._late_owners(unsent, retry):
             report_failed(removed(unsent, lambda one: one.owner in late), retry.timed_out(in_doubt=False))
 
     def _expire_batch(self, queue: PartitionQueue, retry: Retry) -> None:
-        """A batch that the broker may have stored cannot change. It is repeated as long as anybody waits for it."""
+        """Deal with the messages in a queue's batch whose time is up.
+
+        If the broker cannot have stored the batch, its messages become unsent again, and expire as such. Otherwise the
+        late messages fail with an unknown outcome, but the batch cannot change, and is repeated for as long as any
+        caller waits for it.
+        """
         if not (late := self._late_owners(queue.batch, retry)):
             return
         if queue.sent_s is None and not retry.in_doubt:
@@ -262,12 +284,14 @@ class Sender:
                 retry.in_doubt = False
 
     def _late_owners(self, messages: list[Outgoing], retry: Retry) -> set[SendListener]:
+        """The calls that own some of these messages, and whose deadlines have passed."""
         now_s = self._loop.time()
         return {owner for owner, deadline_s in _deadlines(messages, retry).items() if deadline_s <= now_s}
 
     # -- to the partitions' queues -------------------------------------------------------------------------------------
 
     def _enqueue(self, route: Route, partition: int, messages: list[Outgoing]) -> None:
+        """Add messages to the queue of their partition, and schedule that queue unless it is already busy."""
         key = (route.topic, partition)
         if (queue := self._queues.get(key)) is None:
             queue = self._queues[key] = PartitionQueue(route, partition, self._attempt_s)
@@ -292,11 +316,13 @@ class Sender:
             self._flush_soon()
 
     def _flush_soon(self) -> None:
+        """Schedule one call of `_flush` for the next turn of the event loop."""
         if not self._is_flush_due:
             self._is_flush_due = True
             self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
+        """Assign new messages to partitions, and send the next batch of each ready queue, in one request per leader."""
         if not self._is_closed:
             self._placer.place_new()
         self._is_flush_due = False
@@ -320,6 +346,7 @@ class Sender:
     # -- to the brokers ------------------------------------------------------------------------------------------------
 
     async def _connect_and_post(self, queues: list[PartitionQueue]) -> None:
+        """Connect to the leader of these queues and get a producer id if necessary, and then send their batches."""
         route = queues[0].route
         partition = queues[0].partition
         try:
@@ -331,7 +358,7 @@ class Sender:
             self._post(link, producer, queues)
 
     def _post(self, link: KafkaLink, producer: ClientProducer, queues: list[PartitionQueue]) -> None:
-        """Begin an attempt for queues with the same leader."""
+        """Send the next batch of each of these queues, which have the same leader, in one Produce request."""
         size_max = min(_BATCH_SIZE_MAX, _REQUEST_SIZE_MAX // len(queues))
         transactional = bool(self._transactional_id)
         request = _Request(self, link, queues)
@@ -380,7 +407,11 @@ class Sender:
         )
 
     def _compress(self, producer: ClientProducer, queues: list[PartitionQueue], size_max: int) -> bool:
-        """Seal and compress the queues' batches. If that takes a while, return False, and schedule them afterwards."""
+        """Seal and compress the next batches of these queues, and return True.
+
+        If the batches are large, this returns False instead, compresses them in the background, and then schedules the
+        queues again.
+        """
         batches = {}
         for queue in queues:
             if queue.unsent or queue.batch:
@@ -396,6 +427,7 @@ class Sender:
         return True
 
     async def _compress_later(self, queues: list[PartitionQueue], batches: dict[PartitionQueue, bytes]) -> None:
+        """Compress large batches, one in each turn of the event loop, and then schedule their queues again."""
         try:
             for queue, batch in batches.items():
                 # This first wakes a blocking caller, which makes its next messages while the codec releases the GIL.
@@ -407,11 +439,15 @@ class Sender:
             self._schedule(*queues)
 
     def _answered(self, queues: list[PartitionQueue], results: dict[PartitionQueue, ProduceResult]) -> None:
+        """Act on the broker's result for each batch of a request, and end that attempt."""
         errors = {one: error for one, result in results.items() if (error := self._settle(one, result)) is not None}
         self._attempted(queues, errors)
 
     def _attempted(self, queues: list[PartitionQueue], errors: dict[PartitionQueue, Exception]) -> None:
-        """End an attempt, and schedule what is left."""
+        """End an attempt for these queues, and schedule their next batches.
+
+        A queue with a transient error is retried after a pause. With any other error, its messages fail.
+        """
         for queue in queues:
             queue.sent_s = queue.wait = None
         if not errors:
@@ -426,6 +462,7 @@ class Sender:
             self._expire()
 
     async def _new_producer(self, timeout_s: float) -> ClientProducer:
+        """Return the sender's producer id, and request one from a broker if it has none yet."""
         async with self._getting_id:
             if self.producer is None:
                 _, answer = await self._cluster.ask_any(INIT_PRODUCER_ID, {"timeout_ms": 0}, timeout_s)
@@ -434,7 +471,11 @@ class Sender:
             return self.producer
 
     def _settle(self, queue: PartitionQueue, answer: ProduceResult) -> Exception | None:
-        """Act on the broker's answer for a batch; returns an error that concerns the whole queue."""
+        """Act on the broker's answer for a batch: report its messages as stored, send them again, or fail them.
+
+        If a single message may have caused a refusal, the batch is halved to find that message. Returns an error that
+        concerns the whole queue, or None.
+        """
         if not answer.code:
             report_stored(queue, answer)
             return None
@@ -465,7 +506,10 @@ class Sender:
         return error
 
     def _pause_after(self, queue: PartitionQueue, error: Exception) -> float | None:
-        """How long to wait before the queue's next attempt; None if its messages have failed permanently."""
+        """Handle a failed attempt, and return how long to wait before the queue's next one.
+
+        If the error is final, this fails the messages and returns None.
+        """
         retry = _retry_of(queue)
         if isinstance(error, ConnectionLost) and queue.exceeds(self.request_limit):
             self._retire(queue)
@@ -495,14 +539,17 @@ class Sender:
         report_failed(batch, OutcomeUnknown(f"cannot tell whether {queue} has stored the message: {error}"))
 
     def _retire(self, queue: PartitionQueue) -> None:
-        """Give up the queue's sequence numbers. Once its next batch is stored, the broker refuses all earlier ones."""
+        """Start a new sequence for a queue. Once its next batch is stored, the broker refuses all earlier batches.
+
+        A transaction keeps its sequence.
+        """
         if not self._transactional_id:
             queue.numbering.bump_epoch()
             if queue.numbering.producer is None:
                 self.producer = None
 
     async def _refresh(self, queues: list[PartitionQueue], pause_s: float) -> None:
-        """After a pause, look for new leaders and try again."""
+        """After a pause, look up the partitions' leaders again, and schedule these queues for another attempt."""
         await asyncio.sleep(pause_s)
         for route in {queue.route for queue in queues}:
             with suppress(LogMQError):  # the attempt fails in the same way
@@ -517,12 +564,13 @@ class Sender:
 
 
 def _retry_of(queue: PartitionQueue) -> Retry:
+    """The timeouts and failures so far for a partition's queue, which must have messages under way."""
     assert queue.retry is not None
     return queue.retry
 
 
 def _deadlines(messages: list[Outgoing], retry: Retry) -> dict[SendListener, float]:
-    """When the time is up for each owner of these messages."""
+    """The deadline for each call that owns some of these messages; minus infinity for a call that was withdrawn."""
     began_s = max(retry.began_s, retry.moved_s)
     timeout_s = retry.timeout_s
     return {

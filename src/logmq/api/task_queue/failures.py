@@ -46,7 +46,11 @@ def interruption_of(job: HeldJob[Any]) -> BaseException | None:
 
 
 def final_failure(job: HeldJob[Any], raised: BaseException | None) -> BaseException | None:
-    """At the end of an attempt, the error with which its job has failed for good, if the attempt has to report one."""
+    """At the end of an attempt, return the error for the middleware if the job has failed for good; otherwise None.
+
+    Each failure is returned only once, and never for a cancelled job. If a last attempt has raised, this also sets its
+    outcome.
+    """
     attempt = job._attempt
     interruption = interruption_of(job)
     is_last = attempt.ack is None and attempt.is_last
@@ -61,7 +65,10 @@ def final_failure(job: HeldJob[Any], raised: BaseException | None) -> BaseExcept
 
 
 def _decide_last_attempt(job: HeldJob[Any], error: BaseException) -> None:
-    """Do now what the runner would do next, so that a time limit or a signal cannot change the outcome any more."""
+    """Set the outcome of a last attempt that has raised `error`, unless the error only interrupts the job.
+
+    The runner would do this next, but by then a time limit or a signal could have changed the outcome.
+    """
     if isinstance(error, KeyboardInterrupt | GeneratorExit) or _is_cancellation(error) or is_stop_at_bookmark(error):
         return
 
@@ -70,12 +77,13 @@ def _decide_last_attempt(job: HeldJob[Any], error: BaseException) -> None:
 
 
 def _is_cancellation(error: BaseException) -> bool:
-    """Whether the job's asyncio task was cancelled. It may also just have awaited something else that was."""
+    """Whether an error means that the job's own task was cancelled, and not something that the job has awaited."""
     task = asyncio.current_task() if running_loop() is not None else None
     return isinstance(error, asyncio.CancelledError) and task is not None and task.cancelling() > 0
 
 
 def _has_failed_for_good(attempt: Attempt) -> bool:
+    """Whether an attempt's outcome ends its job as failed: a rejection, or a retry with no attempts left."""
     if attempt.ack is None:
         return False
     is_last = attempt.policy is not None and attempt.is_last
@@ -83,6 +91,7 @@ def _has_failed_for_good(attempt: Attempt) -> bool:
 
 
 def _rejection(job: HeldJob[Any]) -> TaskFailed:
+    """The error that middleware gets for a job that has failed for good without raising an exception."""
     reason = job._attempt.ack.reason
     status: TaskStatus[None] = TaskStatus("failed", job.attempt, None, None, reason, uuid=job.uuid)
     return TaskFailed(reason or "the task has rejected its job", status)
@@ -107,6 +116,7 @@ async def report_async(task: Definition, call: TaskCall, error: BaseException) -
 
 @contextmanager
 def _logging_errors(middleware: Middleware, call: TaskCall) -> Iterator[None]:
+    """A block in which an error of a middleware's failure hook is logged and reported, instead of being raised."""
     try:
         yield
     except Exception as error:
@@ -118,7 +128,10 @@ class LostAttempts:
     """Reports the final failures of attempts that cannot do so themselves. It stays in the worker's main process."""
 
     def __init__(self, call_of: Callable[[Attempt], tuple[Definition, TaskCall] | None], awaited: set[Attempt]) -> None:
-        """`awaited` has the running async jobs. At their time limit they are cancelled, and report that themselves."""
+        """Prepare to report failures. `call_of` decodes a job into its task and its arguments.
+
+        `awaited` has the running async jobs. At their time limit they are cancelled, and report that themselves.
+        """
         self._call_of = call_of
         self._awaited = awaited
         self._errors: dict[Attempt, Exception] = {}
@@ -151,6 +164,7 @@ class LostAttempts:
             thread.join(max(0, deadline_s - monotonic()))
 
     def _report(self, attempt: Attempt, error: Exception) -> None:
+        """Tell the middleware of a job's final failure, on the thread that `on_ended` has started for that."""
         if (found := self._call_of(attempt)) is None:
             return
         task, call = found

@@ -160,6 +160,7 @@ def _are_different(earlier: RegisteredTask, later: RegisteredTask) -> bool:
 
 
 async def _warn_if_unserved(session: ClientSession, topic: str) -> None:
+    """Log a warning if the queue on this topic has no worker."""
     with suppress(LogMQError):  # as without the right to look at the queue
         if not (await QueueAdmin(session.admin, group_of(topic), topic).info()).workers:
             queue = queue_of(topic)
@@ -168,7 +169,11 @@ async def _warn_if_unserved(session: ClientSession, topic: str) -> None:
 
 
 async def _set_up(session: ClientSession, topic: str, to_send: bool) -> None:
-    """One request follows another, since each that overlapped would take a connection of its own."""
+    """Create a queue's topic and the queue itself, as far as they are missing and the user has the rights.
+
+    With `to_send`, the sender is also prepared for the first message. The requests are made one after another, since
+    each overlapping request would take a connection of its own.
+    """
     admin = session.admin
     wanted = KeptTopic(None, QUEUE_TOPIC_SETTINGS, group_of(topic))
     found = None

@@ -93,14 +93,19 @@ class TaskSignature:
 
     @cached_property
     def _may_have_secrets(self) -> bool:
+        """Whether the type of any parameter allows a secret, so that calls have to be searched for secrets."""
         return any(one.may_have_secrets for one in self._types.values())
 
     @cached_property
     def _return_type(self) -> ValueType:
-        """A task that keeps no results needs this only for those that an earlier version has kept."""
+        """The converter for the return value. Raises: TypeError.
+
+        It is made on first use, since a task that keeps no results needs it only for results of an earlier version.
+        """
         return self._type_of(_RETURN)
 
     def _type_of(self, parameter: str) -> ValueType:
+        """Resolve the annotation of a parameter or the return value, and make its converter. Raises: TypeError."""
         try:
             kind = resolved(self._function, parameter)
         except NameError as error:
@@ -115,6 +120,7 @@ class TaskSignature:
             raise TypeError(f"{self._describe(parameter, path)} {fault}{other_remedy}") from None
 
     def _describe(self, parameter: str, path: str = "") -> str:
+        """Name an argument or the return value of the task for an error message, with a `path` within that value."""
         what = "the return value" if parameter == _RETURN else f"the argument {parameter}"
         return f"{what}{path} of task {self._name}"
 
@@ -129,17 +135,23 @@ class TaskSignature:
         return call
 
     def _listed(self, parameter: str, value: object) -> object:
+        """Read the items of an argument whose annotation is `Iterable`, and return any other argument as it is.
+
+        Raises: TypeError, if iterating fails.
+        """
         try:
             return self._types[parameter].listed(value)
         except Exception as error:  # the user's generator may raise anything
             self._refuse(parameter, value, error)
 
     def _secrets_of(self, args: Sequence[object], kwargs: Mapping[str, object], call: Call) -> list[JsonPath]:
+        """The path of each secret in the JSON of a call, by which the tools mask it."""
         positional, named = self._convert(self._secret_paths, *_with_json(args, kwargs, call))
         found = [("args", index, *path) for index, paths in enumerate(positional) for path in paths]
         return [*found, *[("kwargs", name, *path) for name, paths in named.items() for path in paths]]
 
     def _secret_paths(self, parameter: str, argument: tuple[object, Raw]) -> list[JsonPath]:
+        """The paths of the secrets within one argument, which is given as its value and its JSON."""
         sent, raw = argument
         return self._types[parameter].secret_paths(sent, bytes(raw))
 
@@ -170,6 +182,7 @@ class TaskSignature:
         return self.by_name(*self._convert(self._key_input, *_with_json(args, kwargs, call)))
 
     def _key_input(self, parameter: str, argument: tuple[object, Raw]) -> object:
+        """One argument, given as its value and its JSON, in the form from which unique and exclusive keys are made."""
         sent, raw = argument
         stored = bytes(raw)
         default = self._signature.parameters[parameter].default
@@ -237,6 +250,7 @@ class TaskSignature:
         return Raw(stored)
 
     def _refuse(self, parameter: str, value: object, error: Exception) -> NoReturn:
+        """Raise the TypeError for a value that cannot be stored as JSON, without revealing any secret in it."""
         problem = f"cannot store {self._describe(parameter, path_of_fault(error, value))}"
         if validation_error_in(error) and (self._type(parameter).declares_secrets or has_secrets(value)):
             raise TypeError(f"{problem}: {reason_without_secrets(error)}") from None

@@ -40,7 +40,10 @@ _OPEN_CHECK_S = 0.5
 
 
 def work(handler: Handler, options: WorkOptions, client: ClientThread, *, has_coroutines: bool = False) -> bool:
-    """Block until the worker stops. Returns whether a signal has stopped it."""
+    """Run a worker with the slots that its options ask for, and block until the worker stops.
+
+    Returns whether a signal has stopped it.
+    """
     if options.rules_of is None:
         check_handler(handler, is_async_wanted=False)
         handler = job_handler(handler, options)
@@ -55,7 +58,7 @@ def work(handler: Handler, options: WorkOptions, client: ClientThread, *, has_co
 
 
 def _check_no_running_loop() -> None:
-    """Async tasks need an event loop of their own on this thread. Raises: RuntimeError."""
+    """Raise RuntimeError if an event loop is running on this thread, since async tasks need a loop of their own."""
     try:
         asyncio.get_running_loop()
     except RuntimeError:
@@ -123,12 +126,14 @@ def sources_on_loop(options: WorkOptions, session: Callable[[], ClientSession]) 
 
 
 def _sources(options: WorkOptions, handles: Iterable[WorkerHandle]) -> list[KafkaSource]:
+    """A new source for the group of each handle."""
     return [KafkaSource(handle, options.on_reconnect.get(handle.group)) for handle in handles]
 
 
 def _worker_with_processes(
     handler: Handler, options: WorkOptions, client: ClientThread, *, has_coroutines: bool
 ) -> _SupervisedWorker[Any]:
+    """Make a worker whose slots are child processes."""
     from logmq.api.worker.slots.process.parent import ProcessSlots  # noqa: PLC0415 - it imports multiprocessing
 
     new_slots = partial(ProcessSlots, handler, options, client(), is_async=has_coroutines)
@@ -170,7 +175,11 @@ class _SupervisedWorker(Generic[S]):
         return self.driver.was_signalled
 
     def _supervise_to_the_end(self) -> BaseException | None:
-        """An exception from the program's own signal handler counts as a signal. Returns the first one."""
+        """Start the driver, and look after the slots on this thread until the worker has stopped.
+
+        An exception, as from the program's own signal handler, counts as a signal to stop. The first such exception is
+        returned, unless a third one ends the wait and is raised.
+        """
         interruption: BaseException | None = None
         for interruptions_left in (2, 1, 0):
             try:
@@ -186,20 +195,27 @@ class _SupervisedWorker(Generic[S]):
         return interruption
 
     def _start_driver(self) -> None:
+        """On the client's event loop, start the driver unless it has been started."""
         if self._driving is None:
             self._driving = asyncio.create_task(self.driver.run())
             self._driving.add_done_callback(self._on_driver_ended)
 
     def _on_driver_ended(self, driving: asyncio.Task[None]) -> None:
+        """Keep any error of the driver for `run` to raise, and tell the slots that there will be no more jobs."""
         if not driving.cancelled() and (error := driving.exception()) is not None:
             self.driver.fail(error)
         self.driver.slots.end()
 
     async def run_on_thread(self, check_open: Callable[[], object]) -> bool:
-        """Call `run` on a new thread, and wait for it."""
+        """Run the worker on a new thread, and wait for it without blocking the event loop.
+
+        Returns whether a signal has stopped it. Cancelling this aborts the worker, and so does ClientClosed from
+        `check_open`.
+        """
         ended: Future[BaseException | None] = Future()
 
         def run() -> None:
+            """Run the worker, and pass its error, or None, to the coroutine that waits for it."""
             try:
                 self.run()
             except BaseException as error:

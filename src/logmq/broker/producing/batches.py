@@ -68,9 +68,9 @@ def append_of(
     original_size: int = 0,
     allowance: Allowance | None = None,
 ) -> EncodedBatches:
-    """The append of these batches, at least one.
+    """Check one or more record batches for a partition by the rules of their topic, and return their append.
 
-    Only with a `guard`, which becomes their `ProducerBatch.decision`, may they be part of a transaction.
+    The batches may be part of a transaction only with a `guard`, which becomes their `ProducerBatch.decision`.
     `original_size` is their size before LogMQ's client compressed them, to which the topic's limit applies.
 
     Raises: CorruptBatch, InvalidBatch, UnsupportedMagic, MessageTooLarge, KeyMissing, InvalidTimestamp, ValuesOnly,
@@ -132,7 +132,7 @@ def _check_batches(topic: TopicMetadata, found: _Found, original_size: int, *, t
 
 
 def _all_keyed(data: Octets, found: _Found, allowance: Allowance) -> bool:
-    """Check every record, as Kafka does in a compacted topic. Raises: MalformedRecord, CannotDecompress."""
+    """Whether every record has a key, as a compacted topic demands. Raises: MalformedRecord, CannotDecompress."""
     for position, header in found:
         batch = allowance.batch(header, data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
         if not has_key_everywhere(batch, len(batch)):
@@ -153,7 +153,10 @@ def _producer(data: Octets, found: _Found) -> ProducerBatch | None:
 def _as_frames(
     topic: TopicMetadata, partition: TopicPartition, data: bytes, found: _Found, allowance: Allowance
 ) -> Append:
-    """The values as frames. Raises: ValuesOnly, MessageTooLarge, CannotDecompress, MalformedRecord."""
+    """Return the append for a plain topic, with the value of each record as a frame.
+
+    Raises: ValuesOnly, MessageTooLarge, CannotDecompress, MalformedRecord.
+    """
     limit = topic.settings.message_size_max_bytes
     payloads: list[bytes] = []
     for position, header in found:
@@ -185,6 +188,7 @@ def _date_batches(data: Octets, found: _Found, now_ms: int, allowance: Allowance
 
 
 def _latest_time(header: BatchHeader, batch: Octets, now_ms: int, allowance: Allowance) -> int:
+    """The latest timestamp among the records of a batch; `now_ms` if they have none, or are too large to look at."""
     if header.attributes & batches.LOG_APPEND_TIME:  # no reader looks at the times of its records
         return now_ms
     try:
@@ -229,6 +233,7 @@ def records_at_fault(topic: TopicMetadata, data: Octets, error: LogMQError, now_
 
 
 def _passes(rule: _Rule, topic: TopicMetadata, record: BatchRecord, now_ms: int) -> bool:
+    """Whether a record passes one rule of its topic."""
     try:
         rule(topic, record, now_ms)
     except LogMQError:
@@ -237,6 +242,7 @@ def _passes(rule: _Rule, topic: TopicMetadata, record: BatchRecord, now_ms: int)
 
 
 def _records(data: Octets) -> Iterator[BatchRecord]:
+    """Decode and yield the records of all batches, within the allowance for work on the event loop."""
     allowance = Allowance(is_inline=True)
     for position, header in batches.check(data):
         batch = allowance.batch(header, data[position : position + header.size], DECOMPRESSED_SIZE_MAX)

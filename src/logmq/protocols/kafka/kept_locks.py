@@ -110,9 +110,9 @@ class KeptLocks:
                     self._restore_limits(id, ack.offsets)
 
     def _restore_limits(self, id: _LockId, offsets: list[int]) -> None:
-        """No renewal keeps a job for longer than its own time limit.
+        """After a renewal, limit how long these jobs are kept to their own time limits, counted from now.
 
-        One from before the job's start names a longer limit, or none. It can still be the last that is noted here,
+        A renewal from before a job's start names a longer limit, or none. It can still be the last that is noted here,
         since it has its own connection and waits for the disk.
         """
         if not self._own_limits_ms or (kept := self._locks.get(id)) is None:
@@ -129,7 +129,10 @@ class KeptLocks:
         context: ClientContext,
         on_lapse: Callable[[], None] | None = None,
     ) -> None:
-        """Note the time limits of single jobs that start now. A renewal may have moved them to another connection."""
+        """Note the time limits of single jobs that start now, after which the broker stops renewing their locks.
+
+        The locks may belong to any connection of the same user, since a renewal may have moved them.
+        """
         now_s = asyncio.get_running_loop().time()
         # A request that named one batch many times would multiply the work.
         for limit in {(one.token, None if one.is_batch else one.offset): one for one in limits}.values():
@@ -181,7 +184,7 @@ class KeptLocks:
             loop.call_later(_YOUNG_S, self._arm)
 
     def _arm(self) -> None:
-        """Give the young locks their timers. One that is overdue is renewed now, before its queue lets it expire."""
+        """Start the timers of the locks that have none yet. An overdue lock is renewed now, before it expires."""
         loop = asyncio.get_running_loop()
         young = self._young
         self._young = {}
@@ -208,6 +211,10 @@ class KeptLocks:
         return True
 
     def _closed(self, context: ClientContext, is_by_broker: bool) -> None:
+        """Stop renewing the locks of a connection that has closed.
+
+        If a router may have closed the connection, the locks are extended once more, so that the worker can reconnect.
+        """
         del self._probed[context], context.on_close[self]
         for id in cast(list[_LockId], list(context.kept_locks)):
             kept = self._locks[id]
@@ -228,6 +235,10 @@ class KeptLocks:
                 del self._locks[id]
 
     def _on_timer(self, id: _LockId) -> None:
+        """Renew a lock whose worker has not done so, if the worker's machine still answers, and set the next timer.
+
+        Jobs that are past their time limits are left to expire.
+        """
         kept = self._locks[id]
         loop = asyncio.get_running_loop()
         now_s = loop.time()
@@ -246,6 +257,7 @@ class KeptLocks:
             self._extend(id, kept, offsets, max(JOB_LOCK_MIN_MS, kept.lock_ms * 2 // 3))
 
     def _extend(self, id: _LockId, kept: _Kept, offsets: list[int], duration_ms: int) -> None:
+        """Extend a lock on these jobs: at once if this broker can do so, and otherwise in a background task."""
         try:  # at once, before the queue's own timer: a broker in the worker's process has waited for the GIL too
             require_work(kept.context.access, id.group, [id.topic])
             self._extend_here(id, kept, offsets, duration_ms)
@@ -267,7 +279,10 @@ class KeptLocks:
                 self._extend_here(id, kept, [offset], duration_ms)
 
     async def _renew(self, id: _LockId, kept: _Kept, parts: list[list[int]], duration_ms: int) -> None:
-        """Extend the lock of each part. A part is refused as a whole, so its jobs are then tried singly."""
+        """Extend a lock by way of its queue's coordinator, with one acknowledgement for each list of jobs in `parts`.
+
+        A part is refused as a whole, so its jobs are then tried singly. A single job that is refused is forgotten.
+        """
         acks = [_extension(id, part, duration_ms) for part in parts]
         with suppress(LogMQError):  # the next timer tries again
             require_work(kept.context.access, id.group, [id.topic])
@@ -282,6 +297,7 @@ class KeptLocks:
 
 
 def _extension(id: _LockId, offsets: list[int], duration_ms: int) -> Ack:
+    """The acknowledgement that extends a lock on these jobs to `duration_ms` from now."""
     return Ack(id.topic, id.partition, offsets, Outcome.EXTEND, id.token, duration_ms)
 
 

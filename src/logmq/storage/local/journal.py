@@ -198,6 +198,7 @@ def find_record(data: bytes, position: int, salt: int) -> JournalRecord | None:
 
 
 def _aligned(position: int) -> int:
+    """Round a position up to the next one at which a record may begin."""
     return -(-position // _ALIGNMENT) * _ALIGNMENT
 
 
@@ -278,9 +279,10 @@ class Journal:
     """
 
     def __init__(self, free: Iterable[JournalFile], last_commit: int, *, write_ahead: bool = True) -> None:
-        """Nothing is written before `begin`. `last_commit` is the last one that counts.
+        """Make a journal from its free files. Nothing is written before `begin`.
 
-        With `write_ahead` the caller syncs each record before it writes the record's bytes to a log.
+        `last_commit` is the number of the last commit that counts. With `write_ahead`, the caller syncs each record
+        before it writes the record's bytes to a log.
         """
         self.write_ahead = write_ahead
         self.free = list(free)
@@ -305,6 +307,7 @@ class Journal:
         self.free.pop(0)
 
     def _write_header(self, file: JournalFile) -> int:
+        """Write a header with a new salt to a journal file, and return the salt. Raises: OSError."""
         salt = _draw_salt()
         # The header becomes durable with the first record's sync, and without a record it means nothing.
         # It is written before the state changes: if that fails, no record may follow in this file.
@@ -312,22 +315,23 @@ class Journal:
         return salt
 
     def _use(self, file: JournalFile, salt: int) -> None:
+        """Append further records to this file, starting right after its header."""
         self._active = file
         self._salt = salt
         self._position = HEADER_SIZE
 
     def has_space(self, part_count: int, data_size: int) -> bool:
-        """Whether a record of this size fits in the file in use, and after it one that makes each of its parts void."""
+        """Whether the file in use has room for a record of this size, and for a second record that makes it void."""
         end = self._position + 2 * (_RECORD_HEAD_SIZE + part_count * _PART_SIZE) + data_size
         return end + -end % _ALIGNMENT <= self._active.size
 
     def append(
         self, timestamp_ms: int, parts: Sequence[bytes], data: Sequence[Octets], durable: int | None = None
     ) -> None:
-        """Write the next commit's record, of encoded parts. Durability: none before `sync`.
+        """Write the record of the next commit, from its encoded parts and inline bytes. Durability: none before `sync`.
 
         `durable` is the last commit of which everything is durable, by default the last one that `sync` has covered.
-        There must be space for the record. Raises: OSError, after which it does not count.
+        There must be space for the record. Raises: OSError, after which the record does not count.
         """
         active = self._active
         commit = self.commit + 1
@@ -386,7 +390,7 @@ class Journal:
 
     @property
     def needs_erasure(self) -> bool:
-        """Whether any file is marked."""
+        """Whether any journal file may still have the bytes of deleted records."""
         return any(file.is_marked for file in self._files())
 
     def leave_marked(self) -> None:
@@ -419,6 +423,7 @@ class Journal:
             erase(self._active, keeps_header=True)
 
     def _files(self) -> tuple[JournalFile, ...]:
+        """All files of the journal, whatever their use."""
         return (*self.free, *self._taken, *self.retired, self._active)
 
     @property

@@ -138,16 +138,19 @@ class PartitionLog:
         return PlacedAppends(self, segment, file, before, before_ms, tail.end, buffers, size)
 
     def write(self, placed: PlacedAppends) -> None:
-        """Write what was placed into the page cache. Visible to readers after `publish`.
+        """Write placed appends into the page cache of their segment. Readers see them only after `publish`.
 
-        Durability: that of the journal's record, which must be there already.
-        Raises: OSError, after which any part of the bytes may have been written.
+        Durability: that of the journal's record, which must be there already. Raises: OSError, after which any part of
+        the bytes may have been written.
         """
         self.dirty[placed.segment] = placed.file  # first, so that a checkpoint syncs half a write and its undoing too
         placed.file.write_at(placed.before.position, placed.buffers)
 
     def keep_recent(self, placed: PlacedAppends) -> None:
-        """Keep what was written in memory, if the log has followers. It must not be undone afterwards."""
+        """Keep a small commit's bytes in memory, if readers have waited at the end of this log.
+
+        The commit must not be undone afterwards.
+        """
         if self.recent is None or placed.size > RECENT_COMMIT_SIZE_MAX or placed.after.offset == placed.before.offset:
             return
         end = placed.after
@@ -159,8 +162,8 @@ class PartitionLog:
     def latest_ms(self, timestamp_ms: int) -> int:
         """The time under which to index records of this time. It never goes back, so that the index can be searched.
 
-        In `batch` it starts afresh with each segment. Producers date those records, and one that is dated far in the
-        future should keep only its own segment from expiring.
+        In the format `batch`, the time starts afresh with each segment. Producers date those records, and a record that
+        is dated far in the future should keep only its own segment from expiring.
         """
         if self.spec.format is _BATCH and not self.tail.end.position:
             return max(0, timestamp_ms)  # a batch may have been stored with -1 for no time
@@ -171,7 +174,10 @@ class PartitionLog:
     def _move_tail(
         self, appends: Sequence[Append], size: int, timestamp_ms: int, leader_epoch: int
     ) -> tuple[list[Octets], int]:
-        """Move the tail over appends; returns their bytes as they are stored, and the time to index them under."""
+        """Give appends their offsets, and move the end of the log past them in memory.
+
+        Returns their bytes as they are to be stored, and the time under which they are indexed.
+        """
         tail = self.tail
         place = self.codec.place
         latest_ms = -1
@@ -194,7 +200,7 @@ class PartitionLog:
         return buffers, latest_ms
 
     def undo(self, placed: PlacedAppends) -> None:
-        """Take back what was placed last, and cut off what `write` has written of it. Raises: OSError."""
+        """Take back the appends that were placed last, and cut off whatever `write` has written. Raises: OSError."""
         self.tail.restore(placed.before)
         self.last_append_ms = placed.before_ms
         if placed.segment in self.dirty:
@@ -397,10 +403,14 @@ class PartitionLog:
         return IndexDamaged(f"{segment.index.name} does not reach to offset {offset}")
 
     def _missing(self, offset: int, following: Segment) -> Damaged:
+        """The error for a read at `offset`, in the range of lost records before the segment `following`."""
         return Damaged(str(self.spec.partition), offset, following.base_offset)
 
     def _check(self, data: bytes, boundaries: list[IndexEntry]) -> IndexEntry:
-        """Verify interval by interval; returns the last good boundary. Raises: Damaged, if the first one is bad."""
+        """Verify the checksum of each interval between the boundaries, and return the last boundary before any damage.
+
+        Raises: Damaged, if the very first interval is bad.
+        """
         view = memoryview(data)
         origin = boundaries[0].position
         good = boundaries[0]

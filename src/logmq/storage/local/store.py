@@ -173,8 +173,9 @@ class LocalStore:
     # -- appending ---------------------------------------------------------------------------------------------------
 
     def append(self, appends: Sequence[Append], *, atomic: bool = False, at_once: bool = False) -> PendingCall:
-        """Hand appends to the committer, unless the store refuses them. The returned call gets their results.
+        """Queue appends for the next commit, and return the call that gets their results once the commit has ended.
 
+        The call fails at once if the store has failed or is closed, or if too many bytes are waiting for the disk.
         Appends to a topic whose logs are being switched are held back. `RecordStore.append` has the arguments and the
         promises.
         """
@@ -348,7 +349,10 @@ class LocalStore:
     async def _read_in_thread(
         self, threads: ThreadPool, partition: TopicPartition, read: Callable[[PartitionLog], T]
     ) -> T:
-        """What a log's files say, read in a thread. Raises: what `read` raises; Unavailable, for an OSError."""
+        """Call `read` with a partition's log on a thread. If the log's index is damaged, repair it and read again.
+
+        Raises: what `read` raises; Unavailable, for an OSError.
+        """
         consult = partial(self._read_current, partition, read)
         try:
             return await self._loop.run_in_executor(threads, consult)
@@ -363,7 +367,10 @@ class LocalStore:
             raise _unreadable(partition, error) from error
 
     def _read_current(self, partition: TopicPartition, read: Callable[[PartitionLog], T]) -> T:
-        """Read again if the log was converted or dropped meanwhile, as another one may have the names of its files."""
+        """Call `read` with a partition's log, and repeat that if the log was converted or dropped meanwhile.
+
+        The result would be unreliable then, since another log may have taken the names of the files.
+        """
         while True:
             log = self._find(partition)
             first_segment = log.segments[0]  # if it is deleted, the read may fail for lack of a file
@@ -695,6 +702,7 @@ class LocalStore:
 
 
 def _is_catching_up(log: PartitionLog, offset: int, size_max: int) -> bool:
+    """Whether a read counts as catching up: it is large, and in a part of the log that is expected to be on disk."""
     return offset <= log.cold_offset and size_max >= CATCH_UP_SIZE_MIN
 
 
@@ -705,6 +713,7 @@ def _advance_cold_offset(log: PartitionLog, chunk: Chunk, end: int) -> None:
 
 
 def _unreadable(partition: TopicPartition, error: OSError) -> Unavailable:
+    """The error for a reader whose read of a partition's files has failed."""
     return Unavailable(f"reading {partition} failed: {error.strerror}")
 
 

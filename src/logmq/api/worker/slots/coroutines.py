@@ -24,7 +24,10 @@ _CLEAN_UP_S = 1.0
 
 
 class CoroutineSlots(Slots):
-    """Create them in the task that has called `work`, and use them on its event loop. Any thread may call `stack`."""
+    """Runs each job in an asyncio task of its own.
+
+    Create the slots in the task that has called `work`, and use them on its event loop. Any thread may call `stack`.
+    """
 
     def __init__(
         self,
@@ -33,7 +36,10 @@ class CoroutineSlots(Slots):
         pool: to_thread.DefaultPool | None,
         owner: SlotOwner,
     ) -> None:
-        """`pool` has the threads on which the jobs run blocking calls, unless the program has chosen its own."""
+        """Make slots that await `handler` for each job.
+
+        `pool` has the threads on which the jobs run blocking calls, unless the program has chosen its own.
+        """
         super().__init__()
         self.context = copy_context()
         """Each job gets a copy."""
@@ -57,7 +63,10 @@ class CoroutineSlots(Slots):
         task.add_done_callback(partial(self._on_done, attempt))
 
     def interrupt(self, attempt: Attempt, interruption: Interruption) -> None:
-        """Cancel the task of a cancelled job. After the other interruptions, the job is abandoned at once."""
+        """Cancel the asyncio task of a job that a user has cancelled.
+
+        Other interruptions need nothing here, since the machine then abandons the job at once.
+        """
         if interruption is JOB_CANCELLED:
             self.abandon(attempt)
 
@@ -90,6 +99,7 @@ class CoroutineSlots(Slots):
             pools.leave_at_exit()
 
     async def _call(self, attempt: Attempt) -> None:
+        """Run one job in this task, and note that it has ended. If the worker is cancelled, the job is released."""
         if attempt.given_up_because:
             return
         to_thread.calling_job.set(attempt)
@@ -101,10 +111,14 @@ class CoroutineSlots(Slots):
         self._ended.append(attempt)
 
     def _is_worker_cancelled(self) -> bool:
+        """Whether the task that has called `work` is being cancelled."""
         return self._caller is not None and self._caller.cancelling() > 0
 
     def _on_done(self, attempt: Attempt, _: object) -> None:
-        """A job that is still undecided was cancelled before it started."""
+        """When a job's task is done, report that job to the driver, together with all others that have ended since.
+
+        A job whose task was cancelled before it started has no outcome yet, and is released.
+        """
         if attempt not in self._tasks:
             return
         ended, self._ended = self._ended, []

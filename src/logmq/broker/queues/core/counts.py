@@ -9,7 +9,7 @@ from logmq.wire.jobs import JOB_BUCKETS_S, QueueCounters
 
 
 def counters_of(owner: StateOwner) -> QueueCounters:
-    """Counters that follow a queue from now on."""
+    """Return new counters for a queue, which listeners to its changes keep up to date from now on."""
     counters = QueueCounters(running_counts=[0] * (len(JOB_BUCKETS_S) + 1))
 
     def count_finished(change: Finished) -> None:
@@ -22,6 +22,7 @@ def counters_of(owner: StateOwner) -> QueueCounters:
             counters.duplicates += len(change.offsets)
 
     def count_failed(change: Failed) -> None:
+        """Count the jobs as dead that have failed for good."""
         counters.dead += len(change.failures)
 
     def count_malformed(change: MessagesRead) -> None:
@@ -29,6 +30,7 @@ def counters_of(owner: StateOwner) -> QueueCounters:
         counters.dead += len(change.failed)
 
     def count_retried(change: Requeued) -> None:
+        """Count the jobs as retried that wait again after a failed attempt."""
         if change.error is not None:
             counters.retried += packed_count(change.jobs)
 

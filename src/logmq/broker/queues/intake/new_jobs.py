@@ -36,7 +36,7 @@ class NewJobs:
             self._priorities.extend(Columns(offsets, filter(None, run.priorities), bytes(2 * len(offsets))))
 
     def add(self, message: Message, arrived_ms: int, now_ms: int) -> None:
-        """Add a job by its headers."""
+        """Add the job of one message as ready, delayed or gated, with its priority and deadline, as its headers say."""
         if message.relative_headers:
             message = message.arrived_at(arrived_ms)
         offset = message.first_offset
@@ -55,7 +55,7 @@ class NewJobs:
         (self.delayed if due_ms > now_ms or conditions.involve_other_jobs else self.ready).append(offset, due_ms)
 
     def added_to(self, progress: MessagesRead) -> MessagesRead:
-        """The row that stores the jobs."""
+        """Return a copy of the change `progress` that also enters all these jobs."""
         return replace(
             progress,
             ready=self.ready.pack(),

@@ -20,7 +20,10 @@ from logmq.wire.jobs import JobId, JobReport, JobState
 
 
 async def find_job(served: ServedQueue, id: JobId, *, with_history: bool = False) -> JobReport:
-    """A job in any state, or a finished one. Raises: UnknownJob, UnknownTopic, Damaged, Unavailable."""
+    """Build the report on a job in any state, with its message, and its result if it has ended.
+
+    Raises: UnknownJob, UnknownTopic, Damaged, Unavailable.
+    """
     queue = served.queue
     while True:
         message, letter = await read_job(served, id)
@@ -81,7 +84,10 @@ async def _with_holder(served: ServedQueue, job: JobReport) -> JobReport:
 
 
 async def _message_and_letter(served: ServedQueue, id: JobId) -> tuple[BatchRecord | None, BatchRecord | None]:
-    """The message of a dead job is taken from its letter, which is kept for longer."""
+    """Read a job's message and, if the job is in the dead-letter topic, its dead letter.
+
+    The message of such a job is taken from its letter, which is kept for longer.
+    """
     is_buried = any(letters.get(id.offset) for letters in served.queue.state.partitions[id.partition].dead.values())
     if is_buried and (letter := await served.dead_letters.lookup.letter_of(id)) is not None:
         return original_of(letter, id.offset), letter
@@ -89,6 +95,7 @@ async def _message_and_letter(served: ServedQueue, id: JobId) -> tuple[BatchReco
 
 
 def _with_letter(job: JobReport, letter: BatchRecord | None) -> JobReport:
+    """Add the time and the reason of the failure from a dead job's letter to the job's report."""
     if letter is None or job.state is not JobState.DEAD:
         return job
     return replace(job, time_ms=letter.timestamp_ms, error=reason_in(letter))
@@ -124,4 +131,5 @@ async def _is_hidden(queue: Queue, id: JobId, bounds: Bounds) -> bool:
 
 
 def _unknown(queue: Queue, id: JobId) -> UnknownJob:
+    """The error for an id that is not that of a job in this queue."""
     return UnknownJob(f"there is no job {id} of topic {queue.state.topic}")

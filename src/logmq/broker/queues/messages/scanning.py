@@ -123,7 +123,11 @@ Found: TypeAlias = Run | RankedRun | Message | UnreadableBatch
 
 
 async def scan(window: Window, unread: Range, *, needs_keys: bool) -> AsyncIterator[tuple[list[Found], int]]:
-    """What a chunk has in a range: in steps, each with the offset after it."""
+    """Find the jobs among a window's messages in the range `unread`, and yield them in small steps.
+
+    Each step comes with the offset at which reading continues. If decoding takes long, it is done on a thread. With
+    `needs_keys`, the key of every message is read too.
+    """
     items = _examine(window, unread, needs_keys)
     takes_long = _takes_long(window, needs_keys)
     while True:
@@ -203,6 +207,7 @@ def _zones_by_batch(window: Window, start: int) -> list[Zone]:
 
 
 def _zone(start: int, end: int, body: bytes, record_count: int) -> Zone:
+    """The zone `[start, end)` for these records: their range of priorities, and whether they may have ids or delays."""
     if not may_have_job_headers(body):
         return Zone(start, end, has_ids=False, has_delays=False)
     priorities = priorities_in(body, record_count)
@@ -258,7 +263,7 @@ def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]
 
 
 def _is_one_run(window: Window) -> bool:
-    """Whether its batches are ordinary, have no gaps, and are of about the same age."""
+    """Whether a window's batches are ordinary, have no gaps and are of about the same age, and so form one run."""
     headers = [header for _, header in window.headers]
     times_ms = [header.max_timestamp_ms for header in headers]
     if max(times_ms) - min(times_ms) > _SAME_AGE_MS or any(map(_attributes, headers)):
@@ -267,12 +272,16 @@ def _is_one_run(window: Window) -> bool:
 
 
 def _runs(header: BatchHeader, first: int, stop: int) -> Iterator[Run]:
+    """Yield the offsets `[first, stop)` as runs of ready jobs, dated with the latest time in the batch's header."""
     for start in range(first, stop, _RUN_COUNT):
         yield Run(range(start, min(start + _RUN_COUNT, stop)), header.max_timestamp_ms)
 
 
 def _keyed_runs(split: Split, first: int, stop: int) -> Iterator[Run | Message]:
-    """The messages of a batch without job headers. Like those of other runs, they are checked when they are taken."""
+    """Yield the messages in `[first, stop)` of a batch without job headers as runs, with their keys.
+
+    Like the messages of other runs, they are checked only when they are taken.
+    """
     for start in range(first, stop, _STEP_COUNT):
         offsets = range(start, min(start + _STEP_COUNT, stop))
         if (keys := split.keys(offsets)) is None:
@@ -282,7 +291,10 @@ def _keyed_runs(split: Split, first: int, stop: int) -> Iterator[Run | Message]:
 
 
 def _ranked_runs(split: Split, first: int, stop: int) -> list[RankedRun] | None:
-    """The messages of a large batch whose only job headers are priorities, at a tenth of the cost of decoding them."""
+    """Return the messages of a large batch whose only job headers are priorities as runs; None for any other batch.
+
+    This costs a tenth of decoding the messages.
+    """
     header = split.header
     if header.record_count < _RUN_COUNT or len(split.positions) <= header.record_count:
         return None
@@ -297,6 +309,7 @@ def _ranked_runs(split: Split, first: int, stop: int) -> list[RankedRun] | None:
 
 
 def _messages(split: Split, first: int, stop: int) -> Iterator[Message]:
+    """Decode the records in `[first, stop)` of a batch. A malformed record yields a message with an `error`."""
     for number in range(bisect_left(split.offsets, first), bisect_left(split.offsets, stop)):
         try:
             yield _message(split.record(number))
@@ -305,6 +318,10 @@ def _messages(split: Split, first: int, stop: int) -> Iterator[Message]:
 
 
 def _message(record: BatchRecord) -> Message:
+    """Read a record's job headers: its due time, deduplication id, priority and conditions.
+
+    If a header is invalid, the returned message has an `error`.
+    """
     sent_ms = max(0, record.timestamp_ms)
     try:
         due_ms, dedup_id, priority = read_job_headers(record.headers, sent_ms)

@@ -151,7 +151,10 @@ class PartitionState(JobFacts):
         return offset in self.bookmarks.by_offset or bool(self.returns.count and self.returns.of(offset).was_stopped)
 
     def forgiven_attempts(self, offsets: list[int]) -> dict[int, int]:
-        """By offset, `Setbacks.forgiven` of those of these jobs that have any."""
+        """By offset, how many attempts of each resumable job do not count, since the job has advanced after them.
+
+        Jobs without such attempts are left out.
+        """
         if not self.setbacks.count:
             return {}
         return {offset: count for offset in offsets if (count := self.setbacks.of(offset).forgiven)}
@@ -182,7 +185,10 @@ class PartitionState(JobFacts):
         self.zones = zones_within(self.zones, [*self.gaps, (self.cursor, NEVER)])
 
     def start_offset(self) -> int:
-        """The offset of the first message that the queue still needs, which a dead job does if its letter is lost."""
+        """The offset of the first message that the queue still needs.
+
+        The message of a job in the dead-letter topic is needed only if the job's letter is lost.
+        """
         lists = [*self.waiting, *[jobs for destination, jobs in self.dead.items() if destination.is_lost]]
         firsts = [jobs.first_offset() for jobs in lists] + [gap.start for gap in self.gaps[:1]]
         return min(self.cursor, *firsts, min(self.running, default=NEVER), min(self.failed, default=NEVER))
@@ -207,7 +213,7 @@ class PartitionState(JobFacts):
                 offsets = jobs.remove(offsets)
 
     def forget(self, offsets: list[int]) -> None:
-        """Remove jobs, and the facts that do not outlive them."""
+        """Remove finished jobs from all collections, together with the facts about them that end with a job."""
         self.take_out(offsets)
         for copies in self.revived.values():
             copies.remove(offsets)
@@ -223,7 +229,7 @@ class PartitionState(JobFacts):
         self.failed.update(failures)
 
     def bury(self, letters: Columns, destination: Destination) -> None:
-        """Note that the dead letters of jobs are stored."""
+        """Move failed jobs to the dead jobs of `destination`, where `letters` has the offset of each dead letter."""
         offsets = letters.offsets.tolist()
         kept = [(values, values.get_many(offsets)) for values in self._dead_facts]
         kept += [(buried, values.get_many(offsets)) for values, buried in self.buried_counterparts]
@@ -237,7 +243,7 @@ class PartitionState(JobFacts):
         self.dead[destination].add(letters)
 
     def revive(self, offsets: list[int], time_ms: int) -> None:
-        """Make buried jobs ready. Those with conditions have to meet them again."""
+        """Make jobs from the dead-letter topic ready again. Those with conditions go to the gate instead."""
         for values, buried in self.buried_counterparts:
             values.add(buried.pop(offsets))
         for dead in (*self.dead.values(), *self._dead_facts):
@@ -280,13 +286,13 @@ class PartitionState(JobFacts):
         return len(due.offsets)
 
     def block(self, offsets: Iterable[int]) -> bool:
-        """Block those of these jobs that are ready. Returns whether there were any."""
+        """Move the ready jobs among `offsets` to `blocked`, to wait for their keys. Returns whether there were any."""
         blocked = self.ready.pop(offsets)
         self.blocked.add(blocked)
         return bool(blocked.offsets)
 
     def unblock(self, offsets: Iterable[int]) -> None:
-        """Make those of these jobs ready that are blocked."""
+        """Make the blocked jobs among `offsets` ready."""
         self.ready.add(self.blocked.pop(offsets))
 
     def unblock_one(self, offset: int) -> None:
@@ -295,7 +301,7 @@ class PartitionState(JobFacts):
             self.ready.put(*entry)
 
     def park(self, key: ParkingKey, offsets: list[int]) -> list[int]:
-        """Park those of these jobs that are ready, and return them."""
+        """Move the ready jobs among `offsets` to the parked jobs with this key, and return their offsets."""
         if key not in self.parked:
             self.parked[key] = RankedList(JobList(), self.priorities)
         jobs = self.ready.pop(offsets)
@@ -315,7 +321,7 @@ class PartitionState(JobFacts):
             count -= len(offsets)
 
     def set_aside(self, offsets: list[int]) -> None:
-        """Note that the messages of these ready or blocked jobs cannot be read."""
+        """Move these ready or blocked jobs to `unreadable`, since their messages cannot be read."""
         self.unreadable.add(self.ready.pop(offsets))
         self.unreadable.add(self.blocked.pop(offsets))
 

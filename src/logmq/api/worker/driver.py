@@ -146,7 +146,7 @@ class Driver(Generic[S]):
         self._post(self._machine.on_abort)
 
     def fail(self, error: BaseException) -> bool:
-        """Stop the worker gracefully, and have `work` raise `error`. Returns False if an earlier error is raised."""
+        """Stop the worker gracefully, and have `work` raise `error`. Returns False if there is an earlier error."""
         if self.error is None:
             self.error = error
             self._post(partial(self._machine.on_error, is_outage=isinstance(error, TimedOut)))

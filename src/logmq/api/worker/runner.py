@@ -74,7 +74,7 @@ class Host(SaveHost, Protocol):
     """Whether SIGTERM or Ctrl-C has reached it."""
 
     def fail(self, error: BaseException) -> bool:
-        """Stop the worker gracefully, and have `work` raise `error`. Returns False if an earlier error is raised."""
+        """Stop the worker gracefully, and have `work` raise `error`. Returns False if there is an earlier error."""
 
     def untimed(self, attempt: Attempt) -> AbstractContextManager[None]:
         """A block in which a job has no time limit. The limit starts again at its end."""

@@ -260,8 +260,7 @@ async def _await_task(job: AnyJob, task: Definition, args: list[Any], kwargs: di
 
 
 async def _nothing() -> None:
-    """Do nothing. The worker awaits this for an async task or handler that is not called for its job."""
-    pass
+    pass  # the worker awaits this for an async task or handler that is not called for its job
 
 
 @contextmanager

@@ -137,6 +137,8 @@ RUNS_UNREPORTED_MAX = 10_000
 
 UNANSWERED_TAKES_MAX = 64
 """Requests for jobs that a worker can name as unanswered. The jobs of any others return when their locks expire."""
+GIVEN_UP_TAKES_MAX = 1_024
+"""Such requests that a coordinator remembers, in case they are still on their way. Each takes about 200 bytes."""
 
 JOBS_RUNNING_MAX = 1_000_000
 """The highest limit that a group can set on its running jobs. Each takes about 200 bytes."""

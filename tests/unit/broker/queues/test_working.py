@@ -135,6 +135,27 @@ async def test_the_jobs_of_an_unanswered_take_are_returned(rig: Rig) -> None:
     assert [(job.value, job.attempt) for job in await rig.take(9, unanswered=[0, 7])] == [(b"a", 1)]
 
 
+@on_both_engines
+async def test_a_take_that_arrives_after_its_worker_has_given_it_up_keeps_no_job(rig: Rig) -> None:
+    await rig.create()
+    assert await rig.take(id=8, unanswered=[0, 7]) == []
+    await rig.send(b"a")
+    assert await rig.take(id=7) == []
+    assert [(job.value, job.attempt) for job in await rig.take()] == [(b"a", 1)]
+
+
+@on_both_engines
+async def test_a_waiting_take_that_its_worker_has_given_up_passes_its_job_on(rig: Rig) -> None:
+    await rig.create()
+    lost = asyncio.create_task(rig.take(id=7, wait_ms=5_000))
+    await asyncio.sleep(1)
+    current = asyncio.create_task(rig.take(id=8, wait_ms=5_000, unanswered=[7]))
+    await asyncio.sleep(1)
+    await rig.send(b"a")
+    assert [(job.value, job.attempt) for job in await current] == [(b"a", 1)]
+    assert await lost == []
+
+
 @pytest.mark.parametrize("fault", ["cancelled", "lost"])
 @on_a_cluster
 async def test_jobs_that_are_lost_between_brokers_do_not_wait_for_their_locks(

@@ -8,6 +8,7 @@ state. The queue of a deleted topic leaves the log first, since only its entry p
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
@@ -51,7 +52,7 @@ from logmq.errors import (
     UnknownQueue,
     UnknownTopic,
 )
-from logmq.limits import QUEUE_COUNT_MAX
+from logmq.limits import GIVEN_UP_TAKES_MAX, QUEUE_COUNT_MAX
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.member_features import MemberFeature
@@ -83,6 +84,8 @@ class QueueCoordinator:
         self._kept_polls = KeptPolls()
         self._polls: set[Poll] = set()
         """The polls whose requests are waiting. A repeated one is in no queue's `take_count`."""
+        self._given_up: OrderedDict[tuple[str, int], None] = OrderedDict()
+        """The groups and ids of the latest takes that workers have named as unanswered."""
         self._is_loaded = False
         self._changing = asyncio.Lock()
         """Held while a queue is created, deleted or registered again."""
@@ -614,13 +617,33 @@ class QueueCoordinator:
     # -- workers -------------------------------------------------------------------------------------------------------
 
     async def take(self, group: str, request: TakeRequest) -> list[Taken]:
-        """Lock and read jobs for a worker, waiting up to `wait_ms` for the first. Raises: as `open`."""
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + request.wait_ms / 1000
+        """Lock and read jobs for a worker, waiting up to `wait_ms` for the first. Raises: as `open`.
+
+        A worker that has lost its connection names its unanswered takes in the next take, which may overtake them. So a
+        take that has been named by the time it ends gives its jobs back, since nobody would receive them.
+        """
         if request.names_unanswered:
+            self._note_given_up(group, request.unanswered)
             self._end_lost_streams(group, request)
             self.return_unanswered(group, request.topics, request.unanswered_ids())
 
+        taken = await self._take_or_wait(group, request)
+        if (group, request.id) in self._given_up:
+            self.return_unanswered(group, request.topics, [range(request.id, request.id + 1)])
+            return []
+        return taken
+
+    def _note_given_up(self, group: str, request_ids: list[int]) -> None:
+        """Remember the takes that a worker no longer waits for, and forget the oldest of them beyond the limit."""
+        for request_id in filter(None, request_ids):  # 0 is the id of every take that has none
+            self._given_up[group, request_id] = None
+        while len(self._given_up) > GIVEN_UP_TAKES_MAX:
+            self._given_up.popitem(last=False)
+
+    async def _take_or_wait(self, group: str, request: TakeRequest) -> list[Taken]:
+        """Take the jobs that are ready, or else wait in the queues' lines for up to `wait_ms`."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + request.wait_ms / 1000
         poll = self._kept_polls.resume(group, request) if len(request.topics) > 1 and not self._deleting else None
         if poll is not None:
             await self._wait(group, poll, deadline)

@@ -94,8 +94,14 @@ def test_sending_a_task_is_one_request_and_one_commit(broker: Broker, project: P
     assert_cost(broker, lambda: project.task("echo").delay(1), Counter(Produce=1, commits=1))
 
 
-def test_the_states_of_many_tasks_take_a_few_requests(broker: Broker, project: Project) -> None:
-    """As Airflow asks for them."""
+@pytest.mark.parametrize("reads_on_threads", [False, True])
+def test_the_states_of_many_tasks_take_a_few_requests(
+    broker: Broker, project: Project, monkeypatch: pytest.MonkeyPatch, reads_on_threads: bool
+) -> None:
+    """As Airflow asks for them. Without RWF_NOWAIT, as on macOS, the broker reads each result on a thread."""
+    monkeypatch.setattr(key_watcher, "_GATHER_S", 20)
+    if reads_on_threads:
+        monkeypatch.setattr("logmq.storage.system._NOWAIT", None)
     backend = project.app.backend
     keys = [backend.get_key_for_task(str(number)) for number in range(500)]
     topic = backend._namespace.topic("results")

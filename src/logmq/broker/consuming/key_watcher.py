@@ -32,6 +32,8 @@ from logmq.wire.key_messages import KeyNews, KeyRun, WatchResponse
 _NEWS_SIZE = 200
 """The memory for one piece of news, besides its key, value and headers."""
 _CLOSED_AT_ONCE = 1_000
+_GATHER_S = 0.005
+"""How long news waits for the keys that have yet to be looked up."""
 
 _closing = Tasks()
 
@@ -133,6 +135,16 @@ class KeyWatcher:
         else:
             for id in list(self._watches):
                 self.close(id)
+
+    async def wait_for_news(self) -> None:
+        """Wait until `take` has something to return.
+
+        A lookup that reads on a thread yields to the event loop. If further keys are waiting for their lookups, this waits
+        a moment for them too, since each key would otherwise cost the client a request.
+        """
+        await self.has_news.wait()
+        if self._unread and self._lookups is not None:
+            await asyncio.wait([self._lookups], timeout=_GATHER_S)
 
     def take(self, may_read: Callable[[str], bool]) -> WatchResponse:
         """What has happened since the last call. A watch with news of a topic that may not be read is dropped."""

@@ -107,7 +107,7 @@ async def watch_keys_frame(frame: Frame, context: KafkaContext) -> bytes:
 
     with suppress(asyncio.CancelledError, TimeoutError):
         async with asyncio.timeout(request.wait_ms / 1000):
-            await watcher.has_news.wait()
+            await watcher.wait_for_news()
 
     ended = [] if jobs is None else jobs.take(partial(_may_read_jobs, context))  # rights may have been revoked
     body = _ENCODER.encode(replace(watcher.take(may_read), ended_jobs=ended))

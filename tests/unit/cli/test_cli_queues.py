@@ -68,7 +68,7 @@ def test_exit_code_decides_the_outcome_of_a_job(log: Broker, name: str, capfd: A
     assert [one.error for one in queue.list_jobs("dead")] == ["exit code 65: bad"]
     assert [one.error for one in queue.list_jobs("delayed")] == ["exit code 3", "killed by signal 9 (Killed)"]
     assert counts(queue) == (0, 2, 0, 1)
-    assert "bad\nlogmq: job 0-1 rejected (exit code 65)\n" in capfd.readouterr().err
+    assert "bad\nlogmq: job 0-1 failed (exit code 65); it will not be retried\n" in capfd.readouterr().err
 
 
 def test_command_gets_the_value_and_job_details_unchanged(log: Broker, name: str, capfd: Any) -> None:

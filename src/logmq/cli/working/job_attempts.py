@@ -99,7 +99,7 @@ class JobAttempts:
             await self._finish(job, result.output, took_s)
         elif result.code == REJECT_CODE and not result.was_stopped:
             await job.reject(reason)
-            say(f"job {job.id} rejected ({how})")
+            say(f"job {job.id} failed ({how}); it will not be retried")
         else:
             await job.retry(reason=reason)
             fate = "it will be retried" if job.attempt < job.max_attempts else "it will not be retried"
@@ -111,7 +111,7 @@ class JobAttempts:
                 _set_result(job, _json_of(output, self._result_format))
             except _UnusableOutput as error:  # the command has succeeded, so a retry would repeat its effects
                 await job.reject(str(error))
-                say(f"job {job.id} rejected ({error})")
+                say(f"job {job.id} failed ({error}); it will not be retried")
                 return
         try:
             await job.done()

@@ -46,6 +46,13 @@ def test_the_readme_compares_each_row_with_its_fastest_peer():
     assert headline.with_comparison(readme) == readme, "run `python -m bench tables`"
 
 
+def test_the_readme_gives_a_bound_if_the_rounds_differ_widely():
+    """Our worst round is set against the best round of any peer, which need not be the peer with the best median."""
+    cells = {"LogMQ": figure(60, 120), "Redis": figure(20, 21), "Dramatiq, 2 ms": figure(5, 30)}
+    table = headline.comparison({"tasks": {"tasks on eight threads": cells}})
+    assert table.splitlines()[2:] == ["| a backlog of tasks | at least 60 | Dramatiq | at most 30 | at least 2.00x |"]
+
+
 def test_no_round_begins_after_the_deadline(tmp_path):
     assert repeat(lambda run: iter([("row", {"a": run.round})]), Run(tmp_path), 3, end_s=0) == [[("row", {"a": 0})]]
 

@@ -76,7 +76,7 @@ export function TaskTable({ scope, task }: { scope: Scope; task: string }) {
           narrowRowHeight={found.some((row) => row.expired > 0) ? 104 : 84}
         />
       )}
-      <p class="field-note">Rate and Failing cover the attempts of the last five minutes. Waiting starts again when the broker restarts. The other figures also include the day before that.</p>
+      <p class="field-note">Rate and Failing cover the attempts of the last five minutes. The other figures cover the time since the broker started, and the day before that.</p>
     </>
   );
 }

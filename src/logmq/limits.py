@@ -1000,7 +1000,7 @@ RECENT_COMMIT_SIZE_MAX = 64 * KIB
 """A larger commit is not kept in memory, since copying it costs about as much as reading it from the page cache."""
 
 INDEX_INTERVAL = 16 * KIB
-"""Log bytes between two index entries of 40 bytes (0.25 %). A random read scans at most this much, and damage is
+"""Log bytes between two index entries of 32 bytes (0.2 %). A random read scans at most this much, and damage is
 located to within this much."""
 
 OPEN_FILES_MAX = 4096

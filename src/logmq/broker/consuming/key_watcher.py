@@ -139,7 +139,7 @@ class KeyWatcher:
     async def wait_for_news(self) -> None:
         """Wait until `take` has something to return.
 
-        A lookup that reads on a thread yields to the event loop. If further keys are waiting for their lookups, this waits
+        A lookup that reads on a thread yields to the event loop. If further keys have yet to be looked up, this waits
         a moment for them too, since each key would otherwise cost the client a request.
         """
         await self.has_news.wait()

@@ -176,7 +176,7 @@ DIFFERENCES: Mapping[str, Difference] = {
     "first_sequence": Difference(
         "The first batch that a partition gets from an idempotent producer has a sequence number above 0. This batch"
         " may have overtaken an earlier batch that was refused.",
-        "Stores the batch. With transaction version 2, answers OUT_OF_ORDER_SEQUENCE_NUMBER instead.",
+        "Stores the batch. For a transactional producer with KIP-890, answers OUT_OF_ORDER_SEQUENCE_NUMBER instead.",
         "Answers NOT_ENOUGH_REPLICAS once, which makes the client send its batches again in order. Stores the batch"
         " when it arrives again.",
     ),
@@ -193,8 +193,8 @@ DIFFERENCES: Mapping[str, Difference] = {
         "Commits the offset 0 for the group in each new partition, so consumers skip nothing.",
     ),
     "superseded_offset": Difference(
-        "An open transaction has a pending offset for a group. A plain OffsetCommit then commits another offset for the"
-        " same partition, and a consumer asks for the stable offset with OffsetFetch.",
+        "An open transaction has a pending offset for a group. An OffsetCommit outside the transaction then commits"
+        " another offset for the same partition, and a consumer sends OffsetFetch with `require_stable`.",
         "Answers UNSTABLE_OFFSET_COMMIT until the transaction ends, and then the offset from OffsetCommit.",
         "Answers the offset from OffsetCommit at once.",
     ),

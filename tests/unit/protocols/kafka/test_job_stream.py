@@ -245,6 +245,18 @@ async def test_deliveries_that_never_arrived_are_given_back_without_an_attempt(s
     assert (taken.values(), taken.attempts) == ([b"lost", b"lost too"], [1, 1])
 
 
+async def test_a_stream_that_starts_after_its_worker_has_given_it_up_gets_no_jobs(staged: Stage) -> None:
+    """Its first request was delayed, and its connection still looks open. Neither ready nor new jobs go there."""
+    replacement = TakeRequest({"t": None}, "w", 10, unanswered_ranges=[(FIRST_ID, FIRST_ID + 100)])
+    assert await staged.broker.queues.workers.take("g", replacement) == []
+    await send(staged, b"ready")
+    await Worker(staged.session()).start(3)
+    await send(staged, b"new")
+
+    taken = await staged.broker.queues.workers.take("g", TakeRequest({"t": None}, "w", 10))
+    assert [(one.values(), one.attempts) for one in taken] == [([b"ready", b"new"], [1, 1])]
+
+
 async def test_the_credit_of_a_lost_connection_ends_with_it(staged: Stage) -> None:
     worker = await Worker(staged.session()).start(3)
     worker.session.connection.connection_lost(None)

@@ -85,7 +85,7 @@ class QueueCoordinator:
         self._polls: set[Poll] = set()
         """The polls whose requests are waiting. A repeated one is in no queue's `take_count`."""
         self._given_up: OrderedDict[tuple[str, int], None] = OrderedDict()
-        """The groups and ids of the latest takes that workers have named as unanswered."""
+        """The groups and ids of the latest takes that workers have named as unanswered. A stream's start is a take."""
         self._is_loaded = False
         self._changing = asyncio.Lock()
         """Held while a queue is created, deleted or registered again."""
@@ -623,7 +623,7 @@ class QueueCoordinator:
         take that has been named by the time it ends gives its jobs back, since nobody would receive them.
         """
         if request.names_unanswered:
-            self._note_given_up(group, request.unanswered)
+            self._note_given_up(group, [ids.start for ids in request.unanswered_ids()])
             self._end_lost_streams(group, request)
             self.return_unanswered(group, request.topics, request.unanswered_ids())
 
@@ -694,13 +694,18 @@ class QueueCoordinator:
             poll.wake_others()
 
     async def wait_for_jobs(self, group: str, demand: Demand) -> None:
-        """Register a worker's demand with its queues, and let it receive new jobs until it is woken."""
+        """Register a worker's demand with its queues, and let it receive new jobs until it is woken.
+
+        If the worker has given up the stream before that stream's first request arrived, the demand is ended.
+        """
         queues = [self.find(group, topic) for topic in demand.request.topics]
         for served in queues:
             served.queue.take_count += 1
             demand.register(served.queue.state.topic, served.queue.registered)
             if not demand.credit:
                 served.queue.wake()  # it may have been woken for a job, and lost its credit before it took it
+        if (group, demand.request.id) in self._given_up:
+            demand.end()
         try:
             await demand.wait(queues)
         except asyncio.CancelledError:

@@ -137,8 +137,8 @@ async def give_back(broker: BrokerCore, group: str, returns: Sequence[Ack]) -> N
 
 
 def returns_of(taken: Iterable[Taken]) -> list[Ack]:
-    """The acknowledgements that give these jobs back."""
-    return [one.returned() for one in taken]
+    """The acknowledgements that give these jobs back, one for each job."""
+    return [ack for one in taken for ack in one.returns()]
 
 
 def ack_of(topic: str, receipt: JobReceipt, outcome: Outcome, duration_ms: int | None = None, reason: str = "") -> Ack:

@@ -292,9 +292,12 @@ class Taken(Struct, frozen=True, array_like=True):
     batch_ceiling: str = ""
     """For a batch: in words, which setting of the queue keeps batches below the size that the worker wants, if any."""
 
-    def returned(self) -> Ack:
-        """The acknowledgement that gives these jobs back."""
-        return Ack(self.topic, self.partition, self.offsets, Outcome.RETURN, self.token)
+    def returns(self) -> list[Ack]:
+        """The acknowledgements that give these jobs back.
+
+        Each job has its own, since the lock may have lost some jobs, and an acknowledgement is refused as a whole.
+        """
+        return [Ack(self.topic, self.partition, [offset], Outcome.RETURN, self.token) for offset in self.offsets]
 
     def records(self) -> list[BatchRecord]:
         """The messages of the jobs, in order. Raises: MalformedRecord, CannotDecompress."""

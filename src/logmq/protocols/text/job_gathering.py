@@ -26,7 +26,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.limits import COMMAND_LINE_SIZE_MAX, JOBS_TAKEN_MAX
-from logmq.protocols.jobs import give_back, require_work, unopened_for
+from logmq.protocols.jobs import give_back, require_work, returns_of, unopened_for
 from logmq.protocols.text.answers import OK, code_of, error_line
 from logmq.protocols.text.commands import parse_line
 from logmq.protocols.text.gathering import TURNS_MAX
@@ -213,7 +213,5 @@ def _deliver(round: _Round, answers: list[bytes]) -> list[int]:
 
 def _returns(taken: list[Taken], numbers: list[int]) -> list[Ack]:
     """The acknowledgements that give back the jobs of the workers with these numbers, if they had any."""
-    jobs = [
-        Ack(one.topic, one.partition, [offset], Outcome.RETURN, one.token) for one in taken for offset in one.offsets
-    ]
+    jobs = returns_of(taken)
     return [jobs[number] for number in numbers if number < len(jobs)]

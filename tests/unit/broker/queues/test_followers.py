@@ -10,8 +10,9 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, SingleRig, on_b
 from logmq.broker.queues.state.changes import Finished, Requeued
 from logmq.errors import LockLost, Throttled
 from logmq.model import TopicPartition
+from logmq.protocols.jobs import give_back, returns_of
 from logmq.storage.local.names import log_name
-from logmq.wire.jobs import Ack, JobState, Outcome, Prefetch, WorkerProfile
+from logmq.wire.jobs import Ack, JobState, Outcome, Prefetch, TakeRequest, WorkerProfile
 
 LOCK_S = 60
 with_reloads = pytest.mark.parametrize("source", ["memory", "log", "snapshot"])
@@ -98,6 +99,22 @@ async def test_followers_go_back_with_their_job(rig: Rig, source: str, outcome: 
     jobs = await finish(rig)
     assert offsets(jobs) == [0, 1, 2, 3, 4, 5]
     assert [job.attempt for job in jobs] == [1 if outcome is Outcome.RETURN else 2, 1, 1, 1, 1, 1]
+
+
+@on_both_engines
+async def test_a_take_is_given_back_whole_although_its_followers_go_back_first(rig: Rig) -> None:
+    """The job in the slot takes its follower along, which shares a lock with the job of another key."""
+    await rig.create()
+    await rig.configure(queue_key_order="true")
+    await rig.send(b"first", b"follower", key=b"a")
+    await rig.send(b"other", key=b"b")
+    offer = Prefetch(2, frozenset([TOPIC]), slots=1, depth=10, wait_ms=3000, first_id=1, last_id=1)
+    request = TakeRequest({TOPIC: None}, "w", 1, id=1, prefetch=offer, profile=WorkerProfile(slots=1))
+    taken = await rig.broker.queues.workers.take(GROUP, request)
+    assert [one.offsets for one in taken] == [[0], [1, 2]]
+
+    await give_back(rig.broker, GROUP, returns_of(taken))
+    assert [(job.value, job.attempt) for job in await rig.take(9)] == [(b"first", 1), (b"other", 1)]
 
 
 @on_one_broker

@@ -681,7 +681,7 @@ class QueueCoordinator:
         except asyncio.CancelledError:
             poll.wake()  # it is still in line if it has just timed out
             for taken in poll.taken:
-                self._apply(group, "", taken.returned(), [])
+                self.apply(group, "", taken.returns(), [])
             poll.wake_others()
             raise
         finally:

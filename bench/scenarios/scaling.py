@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import uvloop
 from confluent_kafka import TopicPartition
+from tests.integration.cluster.placement import has_settled
 from tests.integration.cluster.processes import Etcd, Seaweed
 from tests.support.waiting import until
 
@@ -23,8 +24,6 @@ from bench.peers.logmq import LogMQServer
 from bench.peers.process import process_cpu_s
 from bench.postgresql.servers import addresses, new_database
 from bench.rounds import Rows, Run
-from logmq.storage.cluster.formats import LANE_COUNT
-from logmq.storage.cluster.membership.moves import place
 
 _PARTITION_COUNT = 48
 _QUEUE_COUNT = 16
@@ -87,17 +86,8 @@ def on_etcd(run: Run) -> Iterator[Services]:
 def cluster_of(run: Run, services: Services, count: int) -> Iterator[Meter]:
     with run.temporary() as directory, ExitStack() as stack:
         brokers = [stack.enter_context(LogMQServer(directory, services.flags)) for _ in range(count)]
-        until(lambda: _has_settled(brokers), 120, pause_s=0.5)
+        until(lambda: has_settled(brokers[0].get("/cluster"), len(brokers)), 120, pause_s=0.5)
         yield Meter(brokers, services)
-
-
-def _has_settled(brokers: list[LogMQServer]) -> bool:
-    answer = brokers[0].get("/cluster")
-    led = {one["incarnation"]: one["lane_count"] for one in answer.json()["brokers"]} if answer.is_success else {}
-    if len(led) < len(brokers):
-        return False
-    owners = [place(lane, tuple(led)) for lane in range(LANE_COUNT)]
-    return all(count == owners.count(name) for name, count in led.items())
 
 
 def log(run: Run, meter: Meter) -> Usage:

@@ -20,6 +20,7 @@ import pytest
 import yaml
 from tests.integration.broker import BrokerProcess, environment
 from tests.integration.cluster.networks import CLIENTS, Networks
+from tests.integration.cluster.placement import has_settled
 from tests.integration.cluster.test_life import PORT, repeating, router, status_of
 from tests.needs import ROOT
 from tests.support.connect_proxy import ConnectProxy
@@ -251,6 +252,9 @@ def test_a_job_runs_once_through_routine_changes(servers, tmp_path, has_private_
             platform.brokers[-1].await_ready()
             router.switch(platform.addresses[-2:])
             time.sleep(1)
+            # A worker has to reconnect when its lanes move, which it cannot do once its password has been changed.
+            until(lambda: has_settled(browser.get("/cluster", timeout=60), 2), pause_s=0.5)
+            check_worker(worker)
         assert {browser.get("/topics", timeout=60).status_code for _ in range(10)} == {200}
 
         root = environment(PATH | {"LOGMQ_SERVER": router.url, "LOGMQ_USER": "root", "LOGMQ_PASSWORD": PASSWORD})

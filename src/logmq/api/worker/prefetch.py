@@ -34,57 +34,67 @@ class FixedPrefetch:
         self._count = count
 
     def credit(self, group: str | None, free_count: int, are_slots_available: Callable[[], bool]) -> int:
-        """How many jobs the worker or a group should have that are not running. Large ones are not taken in advance."""
+        """Return how many jobs the worker or a group should hold besides its running jobs.
+
+        That is a job for each free slot, plus the fixed count. The fixed count is left out while the slots are not
+        available, or while the waiting jobs have reached `JOBS_PREFETCHED_SIZE` bytes.
+        """
         if self._count and are_slots_available() and self._line.requested.size < JOBS_PREFETCHED_SIZE:
             return free_count + self._count
         return free_count
 
     def offer(self, group: str, count_max: int, now_s: float) -> Prefetch | None:
-        """What the broker may send for a group beyond its credit, if anything."""
+        """Return what the broker may send for a group beyond its credit. A fixed prefetch offers nothing."""
         return None
 
     @property
     def is_well_stocked(self) -> bool:
-        """Whether it need not ask for more jobs at once."""
+        """Whether so many jobs are waiting that a request for more can wait. Always False for a fixed prefetch."""
         return False
 
     @property
     def wait_max_s(self) -> float:
-        """How long a job should wait for a slot."""
+        """The longest time that a job should wait for a slot. A fixed prefetch sets no limit."""
         return inf
 
     def add(self, attempt: Attempt, now_s: float) -> bool:
-        """Put a job in line that was sent for an offer. Returns False instead if it has to go back."""
+        """Refuse a job that was sent for an offer by returning False, since a fixed prefetch makes no offers."""
         return False
 
     def note_round_trip(self, duration_s: float) -> None:
-        """The broker has taken so long to confirm an outcome."""
+        """Note how long the broker has taken to confirm an outcome. A fixed prefetch ignores this."""
 
     def note_delivered(self, attempt: Attempt) -> None:
-        """Call this for each job, and later `note_released` or `note_ended`."""
+        """Note that a job has arrived. Call this for each job, and later call `note_released` or `note_ended`."""
 
     def note_released(self, attempt: Attempt) -> Sequence[Attempt]:
-        """A job will not succeed here. Returns its followers, which have left the line and have to go back."""
+        """Note that a job will not succeed in this worker, and return its followers, which have to be given back.
+
+        With a fixed prefetch, jobs have no followers.
+        """
         return ()
 
     def note_started(self, attempt: Attempt, now_s: float) -> None:
-        """A job has got a slot."""
+        """Note that a job has got a slot. A fixed prefetch ignores this."""
 
     def note_ended(self, attempt: Attempt, duration_s: float, now_s: float, *, is_abandoned: bool) -> Sequence[Attempt]:
-        """A job has left its slot. Returns as `note_released`."""
+        """Note that a job has left its slot, and return the followers that have to be given back.
+
+        With a fixed prefetch, jobs have no followers.
+        """
         return ()
 
     @property
     def next_s(self) -> float:
-        """When to call `overdue`."""
+        """The monotonic time at which to call `overdue`, which is never for a fixed prefetch."""
         return inf
 
     def overdue(self, now_s: float) -> Sequence[Attempt]:
-        """The jobs that have waited for too long."""
+        """Return the prefetched jobs that have waited for too long. A fixed prefetch has no such jobs."""
         return ()
 
     def without_slot(self) -> Sequence[Attempt]:
-        """The jobs that cannot expect a slot in time."""
+        """Return the prefetched jobs that cannot expect a slot in time. A fixed prefetch has no such jobs."""
         return ()
 
 
@@ -117,16 +127,20 @@ class AutoPrefetch(FixedPrefetch):
 
     @property
     def quick_slot_count(self) -> int:
-        """How many slots are free, or will be in a moment."""
+        """The number of slots that are free, or whose jobs are expected to end in a moment."""
         return self._slot_count - len(self._kinds) + len(self._quick_runs)
 
     @property
     def is_well_stocked(self) -> bool:
-        """Whether it need not ask for more jobs at once."""
+        """Whether the waiting jobs fill more than half of the prefetch window, so that a request for more can wait."""
         return 2 * len(self._waiting.attempts) > self._window
 
     def offer(self, group: str, count_max: int, now_s: float) -> Prefetch | None:
-        """What the broker may send for a group in advance, if anything."""
+        """Build the offer that lets the broker send up to `count_max` quick jobs of a group beyond its credit.
+
+        The groups that have prefetched jobs share the window equally with this group. Returns None if the group's share
+        is nearly full, if the waiting jobs are too large, or if no kind of job in the group is known to be quick.
+        """
         pace = self._pace
         size_max = pace.size_max(self._received_size, now_s)
         self._received_size = 0
@@ -142,7 +156,11 @@ class AutoPrefetch(FixedPrefetch):
         return Prefetch(min(room, count_max), kinds, self.quick_slot_count, 1 + pace.depth, wait_ms, size_max)
 
     def credit(self, group: str | None, free_count: int, are_slots_available: Callable[[], bool]) -> int:
-        """How many jobs a group can start next, given the free slots. It goes ahead of what others have prefetched."""
+        """Return how many more jobs a group can start next, or with None how many the whole worker can.
+
+        Prefetched jobs that are ready to start reduce the credit. A slot that runs a quick prefetched job of another
+        group counts as free, so that one group's prefetching does not keep the other groups waiting.
+        """
         if group is None:
             return free_count - self._waiting.startable_counts.total()
         of_others = self._moving_counts.total() - self._moving_counts[group]
@@ -151,7 +169,7 @@ class AutoPrefetch(FixedPrefetch):
     # -- waiting -----------------------------------------------------------------------------------------------------
 
     def note_delivered(self, attempt: Attempt) -> None:
-        """Count its bytes, and let others with its key follow it."""
+        """Count the bytes of a job that has arrived. If the job has a key, remember the job for its follower."""
         self._received_size += size_of(attempt)
         if attempt.record.raw_key is not None:
             key = _key_of(attempt, attempt.record.offset)
@@ -159,7 +177,11 @@ class AutoPrefetch(FixedPrefetch):
             self._succeeded.pop(key, None)
 
     def add(self, attempt: Attempt, now_s: float) -> bool:
-        """Put a prefetched job in line. Returns False instead if it follows one that has failed or gone back."""
+        """Put a prefetched job in line. A follower is blocked there until the job before it has succeeded.
+
+        If the job before it has failed or was given back, this returns False, and the caller has to give the follower
+        back too.
+        """
         previous = None
         if attempt.after is not None:
             key = _key_of(attempt, attempt.after)
@@ -173,7 +195,10 @@ class AutoPrefetch(FixedPrefetch):
         return True
 
     def note_released(self, attempt: Attempt) -> list[Attempt]:
-        """Forget a job and its followers, and return those."""
+        """Forget a job that will not succeed in this worker, and remove all its followers from the line.
+
+        Returns those followers, which the caller has to give back.
+        """
         followers = []
         while (follower := self._forget(attempt)) is not None:
             self._line.discard(follower)
@@ -192,7 +217,7 @@ class AutoPrefetch(FixedPrefetch):
     # -- running -----------------------------------------------------------------------------------------------------
 
     def note_started(self, attempt: Attempt, now_s: float) -> None:
-        """A job has got a slot."""
+        """Note that a job has got a slot. If jobs of its kind are quick, expect that slot to be free again soon."""
         task = task_in(attempt.record.value) if is_task_queue(attempt.group, attempt.topic) else None
         kind = self._kinds[attempt] = job_kind(attempt.topic, task)
         if self._pace.is_quick(attempt.group, kind):
@@ -200,7 +225,11 @@ class AutoPrefetch(FixedPrefetch):
             self._moving_counts[attempt.group] += attempt.is_prefetched
 
     def note_ended(self, attempt: Attempt, duration_s: float, now_s: float, *, is_abandoned: bool) -> list[Attempt]:
-        """Note a job's end. Its follower may start if it has succeeded, and goes back otherwise."""
+        """Record how long a job has run, and let its follower start if the job has succeeded.
+
+        If the job has not succeeded, its followers leave the line. They are returned, and the caller has to give them
+        back.
+        """
         has_succeeded = not is_abandoned and attempt.has_succeeded
         self._pace.note_run(attempt.group, self._kinds.pop(attempt), duration_s, now_s, has_succeeded=has_succeeded)
         self._end_quick_run(attempt)
@@ -219,6 +248,7 @@ class AutoPrefetch(FixedPrefetch):
         return []
 
     def _end_quick_run(self, attempt: Attempt) -> None:
+        """Stop expecting that a job's slot will be free in a moment, because the job has ended or runs late."""
         if self._quick_runs.pop(attempt, None) is not None:
             self._moving_counts[attempt.group] -= attempt.is_prefetched
 
@@ -226,7 +256,7 @@ class AutoPrefetch(FixedPrefetch):
 
     @property
     def next_s(self) -> float:
-        """When to call `overdue`."""
+        """The monotonic time at which to call `overdue`: the next deadline of a waiting job or of a quick run."""
         waiting_s = next(iter(self._waiting.attempts.values()), inf)
         return min(waiting_s, next(iter(self._quick_runs.values()), inf))
 
@@ -237,12 +267,12 @@ class AutoPrefetch(FixedPrefetch):
         return list(takewhile(lambda one: self._waiting.attempts[one] <= now_s, self._waiting.attempts))
 
     def without_slot(self) -> list[Attempt]:
-        """All prefetched jobs, if every slot has a slow job."""
+        """Return all prefetched jobs if every slot runs a slow job, and otherwise an empty list."""
         return [] if self.quick_slot_count else list(self._waiting.attempts)
 
     @property
     def wait_max_s(self) -> float:
-        """A few round trips."""
+        """The longest time that a prefetched job should wait for a slot, which is a few round trips."""
         return self._pace.wait_max_s
 
     def note_round_trip(self, duration_s: float) -> None:
@@ -251,4 +281,5 @@ class AutoPrefetch(FixedPrefetch):
 
 
 def _key_of(attempt: Attempt, offset: int) -> _JobKey:
+    """Identify the job at `offset` in the same group, topic and partition as `attempt`."""
     return attempt.group, attempt.topic, attempt.partition, offset

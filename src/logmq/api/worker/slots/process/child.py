@@ -112,7 +112,7 @@ class ChildEnds(NamedTuple):
 
 
 def mark_value(job_count: int) -> str:
-    """The value of that variable during a child's job with this number."""
+    """Return the value that the variable `ChildEnds.mark_name` has during a child's job with this number."""
     return str(job_count % _MARK_VALUES_MAX)
 
 
@@ -159,6 +159,7 @@ class ProcessJob(Job[Any], eq=False):
     """A job in a worker process."""
 
     def _confirm(self) -> None:
+        """Raise the error if the job's outcome was refused. `Child.submit` has already waited for the answer."""
         if self._attempt.error is not None:
             raise self._attempt.error
 
@@ -167,6 +168,7 @@ class AsyncProcessJob(AsyncJob[Any], eq=False):
     """A job of an asynchronous handler in a worker process."""
 
     async def _confirm(self) -> None:
+        """Raise the error if the job's outcome was refused. `Child.submit` has already waited for the answer."""
         if self._attempt.error is not None:
             raise self._attempt.error
 
@@ -218,6 +220,10 @@ class Child(JobHandle):
                 _log.exception("the tear-down of worker process %d has failed", self._pid)
 
     def _set_up(self, stack: ExitStack) -> Variables:
+        """Prepare the process for jobs, and enter the program's lifespan. The tear-down is pushed onto `stack`.
+
+        Returns the context variables that the lifespan has set.
+        """
         plan = self._plan
         if plan.start_method == "fork":
             databases.after_fork()
@@ -238,6 +244,10 @@ class Child(JobHandle):
         return variables
 
     def _run_jobs(self, contexts: JobContexts) -> None:
+        """Receive jobs from the parent, run each job, and report how it has ended.
+
+        This returns when the parent sends None or is gone, or when the child has to retire.
+        """
         self._send(framed(READS_TUPLES) + framed(SAVES) + framed(Ready()))
         for job_count in count(1):
             if (message := read_message(self._input)) is None:
@@ -259,6 +269,10 @@ class Child(JobHandle):
                 return
 
     def _retiring(self, job_count: int) -> Retiring | None:
+        """Return the message that announces the child's exit, or None if the child can run another job.
+
+        A child exits after an interruption, and when it has reached its limit on jobs or on memory.
+        """
         if self.interrupts.received is not None:  # the exception may have left anything half done
             return Retiring()
         if job_count == self._plan.limits.job_count_max:
@@ -271,7 +285,7 @@ class Child(JobHandle):
     # -- a job -------------------------------------------------------------------------------------------------------
 
     def _call(self, attempt: Attempt) -> Ended | None:
-        """Run a job. Returns None if it has succeeded."""
+        """Run a job. Returns None if the job has succeeded, and otherwise the `Ended` message for the parent."""
         self._current = attempt
         self.was_signalled = False
         self._failure = None
@@ -287,20 +301,23 @@ class Child(JobHandle):
         return None if has_succeeded else Ended(attempt.ack, self._failure)
 
     def _is_async(self, attempt: Attempt) -> bool:
+        """Whether a job's handler is asynchronous, and so has to run on the event loop."""
         plan = self._plan
         return plan.is_async and (plan.rules_of is None or plan.rules_of(attempt).is_async)
 
     def _call_handler(self, job: ProcessJob) -> None:
+        """Call a blocking handler, and allow the parent to interrupt the call."""
         with self.interrupts:
             result_of(self._plan.handler, job)
         self._check_interruption(job._attempt)
 
     def _check_interruption(self, attempt: Attempt) -> None:
-        """A job that swallows its interruption is not done, unless it says so."""
+        """Raise the interruption's error if the handler has swallowed it and returned without choosing an outcome."""
         if self.interrupts.received is not None and attempt.ack is None:
             raise self.interrupts.failure()
 
     def _call_async(self, job: AsyncProcessJob) -> None:
+        """Run an asynchronous job on the child's event loop until the job ends, and raise its error, if any."""
         context = copy_context()
         loop = self._asyncio.get_loop()
         task = loop.create_task(self._error_of(job), context=context)
@@ -315,7 +332,10 @@ class Child(JobHandle):
             raise error
 
     async def _error_of(self, job: AsyncProcessJob) -> BaseException | None:
-        """Run a job. Raising its error through the event loop would add the loop's frames to the traceback."""
+        """Run an asynchronous job, and return the error that it has raised, or None.
+
+        Raising the error through the event loop would add the loop's frames to the traceback.
+        """
         try:
             await await_handler(self._await_handler, job)
         except BaseException as error:
@@ -323,6 +343,7 @@ class Child(JobHandle):
         return None
 
     async def _await_handler(self, job: AsyncProcessJob) -> None:
+        """Await an asynchronous handler, and let an interruption from the parent cancel its task."""
         task = asyncio.current_task()
         assert task is not None
         with self.interrupts:
@@ -331,12 +352,16 @@ class Child(JobHandle):
         self._check_interruption(job._attempt)
 
     def _end_job(self) -> None:
+        """Note that no job is running any more, and flush standard output and standard error."""
         with self._acknowledging:
             self._current = None
         buffers.flush_output()
 
     def _report_failure(self, ended: Ended) -> None:
-        """Tell the parent that the job has ended, and send what it has reported: the next job may kill the process."""
+        """Tell the parent that a job has ended without success, and flush the job's logs and error reports.
+
+        They are flushed now because the next job may kill the process.
+        """
         self._send(framed(ended))
         if self.interrupts.received is None:
             buffers.flush_logs()
@@ -345,6 +370,10 @@ class Child(JobHandle):
             buffers.flush_all()  # the tear-down comes next, and may take too long
 
     def _send(self, data: bytes) -> None:
+        """Write framed messages to the parent. An interruption waits until the write is complete.
+
+        Nothing is sent if the parent is gone, or if the caller is a process that a job has forked.
+        """
         if os.getpid() == self._pid:  # not in a process that a job has forked
             with self.interrupts.deferred(), self._sending, suppress(ConnectionError):
                 self._channel.sendall(data)
@@ -368,18 +397,26 @@ class Child(JobHandle):
         self.interrupts.react = lambda _: hooks.react()
 
     def raised_interruption(self) -> BaseException | None:
-        """If an exception was raised in the running job: its failure, or JobInterrupted if it is to be released."""
+        """Return the error of an interrupted job, or None if the running job was not interrupted.
+
+        For a job that is to be released, the error is JobInterrupted.
+        """
         return None if self.interrupts.received is None else self.interrupts.failure()
 
     def is_cancelled(self, attempt: Attempt) -> bool:
-        """Ask the parent."""
+        """Ask the parent whether the job has been cancelled, and wait for the answer."""
         return self._status(attempt).is_cancelled
 
     def is_stopping(self, attempt: Attempt) -> bool:
-        """Ask the parent."""
+        """Ask the parent whether the worker is stopping, and wait for the answer."""
         return self._status(attempt).is_stopping
 
     def _status(self, attempt: Attempt) -> Status:
+        """Ask the parent whether the job is cancelled and whether the worker is stopping.
+
+        If the job no longer runs in this process, both answers are False. If the parent is gone, the worker counts as
+        stopping.
+        """
         with self.interrupts.deferred(), self._acknowledging:
             if attempt is not self._current or os.getpid() != self._pid:
                 return Status(is_cancelled=False, is_stopping=False)
@@ -387,7 +424,7 @@ class Child(JobHandle):
             return read_message(self._input) or Status(is_cancelled=False, is_stopping=True)  # the parent is gone
 
     def set_progress(self, attempt: Attempt, progress: bytes) -> None:
-        """Pass it on to the parent."""
+        """Send a job's progress to the parent, unless the job has ended."""
         with self.interrupts.deferred(), self._acknowledging:
             if attempt is self._current:
                 self._send(framed(Progress(progress)))
@@ -422,7 +459,10 @@ class Child(JobHandle):
         self._send(framed(Timed(is_on=True)))
 
     def submit(self, attempt: Attempt) -> None:
-        """If the caller wants the broker's answer, this already waits for it."""
+        """Send a job's outcome to the parent, unless the job has ended.
+
+        If the handler wants the broker's answer, this blocks until the parent has passed that answer on.
+        """
         assert attempt.ack is not None
         with self.interrupts.deferred(), self._acknowledging:
             if attempt is not self._current:

@@ -113,7 +113,10 @@ class Interrupts:
         self._caller = sys._getframe(1)
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
-        """End that block. Raises: the failure of an interrupted job, instead of whatever that has raised."""
+        """End the block in which a job may be interrupted.
+
+        If the job was interrupted and has raised any exception, the error from `failure` is raised in its place.
+        """
         self._caller = None
         if self.received is not None and kind is not None:
             if error is not self.received.error:
@@ -127,7 +130,10 @@ class Interrupts:
 
     @contextmanager
     def deferred(self) -> Iterator[None]:
-        """A block that is not interrupted, since a half-written message would break the channel. For any thread."""
+        """Delay the exception of an interruption until the end of a block. Any thread may use this.
+
+        Writes to the parent need this, since a half-written message would break the channel.
+        """
         if unpatched("get_ident")() != self._main_thread_id or self._is_deferring:
             yield
             return
@@ -141,6 +147,11 @@ class Interrupts:
             raise self._exception()
 
     def _on_signal(self, _: int, frame: FrameType | None) -> None:
+        """Handle the parent's signal: read the reason for the interruption, and raise an exception in the job.
+
+        An asynchronous job is cancelled instead, if that is possible. If the job is in a database query, the exception
+        waits for the query's end, or for a second signal.
+        """
         if self.received is not None:
             self._end_wait_for_query()
             return
@@ -168,21 +179,25 @@ class Interrupts:
             self._raise_or_defer()
 
     def _signal_again(self, after_s: float) -> None:
+        """Signal the main thread after `after_s` seconds, if the exception still waits for the end of a query."""
         time.sleep(after_s)
         if self._awaits_query:
             signal.pthread_kill(self._main_thread_id, signal.SIGVTALRM)
 
     def _end_wait_for_query(self) -> None:
+        """Raise the exception that has been waiting for the end of a query, if there is such an exception."""
         if self._awaits_query:
             self._awaits_query = False
             self._raise_or_defer()
 
     def _raise_or_defer(self) -> None:
+        """Raise the interruption's exception now, or at the end of the current `deferred` block."""
         if self._is_deferring:
             self._is_due = True
         else:
             raise self._exception()
 
     def _exception(self) -> JobInterrupted:
+        """Build the JobInterrupted that is raised in the job, with the reason as its text."""
         assert self.received is not None
         return JobInterrupted(str(self.received.error or self.received.why_released))

@@ -128,14 +128,14 @@ class Failure(Struct):
 
     @classmethod
     def of(cls, error: BaseException) -> Failure:
-        """Describe an exception."""
+        """Pack an exception for the parent: its traceback as text, and its pickle if it can be pickled."""
         pickled = b""
         with suppress(Exception):
             pickled = pickle.dumps(error)
         return cls(pickled, "".join(traceback.format_exception(error)).rstrip())
 
     def error(self) -> BaseException:
-        """The exception, with its traceback as a note."""
+        """Rebuild the exception, with its traceback as a note. If unpickling fails, a RuntimeError stands in."""
         try:
             error: BaseException = pickle.loads(self.pickled)
             error.add_note(self.text)
@@ -182,7 +182,10 @@ _BEFORE_GROUP = (inf, False)
 
 
 def message_for(attempt: Attempt, *, as_tuple: bool, with_bookmark: bool = False) -> tuple[Any, ...] | Hold | Batch:
-    """A job as it is sent to a child."""
+    """Build the message that passes a job to a child.
+
+    `as_tuple` and `with_bookmark` say whether the child has announced `READS_TUPLES` and `SAVES`.
+    """
     if attempt.others:
         first = message_for(replace(attempt, others=()), as_tuple=as_tuple, with_bookmark=with_bookmark)
         return Batch(first, list(map(astuple, attempt.others)))
@@ -244,13 +247,13 @@ def attempt_in(message: tuple[Any, ...] | Hold | Batch, default_group: str) -> A
 
 
 def framed(message: object) -> bytes:
-    """A message as it is sent."""
+    """Pickle a message, and put its size in front, so that it can be written to the channel."""
     data = pickle.dumps(message)
     return SIZE.pack(len(data)) + data
 
 
 def read_message(source: BinaryIO) -> Any:
-    """Wait for the next message. None if the other side is gone."""
+    """Wait for the next message on the channel, and return it. Returns None if the other side is gone."""
     with suppress(ConnectionError):
         if header := source.read(SIZE.size):
             return pickle.loads(source.read(*SIZE.unpack(header)))

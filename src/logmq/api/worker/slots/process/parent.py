@@ -107,9 +107,11 @@ class _Child(asyncio.Protocol):
         return f"worker process {self.process.pid}"
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Keep the transport of the channel to the child."""
         self.transport = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
+        """Add bytes from the child to the buffer, and pass each complete message to `on_message`."""
         received = self._received
         received += data
         while len(received) >= SIZE.size and len(received) >= (end := SIZE.size + SIZE.unpack_from(received)[0]):
@@ -118,10 +120,12 @@ class _Child(asyncio.Protocol):
             self._on_message(self, message)
 
     def connection_lost(self, _: Exception | None) -> None:
+        """Note that the channel has closed, and treat that as if the child had announced its exit."""
         self.disconnected.set()
         self._on_message(self, Retiring())
 
     def send(self, message: object) -> None:
+        """Send a message to the child. The message is dropped if the channel is not open."""
         if self.transport is not None and not self.transport.is_closing():
             self.transport.write(framed(message))
 
@@ -141,10 +145,14 @@ class _Child(asyncio.Protocol):
             self.transport.abort()
 
     def kill(self) -> None:
-        """Kill it and its process group. If it has a job, all programs of that job end too. For any thread."""
+        """Kill the child and its process group. If the child has a job, also kill all programs of that job.
+
+        Any thread may call this.
+        """
         self.process.kill(with_job=self.attempt is not None)
 
     def how_it_ended(self) -> str:
+        """Describe the child's exit code or fatal signal in words, such as "was killed by SIGKILL"."""
         code = self.process.exit_code or 0
         if code >= 0:
             return f"exited with code {code}"
@@ -153,7 +161,7 @@ class _Child(asyncio.Protocol):
         return f"was killed by signal {-code}"
 
     def start_error(self) -> RuntimeError:
-        """Why it has ended before it was ready."""
+        """Build the error that says why the child has ended before it was ready for jobs."""
         if self.start_failure is not None:
             cause = self.start_failure.error()
             error = RuntimeError(f"{self} raised {cause!r} while it started")
@@ -165,7 +173,11 @@ class _Child(asyncio.Protocol):
         return RuntimeError(f"{self} {self.how_it_ended()} while it started (see its output)")
 
     def job_error(self) -> Exception:
-        """The failure of the job that it was running when it ended."""
+        """Build the error for the job that the child was running when the child ended.
+
+        If the job was interrupted with an error, such as a timeout, that error is used. The child's last stack is added
+        as a note.
+        """
         error: Exception = ChildProcessError(f"the job's process {self.how_it_ended()}")
         if self.interruption is not None and self.interruption.error is not None:
             error = self.interruption.error
@@ -228,7 +240,7 @@ class ProcessSlots(SupervisedSlots):
 
     @contextmanager
     def opened(self) -> Iterator[None]:
-        """A block at whose end all children have ended."""
+        """Prepare to start children within a block. At the block's end, kill all children that are left."""
         with closing(Starter(self._plan)) as self._starter:
             atexit.register(self._at_exit)  # in case this is a daemon thread
             try:
@@ -238,6 +250,7 @@ class ProcessSlots(SupervisedSlots):
                 self._kill_children()
 
     def _at_exit(self) -> None:
+        """Abort the worker and kill its children, because the program exits while the worker is still running."""
         if os.getpid() == self._pid:  # the children of another worker inherit this handler
             self._owner.abort()
             for child in list(self._children):
@@ -265,10 +278,14 @@ class ProcessSlots(SupervisedSlots):
             self._wait_for_exit(child, min(deadline_s, child.kill_at_s))
 
     def _may_have_set_up(self, child: _Child) -> bool:
-        """A child that still imports the program has nothing to tear down, and is not worth waiting for."""
+        """Whether a child may have begun its set-up, and so should get time for its tear-down.
+
+        A child that is still importing the program has nothing to tear down.
+        """
         return child.has_loaded or self._plan.start_method == "fork"
 
     def _check(self, child: _Child) -> None:
+        """Remove a child that has exited, kill a child that should have exited, or check on a child's start."""
         if child.process.exit_code is not None:
             self._remove(child)
         elif monotonic() >= child.kill_at_s and not child.was_killed:
@@ -278,6 +295,7 @@ class ProcessSlots(SupervisedSlots):
             self._check_start(child)
 
     def _check_start(self, child: _Child) -> None:
+        """If a child has exceeded its time for starting, interrupt the child and have it killed shortly after."""
         try:
             self._retries.check(child.start, str(child))
         except TimeoutError as timeout:
@@ -292,6 +310,7 @@ class ProcessSlots(SupervisedSlots):
         self._retries.check(start, "a worker process")
 
     def _wait_for_exit(self, child: _Child, deadline_s: float) -> None:
+        """Block until a child has exited, or until the monotonic time `deadline_s`."""
         with suppress(TemplateLost):
             self._starter.poll()
             while child.process.exit_code is None and monotonic() < deadline_s:
@@ -299,6 +318,7 @@ class ProcessSlots(SupervisedSlots):
                 self._starter.poll()
 
     def _kill_children(self) -> None:
+        """Kill all children, wait up to `_EXIT_S` for them to exit, and close their pipes and channels."""
         for child in self._children:
             child.kill()
         deadline_s = monotonic() + _EXIT_S
@@ -311,6 +331,7 @@ class ProcessSlots(SupervisedSlots):
                 child.process.channel.close()
 
     def _start_children(self) -> None:
+        """Start children until each slot has a child, unless the worker is stopping or pauses after a failed start."""
         while len(self._children) < self._options.concurrency and not self._owner.is_stopping():
             if monotonic() < self._retries.next_at_s:
                 return
@@ -324,6 +345,7 @@ class ProcessSlots(SupervisedSlots):
                 self._owner.fail(error)
 
     def _note_failed_start(self, error: RuntimeError, start: Start) -> None:
+        """Record that a child could not start. If no child has started and the retries are used up, fail the worker."""
         if self._owner.is_stopping():
             return
         is_last_child = not any(child.has_started for child in self._children)
@@ -331,6 +353,10 @@ class ProcessSlots(SupervisedSlots):
             self._owner.fail(error)
 
     def _remove(self, child: _Child) -> None:
+        """Clean up after a child that has exited, and report the end of the job that it was running, if any.
+
+        A job that still has no outcome after this is given back to the broker.
+        """
         child.process.kill(with_job=False)  # its process group, which may share the channel
         attempt = self._client.call(self._unfinished_job(child))
         if attempt is not None:
@@ -347,11 +373,16 @@ class ProcessSlots(SupervisedSlots):
                 self._client.call_soon(partial(self._owner.on_ended, attempt.decide(Outcome.RETURN)))
 
     def _is_settled(self, child: _Child, attempt: Attempt) -> bool:
-        """Whether the end of a job's process is no failure that has to be reported."""
+        """Whether a job whose process has ended needs no report of a failure.
+
+        That is the case if the job had ended by itself, was interrupted only to be released, or was given up, or if the
+        worker was aborted.
+        """
         is_released = child.interruption is not None and child.interruption.error is None
         return child.has_job_ended or is_released or bool(attempt.given_up_because) or self._owner.is_aborted
 
     def _note_idle_exit(self, child: _Child) -> None:
+        """Handle the exit of a child that had no job: count a failed start, or log an exit that was not normal."""
         if self._owner.is_stopping():
             return
         if not child.has_started:
@@ -364,6 +395,11 @@ class ProcessSlots(SupervisedSlots):
             _log.warning("%s %s while it had no job", child, child.how_it_ended())
 
     def _fail_job(self, child: _Child, attempt: Attempt) -> None:
+        """Report that a job's process has died, and choose the job's outcome as if its handler had raised an error.
+
+        The hook `on_killed` may choose the outcome first. If the signal that stops the worker has also ended the
+        process during the job's last attempt, the job is released instead of failing.
+        """
         error = child.job_error()
         was_stopped = self._owner.was_signalled and child.process.exit_code in STOPPED_CODES
         with observing.job_scope(attempt):
@@ -385,7 +421,10 @@ class ProcessSlots(SupervisedSlots):
     # -- the event loop ----------------------------------------------------------------------------------------------
 
     async def _wait_for_change(self) -> bool:
-        """Connect to new children, and wait until one may have ended. False once the driver has."""
+        """Connect to new children, and wait until it is time to check the children again.
+
+        Returns False without waiting once `end` has been called.
+        """
         if self._signal_relay is None and not self._has_ended:
             self._signal_relay = asyncio.create_task(self._starter.pass_on_signals())
         for child in self._children:
@@ -402,22 +441,25 @@ class ProcessSlots(SupervisedSlots):
         return True
 
     async def _connect(self, child: _Child) -> None:
+        """Attach a new child's channel to the event loop, so that the child's messages are read."""
         await asyncio.get_running_loop().connect_accepted_socket(lambda: child, child.process.channel)
         self._channels.start(child.disconnect_with_loop())
 
     async def _unfinished_job(self, child: _Child) -> Attempt | None:
-        """The job that a dead child was running, once its last messages have been read."""
+        """Read the last messages of a dead child. Then detach and return the job that it still has, if any."""
         await child.drain()
         self._expect_end(child, 0)
         return self._take_job(child)
 
     def _take_job(self, child: _Child) -> Attempt | None:
+        """Detach a child's job from the child, and return that job. Returns None if the child has no job."""
         if (attempt := child.attempt) is not None:
             child.attempt = None
             del self._busy[attempt]
         return attempt
 
     def _expect_end(self, child: _Child, within_s: float) -> None:
+        """Give a child no more jobs, and have it killed unless it exits within `within_s` seconds."""
         child.kill_at_s = min(child.kill_at_s, monotonic() + within_s)
         if child in self._idle:
             self._idle.remove(child)
@@ -441,11 +483,14 @@ class ProcessSlots(SupervisedSlots):
         return bool(self._idle) or any(child.has_started and child.kill_at_s == inf for child in self._children)
 
     def problem(self) -> str:
-        """A child that is merely being replaced is none."""
+        """Tell the operator if no child is available because starts keep failing. Otherwise the text is empty.
+
+        A child that is merely being replaced does not count as a problem.
+        """
         return "its child processes cannot start" if self._retries.is_failing and not self.are_available() else ""
 
     def start(self, attempt: Attempt, rules: JobRules) -> None:
-        """Send a job to an idle child. If the one for which it was taken has died since, it is given back."""
+        """Send a job to an idle child. If the last idle child has died in the meantime, give the job back."""
         if not self._idle:
             asyncio.get_running_loop().call_soon(self._owner.on_ended, attempt.decide(Outcome.RETURN))
             return
@@ -456,11 +501,14 @@ class ProcessSlots(SupervisedSlots):
         child.send(message_for(attempt, as_tuple=child.reads_tuples, with_bookmark=child.saves_bookmarks))
 
     def runs_in_parallel(self, attempt: Attempt) -> bool:
-        """Each job does."""
+        """Return True, since each job has a process of its own."""
         return True
 
     def interrupt(self, attempt: Attempt, interruption: Interruption) -> None:
-        """Raise an exception in the job. Its outcome is sent when its process has ended, so attempts do not overlap."""
+        """Raise an exception in a running job, and have its process killed if that does not exit in time.
+
+        The job's outcome is sent only when the process has ended, so that two attempts do not overlap.
+        """
         child = self._busy.get(attempt)
         if child is not None and child.interruption is None and child.kill_at_s == inf:
             child.interruption = interruption
@@ -474,6 +522,7 @@ class ProcessSlots(SupervisedSlots):
             self._expect_end(child, 0)
 
     def _on_message(self, child: _Child, message: object) -> None:
+        """Pass a message from a child to the method that handles it. messages.py describes the messages."""
         match message:
             case (bytes() | None as result,):
                 self._on_succeeded(child, result)
@@ -499,6 +548,7 @@ class ProcessSlots(SupervisedSlots):
                 child.saves_bookmarks = True
 
     def _on_job_message(self, child: _Child, attempt: Attempt, message: Timed | Progress | Save | AskStatus) -> None:
+        """Act on a message from a running job about its time limit, its progress, its bookmark or its status."""
         match message:
             case Timed():
                 self._owner.on_timed(attempt, is_timed=message.is_on)
@@ -510,6 +560,7 @@ class ProcessSlots(SupervisedSlots):
                 child.send(Status(attempt.is_cancelled, self._owner.is_stopping()))
 
     def _on_retiring(self, child: _Child, message: Retiring) -> None:
+        """Note that a child is about to exit, and log the reason if the child has given one."""
         if message.reason:
             child.ready_by_s = inf
             level = logging.WARNING if message.is_warning else logging.INFO
@@ -518,6 +569,10 @@ class ProcessSlots(SupervisedSlots):
         self._owner.step()
 
     def _on_ready(self, child: _Child) -> None:
+        """Note that a child waits for a job, and make its slot available.
+
+        If the child is already expected to end, it is told to exit instead.
+        """
         child.ready_by_s = inf
         if not child.has_started:
             child.has_started = True
@@ -529,6 +584,10 @@ class ProcessSlots(SupervisedSlots):
             child.send(None)
 
     def _on_succeeded(self, child: _Child, result: bytes | None) -> None:
+        """Keep the result of a child's job, report the job as done, and make the child available for the next job.
+
+        If the child is already expected to end, as after an interruption, the child is told to exit instead.
+        """
         assert child.attempt is not None
         child.attempt.result = result
         if child.kill_at_s != inf:
@@ -543,6 +602,10 @@ class ProcessSlots(SupervisedSlots):
         self._owner.on_ended(attempt.decide(Outcome.DONE))
 
     def _on_ended(self, child: _Child, ended: Ended) -> None:
+        """Take over the outcome and the failure of a job whose handler has ended, and report the end to the driver.
+
+        If the job was interrupted, `_remove` reports the end later, when the process has exited.
+        """
         attempt = child.attempt
         assert attempt is not None
         if ended.ack is not None:
@@ -560,6 +623,7 @@ class ProcessSlots(SupervisedSlots):
         self._owner.on_ended(attempt)
 
     def _report(self, attempt: Attempt, error: BaseException) -> None:
+        """Report an error that a job has raised in a child. With `raise_errors` or a wrong handler, fail the worker."""
         with observing.job_scope(attempt), reporting():
             if not (self._options.raise_errors or isinstance(error, WrongHandler)):
                 observing.failed(error)  # the child has logged it
@@ -567,6 +631,11 @@ class ProcessSlots(SupervisedSlots):
                 log_failure(attempt, error)
 
     def _on_acknowledge(self, child: _Child, message: Acknowledge) -> None:
+        """Send the broker an outcome that the handler has chosen, as with `job.done()`.
+
+        If the handler waits for the broker's answer, that answer is passed to the child. If the handler does not wait
+        and the job was interrupted, the outcome is sent only after the process has ended.
+        """
         attempt = child.attempt
         assert attempt is not None
         attempt.claim_outcome(message.ack)
@@ -577,9 +646,11 @@ class ProcessSlots(SupervisedSlots):
             self._confirming.start(self._confirm(child, attempt))
 
     def _worker_of(self, attempt: Attempt) -> JobWorker:
+        """Return the `JobWorker` through which the jobs of this job's group reach the broker."""
         return cast(WorkerHandle, self._owner.handles[attempt.group]).worker
 
     async def _confirm(self, child: _Child, attempt: Attempt) -> None:
+        """Wait for the broker's answer to a job's outcome, and send the child the error, or None on success."""
         try:
             await self._worker_of(attempt).confirm(attempt)
         except LogMQError as error:
@@ -588,6 +659,7 @@ class ProcessSlots(SupervisedSlots):
             child.send(None)
 
     async def _save(self, child: _Child, attempt: Attempt, ack: Ack) -> None:
+        """Store a job's bookmark at the broker, and send the child the error, or True on success."""
         try:
             await self._worker_of(attempt).bookmarks.save(ack)
         except LogMQError as error:

@@ -117,38 +117,41 @@ class ChildProcess:
 
     @property
     def exit_code(self) -> int | None:
-        """None while it is running; the negative number of the signal that has killed it."""
+        """The child's exit code, or None while it runs. If a signal has killed it, the signal's number negated."""
         code = self._process.exitcode
         if code == _UNKNOWN_CODE and _is_running(self.pid):  # systemd's SIGTERM ends a fork server at once
             return None
         return code
 
     def begin_job(self) -> None:
-        """Call this before a job is sent to it. The programs that it starts from now on are that job's."""
+        """Attribute the programs that the child starts from now on to a new job. Call this before sending the job."""
         self._job_count += 1
         mark = f"{self._ends.mark_name}={mark_value(self._job_count)}"
         self._job_family = orphans.Family(self.pid, mark, orphans.current_tick())
         self._watch(self._job_family)
 
     def end_job(self) -> None:
-        """Let the programs that its job has detached outlive the worker."""
+        """Note that the child's job has ended, so that programs which the job has detached may outlive the worker."""
         self._watch(self._group)
 
     def interrupt(self, interruption: Interruption) -> bool:
-        """Raise an exception in its job. Returns False if that is not possible."""
+        """Raise an exception in the child's job. Returns False if that is not possible."""
         return interrupts.send(self._ends.pipes, self.pid, interruption)
 
     def last_stack(self) -> str:
-        """Where it was when it crashed, or when it was interrupted."""
+        """Return the stack that the child wrote when it crashed or was interrupted, or an empty string."""
         return interrupts.last_stack(self._ends.pipes)
 
     def kill(self, *, with_job: bool) -> None:
-        """Kill it and its process group, and optionally the programs of its latest job outside that. For any thread."""
+        """Kill the child and its process group. Any thread may call this.
+
+        With `with_job`, also kill the programs of the child's latest job that have left the group.
+        """
         orphans.kill([self._job_family if with_job else self._group])
         self._process.kill()  # it may not have its group yet
 
     def close(self) -> None:
-        """Forget it, after it has been killed. The channel is left open."""
+        """Stop guarding a child that has been killed, and close its pipes. The channel is left open."""
         self._watch(None)
         self._ends.pipes.close()
 

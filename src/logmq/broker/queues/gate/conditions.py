@@ -50,7 +50,7 @@ class Conditions:
     """What the gate has in memory. It is thrown away as a whole when jobs disappear without being named."""
 
     def __init__(self, queues: Callable[[], list[ServedQueue]], on_step: Callable[[], None], clock: Clock) -> None:
-        """`queues` returns those of the group. `on_step` is called whenever jobs may have moved on."""
+        """`queues` returns the group's queues. `on_step` is called whenever jobs may have moved on."""
         self._queues = queues
         self._on_step = on_step
         self._clock = clock
@@ -67,7 +67,10 @@ class Conditions:
         self._recheck_ms = NEVER
 
     def close(self) -> None:
-        """Let go of the jobs. This object is part of reference cycles, which may not be collected for days."""
+        """Drop all references to jobs, so that their memory is freed.
+
+        This object is part of reference cycles, which may not be collected for days.
+        """
         self._described.clear()
         self.dependencies.close()
         self.uniqueness.close()
@@ -77,7 +80,10 @@ class Conditions:
     # -- news ----------------------------------------------------------------------------------------------------------
 
     def examine(self, source: Source, offsets: list[int]) -> None:
-        """Take in jobs that have been gated, or have a new due time."""
+        """Accept jobs that have just been gated, or that have a new due time.
+
+        Jobs that are already cleared go straight to the exclusion step. `advance` checks the conditions of the others.
+        """
         cleared = source.jobs.cleared.get_many(offsets)
         if cleared.offsets:
             self.exclusion.add(source, cleared)
@@ -85,7 +91,10 @@ class Conditions:
         self._unexamined += _in_steps(source, offsets)
 
     def describe(self, source: Source, messages: list[Message]) -> None:
-        """Keep what is known of new jobs until they are examined."""
+        """Keep the decoded conditions of new jobs until they are examined, so that their messages need no second read.
+
+        At most `_DESCRIBED_COUNT_MAX` jobs are kept.
+        """
         for message in messages[: _DESCRIBED_COUNT_MAX - len(self._described)]:
             if (identity := message.identity) is not None:
                 offset = message.first_offset
@@ -94,7 +103,10 @@ class Conditions:
                 )
 
     def remove(self, source: Source, offsets: list[int], outcome: str) -> None:
-        """Note that jobs are about to end. They may be parents or children, and may hold keys."""
+        """Tell each step that these jobs are about to end with `outcome`.
+
+        The jobs may be parents or children, and may hold unique or exclusive keys.
+        """
         self.deadlocks.note_moved_on(source, offsets)
         self.dependencies.remove(source, offsets)
         self.dependencies.watch.note_ended(source, offsets, outcome)
@@ -108,7 +120,7 @@ class Conditions:
         return not self._is_loaded or bool(self._unexamined)
 
     def due_ms(self) -> int:
-        """When `advance` next has work."""
+        """Return the time at which `advance` next has work: 0 if it has work now, and NEVER if it has none."""
         if self.has_unexamined_jobs or self._unknown_holders:
             return 0
         return min(self.dependencies.due_ms(), self.exclusion.due_ms(), self._recheck_ms)
@@ -116,7 +128,10 @@ class Conditions:
     # -- in the background ---------------------------------------------------------------------------------------------
 
     async def advance(self) -> None:
-        """Do one round of the work that is due. After an error, the next call continues. Raises: LogMQError."""
+        """Do one round of the work that is due: examine new jobs, look up parents, and release the jobs that may run.
+
+        After an error, the next call continues the work. Raises: LogMQError.
+        """
         if not self._is_loaded:
             await self._load()
         if self._recheck_ms <= self._clock.now_ms():
@@ -132,7 +147,10 @@ class Conditions:
         await self.exclusion.start_due()
 
     async def _load(self) -> None:
-        """Take in the jobs that the states have. They may change meanwhile."""
+        """Collect all jobs with conditions from the states of the group's queues, before the first round.
+
+        This takes several turns of the event loop, during which the states may change.
+        """
         unexamined = []
         for source in [Source(one.queue, index) for one in self._queues() for index in one.queue.state.partitions]:
             jobs = source.jobs
@@ -153,6 +171,7 @@ class Conditions:
         self._is_loaded = True
 
     async def _examine_steps(self, steps: deque[tuple[Source, list[int]]], count: int) -> None:
+        """Examine and remove up to `count` lists of jobs at the front of `steps`. A list that fails is not removed."""
         for _ in range(min(count, len(steps))):
             source, offsets = steps[0]
             await self._examine(source, offsets)
@@ -160,6 +179,10 @@ class Conditions:
             await self._end_step()
 
     async def _examine(self, source: Source, offsets: list[int]) -> None:
+        """Read the conditions of these jobs. Let the jobs with parents wait for those, and clear the other jobs.
+
+        If a job's message cannot be read, the job is examined again after `QUEUE_RECHECK_S`.
+        """
         described = {offset: job for offset in offsets if (job := self._described.pop((source, offset), None))}
         offsets = source.still_open(offsets)
         without_parents = [described[offset] for offset in offsets if offset in described]
@@ -180,6 +203,7 @@ class Conditions:
         self._clear(without_parents, await self.uniqueness.originals_for(without_parents))
 
     async def _follow_parents(self) -> None:
+        """Look up the parents whose lookups are due, and end or clear their children according to the answers."""
         dependencies = self.dependencies
         await dependencies.check_deadlines()
         await self._act_on_verdicts()
@@ -190,6 +214,7 @@ class Conditions:
             await self._end_step()
 
     async def _act_on_verdicts(self) -> None:
+        """Apply the verdicts on parents that have ended, and clear the children that wait for no more parents."""
         dependencies = self.dependencies
         await dependencies.apply_verdicts()
         while children := dependencies.passed[:_STEP_COUNT]:
@@ -204,7 +229,10 @@ class Conditions:
                 await self._end_step()
 
     def _clear(self, jobs: list[Job], originals: dict[Scope, Job]) -> None:
-        """Merge jobs that wait for no parents, and store that the others have come this far."""
+        """Merge the duplicates among jobs that wait for no parents, and store the remaining jobs as cleared.
+
+        The cleared jobs go on to the exclusion step. `originals` is the result of `Uniqueness.originals_for`.
+        """
         mergeable = self.uniqueness.merge(jobs, originals)
         by_source = defaultdict[Source, dict[int, Job]](dict)
         for job in jobs:
@@ -228,7 +256,10 @@ class Conditions:
             )
 
     def _count_as_due_now(self, source: Source, offsets: list[int]) -> None:
-        """A job that has waited for its parents joins the line for its key at the end."""
+        """Move the due times of these gated jobs up to the present, if those times have passed.
+
+        A job that has waited for its parents then joins the line for its exclusive key at the end.
+        """
         queue, index = source
         now_ms = self._clock.now_ms()
         gated = source.jobs.gated.get_many(offsets).entries()
@@ -236,13 +267,17 @@ class Conditions:
             queue.apply(Requeued(queue.state.number, index, pack_run(overdue, now_ms), is_delayed=True, is_gated=True))
 
     async def _end_step(self) -> None:
+        """Announce that jobs may have moved on, and let other tasks of the event loop run."""
         self._on_step()
         await asyncio.sleep(0)
 
     # -- reading messages ----------------------------------------------------------------------------------------------
 
     async def read_jobs(self, source: Source, offsets: list[int]) -> list[Job]:
-        """The given jobs whose messages can be read. Raises: Unavailable."""
+        """Read the messages of these jobs, and return a `Job` for each message that is readable and valid.
+
+        Raises: Unavailable.
+        """
         jobs = []
         async for _, message in self._messages(source, offsets):
             with suppress(InvalidJobHeader):
@@ -251,6 +286,10 @@ class Conditions:
         return jobs
 
     async def _messages(self, source: Source, offsets: list[int]) -> AsyncIterator[tuple[int, BatchRecord | None]]:
+        """Yield each offset with its job's message, or with None if the message cannot be read.
+
+        Nothing is yielded if the source's queue is no longer open.
+        """
         served = next((one for one in self._queues() if one.queue is source.queue), None)
         if served is not None:
             async for pair in served.dead_letters.each_message(source.partition, offsets):
@@ -258,7 +297,10 @@ class Conditions:
 
 
 def _conditions_of(source: Source, message: BatchRecord) -> JobConditions | None:
-    """If they are not valid, the job fails. That happens only if the topic's files were replaced."""
+    """Decode the conditions in a message's headers. If they are invalid, fail the job and return None.
+
+    Invalid conditions get this far only if the topic's files were replaced.
+    """
     try:
         return read_conditions(message.headers, 0)
     except InvalidJobHeader as error:
@@ -268,4 +310,5 @@ def _conditions_of(source: Source, message: BatchRecord) -> JobConditions | None
 
 
 def _in_steps(source: Source, offsets: list[int]) -> list[tuple[Source, list[int]]]:
+    """Split offsets into lists of at most `_STEP_COUNT`, each paired with the source."""
     return [(source, offsets[at : at + _STEP_COUNT]) for at in range(0, len(offsets), _STEP_COUNT)]

@@ -50,7 +50,10 @@ class Deadlocks:
             self.note_moved_on(source, [offset])
 
     def note_moved_on(self, source: Source, offsets: list[int]) -> None:
-        """Note that jobs are about to end, or wait for no parents any more."""
+        """Note that jobs are about to end, or wait for no parents any more.
+
+        Children that have stepped aside for these jobs, or are among them, return to the chains of their keys.
+        """
         if self._moved_on is not None:
             self._moved_on.update([(source, offset) for offset in offsets])
         for offset in offsets if self._aside else ():
@@ -60,14 +63,18 @@ class Deadlocks:
 
     @property
     def is_search_due(self) -> bool:
-        """Whether there can be a deadlock, and it is time to look."""
+        """Whether a queue with key order has waiting children, and the pause after the last search is over."""
         return self._clock.monotonic() >= self._next_search_s and bool(self._ordered_sources())
 
     def _ordered_sources(self) -> list[Source]:
+        """Return the partitions that keep key order and have jobs that wait for parents."""
         return [source for source, children in self._children.items() if children and source.queue.chains.orders]
 
     async def resolve(self) -> bool:
-        """Let the children step aside that hold up a job which they need. Returns whether there were any."""
+        """Find the children that hold up a job which they need, and let those children step aside.
+
+        Returns whether any child has stepped aside.
+        """
         began_s = self._clock.monotonic()
         moved_on = self._moved_on = set[_Job]()
         has_resolved = False
@@ -84,6 +91,7 @@ class Deadlocks:
         return has_resolved
 
     async def _followers(self) -> _Followers:
+        """Map each child that is first in the chain of its key to the watched parents that are behind it."""
         followers: _Followers = defaultdict(list)
         for source in self._ordered_sources():
             async for offset in self._turns.over(self._watch.offsets_in(source)):
@@ -93,14 +101,20 @@ class Deadlocks:
         return followers
 
     def _waiting_for(self, job: _Job, followers: _Followers) -> Iterator[_Job]:
-        """The jobs that wait for this one directly. They may change between two steps."""
+        """Yield the jobs that wait directly for `job`: the parents behind it in key order, and its children.
+
+        The jobs may change while the caller iterates.
+        """
         yield from followers.get(job, ())
         for uuid in list(self._watch.uuids_at(*job)):
             for child in list(self._watch.children_of(uuid)):
                 yield child.job.source, child.job.offset
 
     async def _count_obstacles(self, jobs: list[_Job], followers: _Followers, counts: Counter[_Job]) -> None:
-        """Add these jobs to `counts`, and all that wait for them, each with the number of those that it waits for."""
+        """Add `jobs` to `counts`, and also all jobs that wait for them directly or indirectly.
+
+        The count of a job is the number of jobs in `counts` for which it waits directly.
+        """
         pending = [job for job in jobs if job not in counts]
         counts.update(dict.fromkeys(pending, 0))
         async for job in self._turns.over(pending):
@@ -110,7 +124,7 @@ class Deadlocks:
                 counts[waiting] += 1
 
     async def _deadlocked(self, followers: _Followers) -> Counter[_Job]:
-        """The jobs that are in a cycle or behind one, since a topological sort leaves them over."""
+        """Return the jobs that are in a cycle or wait for a job in a cycle. A topological sort leaves these over."""
         counts = Counter[_Job]()
         await self._count_obstacles(list(followers), followers, counts)
         free = [job for job in followers if not counts[job]]
@@ -123,7 +137,11 @@ class Deadlocks:
         return counts
 
     async def _step_aside(self, first: _Job, followers: _Followers, moved_on: set[_Job]) -> bool:
-        """If the first job of a chain needs a later one, take it out, and all next ones that need such a job too."""
+        """If the first job of a chain waits for a later job of that chain, take the first job out of the chain.
+
+        The next jobs of the chain are taken out too, for as long as they also wait for that later job. Returns whether
+        any job was taken out.
+        """
         source, _ = first
         queue, index = source
         waiting = Counter[_Job]()
@@ -149,6 +167,9 @@ class Deadlocks:
 
 
 def _has_never_failed(job: _Job) -> bool:
-    """One that has failed has lost its place in the order once already, so it is the first to step aside."""
+    """Whether a job was not sent back from the dead letters. This is the sort key for stepping aside.
+
+    A job that was sent back has already lost its place in the order once, so that job steps aside first.
+    """
     source, offset = job
     return not any(jobs.get(offset) for jobs in source.jobs.revived.values())

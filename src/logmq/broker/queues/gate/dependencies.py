@@ -46,7 +46,7 @@ class Dependencies:
     """The jobs of a group that wait for their parents. Not thread-safe."""
 
     def __init__(self, queues: Callable[[], list[ServedQueue]], examine: Callable[[Job], None], clock: Clock) -> None:
-        """`queues` returns those in which parents can be. `examine` has the message of a job read again."""
+        """`queues` returns the queues in which parents can be. `examine` has the message of a job read again."""
         self.watch = ParentWatch[Child](self._note_stand_in, clock)
         self.children: dict[Source, dict[int, Child]] = {}
         """By offset."""
@@ -65,9 +65,11 @@ class Dependencies:
         _empty_in_turns([*self.children.values(), *self.watch.maps()])
 
     async def add(self, job: Job, uuids: list[str], *, even_if_failed: bool) -> None:
-        """Watch a job's parents, or only one of them if there is no room for all.
+        """Let a job wait for the parents with these uuids.
 
-        That one is the last that has not ended, since the others will then usually have ended before it.
+        If watching all of them would exceed `JOB_PARENTS_WATCHED_MAX`, only the last parent that holds the job back is
+        watched, since the others will usually end before that parent. When that parent has ended, the job is added
+        again for the parents before it.
         """
         child = Child(job, even_if_failed, self._clock.now_ms(), len(set(uuids)))
         if (known := self.children.get(job.source, {}).get(job.offset)) is not None:
@@ -85,6 +87,7 @@ class Dependencies:
         await self._watch(child, uuids)
 
     async def _watch(self, child: Child, uuids: list[str]) -> None:
+        """Register a child for these parents, and set the deadline at which the child gives up missing parents."""
         for start in range(0, len(uuids), _PARENTS_PER_TURN):
             if start:
                 await asyncio.sleep(0)
@@ -101,7 +104,7 @@ class Dependencies:
         deadlines.update(Columns([child.job.offset], [deadline_ms], [0]))
 
     def remove(self, source: Source, offsets: Iterable[int]) -> None:
-        """Forget those of these jobs that are children."""
+        """Stop watching parents for the jobs at these offsets. Jobs that wait for no parents are ignored."""
         if not (children := self.children.get(source)):
             return
         for offset in offsets:
@@ -117,7 +120,7 @@ class Dependencies:
         return min(self.children.get(source, ()), default=NEVER)
 
     def waits_for(self, source: Source, offset: int) -> str | None:
-        """The parents for which a job waits, in words; None if it watches none."""
+        """Describe in words the parents for which a job waits. Returns None if the job watches no parent."""
         child = self.children.get(source, {}).get(offset)
         if child is None or not child.parents:
             return None
@@ -133,7 +136,7 @@ class Dependencies:
     # -- in the background ---------------------------------------------------------------------------------------------
 
     def due_ms(self) -> int:
-        """When there is work for the methods below."""
+        """Return the time at which there is next a lookup, a verdict, a deadline or a passed child to deal with."""
         if self.passed:
             return 0
         return min(self.watch.due_ms(), *[deadlines.wake_ms() for deadlines in self._deadlines.values()], NEVER)
@@ -152,14 +155,22 @@ class Dependencies:
                 await asyncio.sleep(0)
 
     def _note_stand_in(self, source: Source, offset: int, uuid: str) -> None:
-        """If a child that is past its deadline turns out to stand for a duplicate, look for cycles again."""
+        """Note that the job at `offset` does the work of the parent `uuid`, which may close a cycle.
+
+        If that job is itself a child, has another uuid, and is past its deadline, it gets a new deadline.
+        `check_deadlines` then looks for cycles again.
+        """
         child = self.children.get(source, {}).get(offset)
         deadlines = self._deadlines.get(source)
         if child is not None and child.job.uuid != uuid and deadlines is not None and not deadlines.get(offset):
             deadlines.put(offset, self._clock.now_ms() + _DEADLINE_RECHECK_MS, 0)
 
     def _break_cycles(self, child: Child) -> None:
-        """A job waits for itself if an ancestor has the same deduplication id, and was read later and so skipped."""
+        """Give a child the verdict "failed" on each parent that can only end after the child itself.
+
+        This happens if an ancestor has the same deduplication id as the child, but was read later. The ancestor is then
+        skipped in favour of the child, so that the child waits for itself.
+        """
         watch = self.watch
         job = child.job
         if all(uuid == job.uuid for uuid in watch.uuids_at(job.source, job.offset)):
@@ -175,7 +186,10 @@ class Dependencies:
                 seen.update(new)
 
     async def apply_verdicts(self) -> None:
-        """Act on the ends of parents. A failure goes down a whole chain."""
+        """Apply all pending verdicts to their children.
+
+        A child that ends as a result may be a parent too, so a failure passes down a whole chain of jobs.
+        """
         count = 0
         while self.watch.verdicts:
             self._apply(*self.watch.verdicts.popleft())
@@ -183,6 +197,11 @@ class Dependencies:
                 await asyncio.sleep(0)
 
     def _apply(self, child: Child, uuid: str, verdict: Verdict) -> None:
+        """Apply the verdict on one parent to a child.
+
+        If the parent is not done, the child ends in the same way, unless it has `even_if_failed`. Otherwise the child
+        waits for its other parents, or is added to `passed` if none is left.
+        """
         if child.is_removed or uuid not in child.parents:
             return
         job = child.job
@@ -198,6 +217,7 @@ class Dependencies:
 
 
 def _empty_in_turns(maps: list[dict[Any, Any]]) -> None:
+    """Empty these dictionaries over several turns of the event loop, so that freeing them does not stall the broker."""
     if maps := list(filter(None, maps)):
         for _ in range(min(len(maps[0]), _PARENTS_PER_TURN)):
             maps[0].popitem()
@@ -205,7 +225,10 @@ def _empty_in_turns(maps: list[dict[Any, Any]]) -> None:
 
 
 async def _last_obstacle(queues: Sequence[ServedQueue], uuids: list[str], *, even_if_failed: bool) -> int:
-    """The index of the last parent that keeps a job from running, or 0 if none does. Raises: as `find_parents`."""
+    """Return the index in `uuids` of the last parent that keeps a job from running, or 0 if no parent does.
+
+    Raises: Unavailable, UnknownTopic.
+    """
     for end in range(len(uuids), 0, -parent_watch.STEP_COUNT):
         start = max(0, end - parent_watch.STEP_COUNT)
         parents = await find_parents(queues, uuids[start:end])

@@ -58,7 +58,7 @@ class Exclusion:
         """The newly admitted jobs of each source. Like `_freed`, it is empty between the calls that apply changes."""
 
     def close(self) -> None:
-        """Let go of the jobs."""
+        """Drop the lines and the waiting jobs, so that their memory is freed."""
         self.early.clear()
         self._contended.clear()
         self._turns.clear()
@@ -66,7 +66,10 @@ class Exclusion:
         self._lines = KeyLines(_ROW_WIDTH)
 
     def add(self, source: Source, cleared: Columns) -> None:
-        """Take in jobs of `PartitionState.cleared`, or note that they have other due times."""
+        """Accept cleared jobs, given as rows of `PartitionState.cleared`, or note their new due times.
+
+        Jobs that are still gated wait in `early` until they are due. The others are entered as holders of their keys.
+        """
         self._sources[source.number] = source
         if source.jobs.lines.count:
             for offset, own_key, _ in cleared.entries():
@@ -85,7 +88,10 @@ class Exclusion:
                         self._note_unmoved(own_key)
 
     def remove(self, source: Source, offsets: list[int]) -> None:
-        """Forget jobs. Call it while the state still has them, and `pass_keys_on` afterwards."""
+        """Take jobs that are about to end out of their lines, and free the keys that they hold.
+
+        Call this while the queue's state still has the jobs, and call `pass_keys_on` afterwards.
+        """
         if source in self.early:
             self.early[source].remove(offsets)
         self._unlendable.clear()
@@ -108,7 +114,10 @@ class Exclusion:
             self._release()
 
     def holder_before(self, source: Source, offset: int) -> tuple[Source, int] | None:
-        """A job that holds the key for which this one is in line."""
+        """Return the source and offset of a job that holds the exclusive key for which the given job waits.
+
+        Returns None if the given job has no key or is not due yet, or if no job holds the key.
+        """
         own_key = source.jobs.cleared.key_of(offset)
         if own_key is None or own_key == NO_KEY:
             return None
@@ -120,11 +129,11 @@ class Exclusion:
     # -- getting in line -----------------------------------------------------------------------------------------------
 
     def due_ms(self) -> int:
-        """When `start_due` next has work."""
+        """Return the time at which `start_due` next has work, or NEVER if no job waits for its due time."""
         return min([early.wake_ms() for early in self.early.values()], default=NEVER)
 
     async def start_due(self) -> None:
-        """Release the jobs that have become due, or put them in line."""
+        """Release the jobs that have become due. If a job's exclusive key has no room, put the job in line instead."""
         while self._unmoved:
             await self._move_to_shared_line(self._unmoved.pop())
 
@@ -137,7 +146,10 @@ class Exclusion:
                 self._release()
 
     def _pop_due(self, now_ms: int) -> list[tuple[int, int, int]]:
-        """The due times, the numbers of the sources and the offsets of the earliest jobs, in that order."""
+        """Remove about `_SORTED_COUNT` due jobs at most from `early`, and return them with the earliest first.
+
+        Each job is a tuple of its due time, the number of its source, and its offset.
+        """
         due: list[tuple[int, int, int]] = []
         sources = [source for source, early in self.early.items() if early.wake_ms() <= now_ms]
         while sources and len(due) < _SORTED_COUNT:
@@ -149,6 +161,7 @@ class Exclusion:
         return sorted(due)
 
     def _line_up(self, source: Source, offset: int, due_ms: int) -> None:
+        """Admit a job that has become due if it has no key or its key has room. Otherwise put the job in line."""
         own_key = source.jobs.cleared.key_of(offset)
         if own_key is None or not _is_still_waiting(source, offset, due_ms):
             return
@@ -162,6 +175,7 @@ class Exclusion:
                 self._admit_from_line(key)
 
     def _join(self, key: int, source: Source, offset: int, due_ms: int) -> None:
+        """Put a job into the line for a key, behind the jobs that were due earlier or at the same time."""
         turn = next(self._next_turns)
         self._turns[source].pop_one(offset)
         self._turns[source].put(offset, turn, 0)
@@ -170,6 +184,7 @@ class Exclusion:
         self._unlendable.discard(key)
 
     def _leave(self, row: Row) -> None:
+        """Remove the row of a waiting job from its line."""
         source, offset = self._job_in(row)
         self._turns[source].pop_one(offset)
         self._lines.discard(row)
@@ -177,11 +192,15 @@ class Exclusion:
     # -- sharing a line ------------------------------------------------------------------------------------------------
 
     def _note_unmoved(self, own_key: int) -> None:
+        """If jobs are still in a key's own line, note that they have to move to the line that the key now shares."""
         if self._lines.first_from((own_key,)) is not None:
             self._unmoved.add(own_key)
 
     async def _move_to_shared_line(self, own_key: int) -> None:
-        """Move the jobs of a key that have named no line. They keep their places, also those that hold the key."""
+        """Move the jobs in a key's own line to the line that the key now shares.
+
+        Waiting jobs keep their places, and holders remain holders. Neither line admits a job during the move.
+        """
         keys = (own_key, self._shared.line_of_key(own_key))
         self._moving = keys
         for number, row in enumerate(self._rows_from((own_key,)), 1):
@@ -201,13 +220,18 @@ class Exclusion:
     # -- getting a key -------------------------------------------------------------------------------------------------
 
     def _holder_count(self, key: int) -> int:
+        """Return the number of jobs that hold a key."""
         return self._lines.count_before((key, _WAITING))
 
     def _job_in(self, row: Row) -> tuple[Source, int]:
+        """Return the source and the offset of the job in a row of a line."""
         return self._sources[row[-2]], row[-1]
 
     def _admit_from_line(self, key: int) -> None:
-        """Admit each job at the front while fewer jobs hold the key than its own limit."""
+        """Admit jobs from the front of a key's line, until the key has as many holders as the next job allows.
+
+        Each job has its own limit, `max_per_key`. Rows of jobs that no longer wait are dropped.
+        """
         if key in self._moving:
             return
         while (row := self._lines.first_from((key, _WAITING))) is not None:
@@ -220,6 +244,7 @@ class Exclusion:
         self._contended.pop(key, None)
 
     def _admit(self, key: int, source: Source, offset: int) -> None:
+        """Let a gated job hold its key, if it has a key, and add the job to those that `_release` makes ready."""
         tried = source.jobs.gated.attempts_of(offset)
         if tried is not None and (key == NO_KEY or self._lines.add(_holder(key, source, offset))):
             self._admitted[source].append((offset, self._clock.now_ms(), tried))
@@ -234,7 +259,7 @@ class Exclusion:
     # -- lending a key -------------------------------------------------------------------------------------------------
 
     def note_reordered(self) -> None:
-        """Note that key order holds up fewer jobs, so that more of them can borrow a key."""
+        """Note that key order holds up fewer jobs than before, so that more jobs may be able to borrow a key."""
         self._unlendable.clear()
 
     def reclaim_keys(self, queue: Queue) -> Iterator[None]:
@@ -249,6 +274,7 @@ class Exclusion:
                 yield from self._find_borrowers(key, blocked)
 
     def _blocked_holders(self, key: int) -> list[tuple[Source, int]]:
+        """Return the jobs that hold an exclusive key, but cannot start because key order blocks them."""
         holders = map(self._job_in, takewhile(lambda row: row[1] == _HOLDING, self._rows_from((key,))))
         return [(source, offset) for source, offset in holders if source.jobs.blocked.get(offset)]
 
@@ -272,7 +298,10 @@ class Exclusion:
             yield
 
     def _lend(self, key: int, holders: list[tuple[Source, int]], row: Row) -> None:
-        """Swap holders with a job in line, if they are still blocked. Each goes to the front of that line."""
+        """Take a key from blocked holders, and give it to the waiting job in `row`.
+
+        The former holders go to the front of the key's line. Nothing happens if any of them is no longer blocked.
+        """
         blocked = [(source, entry) for source, offset in holders if (entry := source.jobs.blocked.get(offset))]
         if len(blocked) < len(holders):
             return
@@ -286,7 +315,7 @@ class Exclusion:
             self._send_back(key, source, (offset, max(0, front_ms - number), attempts))
 
     def _send_back(self, key: int, source: Source, job: Entry) -> None:
-        """Put a job in line at once, so that no other gets the key before it."""
+        """Return a former holder to the gate, and put it in line at once, so that no other job overtakes it."""
         offset, due_ms, _ = job
         queue, index = source
         queue.apply(Requeued(queue.state.number, index, Columns.of([job]).pack(), is_delayed=True, is_gated=True))
@@ -294,18 +323,19 @@ class Exclusion:
         self._join(key, source, offset, due_ms)
 
     def _rows_from(self, start: Row) -> Iterator[Row]:
-        """The rest of a line, which may change meanwhile."""
+        """Yield the rows of a line from `start` on. The line may change between two rows."""
         while (row := self._lines.first_from(start)) is not None:
             yield row
             start = (*row[:-1], row[-1] + 1)
 
 
 def _holder(key: int, source: Source, offset: int) -> Row:
+    """Build the row that marks a job as a holder of `key`."""
     return key, _HOLDING, 0, source.number, offset
 
 
 def _is_still_waiting(source: Source, offset: int, due_ms: int) -> bool:
-    """False if a cleared job has been released, has ended, or has another due time by now."""
+    """Whether a cleared job is still at the gate with this due time, and so has not been released or ended."""
     jobs = source.jobs
     if (gated := jobs.gated.get(offset)) is None:
         return False

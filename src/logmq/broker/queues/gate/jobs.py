@@ -28,21 +28,21 @@ class Source(NamedTuple):
 
     @property
     def jobs(self) -> PartitionState:
-        """Its state."""
+        """The state of the queue's jobs in this partition."""
         return self.queue.state.partitions[self.partition]
 
     @property
     def number(self) -> int:
-        """Stands for it in arrays. No other source of the group has it."""
+        """An integer that identifies this source in packed rows. No other source of the group has the same number."""
         return self.queue.state.number << _PARTITION_BITS | self.partition
 
     def due_ms(self, offset: int) -> int:
-        """When a job is due; 0 once it has passed the gate."""
+        """Return the time at which a gated job is due, or 0 if the job is not at the gate."""
         _, due_ms, _ = self.jobs.gated.get(offset) or (offset, 0, 0)
         return due_ms
 
     def deadline_ms(self, offset: int) -> int:
-        """When a job expires unless it has started."""
+        """Return the time at which a job expires unless it has started."""
         return self.jobs.deadlines.deadline_ms(offset)
 
     def can_start(self, offset: int, now_ms: int) -> bool:
@@ -56,7 +56,7 @@ class Source(NamedTuple):
         return deadline_ms > max(now_ms, due_ms) and not attempts
 
     def still_open(self, offsets: list[int]) -> list[int]:
-        """The given ascending offsets whose jobs have conditions, have not ended, and have yet to be cleared."""
+        """Select the jobs that have conditions, have not ended, and are not cleared yet. `offsets` must ascend."""
         jobs = self.jobs
         cleared = set(jobs.cleared.get_many(offsets).offsets)
         return [
@@ -82,7 +82,7 @@ class Job(Struct, eq=False, gc=False):
 
     @classmethod
     def of(cls, source: Source, message: BatchRecord, conditions: Conditions) -> Job:
-        """The job of a message that has these conditions."""
+        """Build the gate's description of a job from its message and its decoded conditions."""
         job = cls.of_parts(source, message.offset, message.key, identity_of(message), conditions)
         job.is_tick = is_tick(message.headers)
         return job
@@ -91,7 +91,7 @@ class Job(Struct, eq=False, gc=False):
     def of_parts(
         cls, source: Source, offset: int, key: bytes | None, identity: JobIdentity, conditions: Conditions
     ) -> Job:
-        """The job of a message that is not a tick, from the parts that count."""
+        """Build the gate's description of a job from decoded parts of its message. `is_tick` is left False."""
         task, uuid = identity
         unique = conditions.unique
         return cls(
@@ -108,28 +108,29 @@ class Job(Struct, eq=False, gc=False):
 
     @property
     def id(self) -> JobId:
-        """Its id in its queue."""
+        """The job's id in its queue: its partition and its offset."""
         return JobId(self.source.partition, self.offset)
 
     @property
     def serves_other_queues(self) -> bool:
-        """Whether the calls of other queues may be merged into it.
+        """Whether equal calls in other queues may be merged into this job.
 
-        Their records could not name a job without a uuid. And sites that run one schedule in a queue each need all
-        of their ticks.
+        That needs a uuid, by which the records of those calls name this job. Ticks of schedules are excluded: if
+        several sites run the same schedule, each in its own queue, then each site needs all of its ticks.
         """
         return self.uuid is not None and not self.is_tick
 
 
 def _hash_of_key(task: str | None, key: bytes | None) -> int:
+    """Hash an exclusive key together with the name of its task. Returns `NO_KEY` if there is no key."""
     return NO_KEY if key is None else short_hash(_digest(b"%a %b" % (task, key)))
 
 
 def _digest(data: bytes) -> bytes:
-    """These are stored, so the input and the function must never change."""
+    """Return a 16-byte hash of `data`. Hashes are stored, so this function and its inputs must never change."""
     return blake2b(data, digest_size=16).digest()
 
 
 def short_hash(digest: bytes) -> int:
-    """The part of a digest that the state has room for. It is never `NO_KEY`."""
+    """Shorten a digest to the 63 bits that a queue's state has room for. The result is never `NO_KEY`."""
     return int.from_bytes(digest[:8], "little") >> 1 or 1

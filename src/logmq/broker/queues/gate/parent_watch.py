@@ -71,19 +71,23 @@ class ParentWatch(Generic[C]):
                     self._forget(uuid)
 
     def _forget(self, uuid: str) -> Iterable[C]:
-        """Returns its children."""
+        """Stop watching a parent, and return the children that were waiting for it."""
         self.missing.pop(uuid, None)
         self.damage.pop(uuid, None)
         return self._children.pop(uuid, ())
 
     def maps(self) -> list[dict[Any, Any]]:
-        """All that takes much memory."""
+        """Return the dictionaries that take most of the watch's memory, so that the caller can empty them in steps."""
         return [self._children, self.missing, self.damage, *self._unfinished.values()]
 
     # -- news ----------------------------------------------------------------------------------------------------------
 
     def note_ended(self, source: Source, offsets: Iterable[int], outcome: str) -> None:
-        """Note that jobs have ended, which may be parents. Without records, their children could not read them."""
+        """Note that jobs have ended, and give a verdict to the children of any parents among them.
+
+        If the outcome yields no verdict, or the queue keeps no records, the parent is looked up again instead. Without
+        a record, a child could not read its parent.
+        """
         if not (unfinished := self._unfinished.get(source)):
             return
         for offset in offsets:
@@ -95,18 +99,21 @@ class ParentWatch(Generic[C]):
                     self._decide(uuid, verdict)
 
     def note_skipped(self, source: Source) -> None:
-        """Note that a queue has passed messages without making jobs of them, since they may have been deleted."""
+        """Note that a queue has passed over messages without making jobs of them, as when they were deleted.
+
+        The watched parents among those messages are looked up again.
+        """
         jobs = source.jobs
         passed = filter(jobs.has_read, self._unfinished.get(source, ()))
         self.note_ended(source, [offset for offset in passed if jobs.state_of(offset) is None], "")
 
     def note_recorded(self, uuids: Iterable[str]) -> None:
-        """Note that records of these jobs have been stored."""
+        """Note that records of these jobs have been stored, so that missing parents among them are looked up again."""
         if self.missing or self._unchecked:  # a lookup that is under way may be about to miss one
             self._unchecked += [uuid for uuid in uuids if uuid in self._children]
 
     def look_again(self, uuids: Iterable[str]) -> bool:
-        """Have those of these parents looked up that are missing. Returns whether there are any."""
+        """Schedule another lookup for the missing parents among `uuids`. Returns whether any parent is missing."""
         missing = sorted(filter(self.missing.__contains__, uuids))
         self._unchecked += missing
         return bool(missing)
@@ -116,11 +123,11 @@ class ParentWatch(Generic[C]):
         self._unchecked += islice(self.missing, STEP_COUNT)
 
     def offsets_in(self, source: Source) -> list[int]:
-        """The unfinished jobs of a partition that stand for parents."""
+        """Return the offsets of a partition's unfinished jobs that are parents, or do the work of parents."""
         return list(self._unfinished.get(source, ()))
 
     def uuids_at(self, source: Source, offset: int) -> Iterable[str]:
-        """The parents for which an unfinished job stands: itself, and its duplicates."""
+        """Return the uuids of the parents whose work an unfinished job does: its own, and those of its duplicates."""
         return self._unfinished.get(source, {}).get(offset, ())
 
     def children_of(self, uuid: str) -> Iterable[C]:
@@ -130,18 +137,24 @@ class ParentWatch(Generic[C]):
     # -- looking up ----------------------------------------------------------------------------------------------------
 
     def due_ms(self) -> int:
-        """When there is something to look up or to act on."""
+        """Return the time of the next lookup, or 0 if a lookup or a verdict is waiting now."""
         return 0 if self._unchecked or self.verdicts else self._damage_due_ms
 
     def step_count(self) -> int:
-        """How many calls of `look_up` are due."""
+        """Return how many calls of `look_up` are needed for the parents that are due.
+
+        If their pause is over, the parents that damage may hide become due first.
+        """
         if self._damage_due_ms <= self._clock.now_ms():
             self._damage_due_ms = NEVER
             self._unchecked += self.damage
         return -(-len(self._unchecked) // STEP_COUNT)
 
     async def look_up(self, queues: Sequence[ServedQueue]) -> None:
-        """Look up the next parents. If it fails, they stay due. Raises: as `find_parents`."""
+        """Look up the next `STEP_COUNT` parents that are due, and note what has become of each.
+
+        If the lookup fails, those parents stay due. Raises: Unavailable, UnknownTopic.
+        """
         step = list(islice(self._unchecked, STEP_COUNT))
         wanted = [uuid for uuid in dict.fromkeys(step) if uuid in self._children]
         began_ms = self._clock.now_ms()
@@ -163,6 +176,7 @@ class ParentWatch(Generic[C]):
             self._damage_due_ms = self._clock.now_ms() + pause_ms
 
     def _note_found(self, uuid: str, parent: Parent) -> None:
+        """Give the verdict on a parent that has ended. For an unfinished parent, remember where its job is."""
         job = parent.job
         if parent.has_ended:
             self._decide(uuid, verdict_on_found(uuid, parent))
@@ -172,10 +186,12 @@ class ParentWatch(Generic[C]):
             self._on_found(source, job.id.offset, uuid)
 
     def _note_missing(self, uuid: str, began_ms: int) -> None:
+        """Note that a parent is in no queue. Children whose deadlines passed before the lookup began give it up."""
         self.missing[uuid] = None
         for child in [child for child, deadline_ms in self._children[uuid].items() if deadline_ms <= began_ms]:
             self.verdicts.append((child, uuid, verdict_on_missing(uuid, JOB_PARENT_WAIT_MS)))
             self.remove(child, [uuid])
 
     def _decide(self, uuid: str, verdict: Verdict) -> None:
+        """Queue a verdict for each child of a parent, and stop watching that parent."""
         self.verdicts += [(child, uuid, verdict) for child in self._forget(uuid)]

@@ -21,12 +21,12 @@ class SharedLines:
         """A job's own key, the number of its source, its offset, and the key of its line."""
 
     def line_of_key(self, key: int) -> int:
-        """The line to which the jobs of a key belong."""
+        """Return the key of the line in which jobs with `key` wait. That is `key` itself unless it shares a line."""
         row = self._rows.first_from((key,)) if self.count else None
         return key if row is None else row[-1]
 
     def line_of_job(self, key: int, source: Source, offset: int) -> int:
-        """The line to which a job with this key has been assigned."""
+        """Return the key of the line to which a job has been assigned, or the job's own `key` if there is none."""
         if not self.count:
             return key
         job = (key, source.number, offset)
@@ -34,7 +34,11 @@ class SharedLines:
         return row[-1] if row is not None and row[:-1] == job else key
 
     def assign(self, key: int, source: Source, offset: int, named: int | None = None) -> int:
-        """Assign a job to the line that its key shares already, or else to the one that it names. Returns that line."""
+        """Assign a job to a line, and return the key of that line.
+
+        If the job's key already shares a line, the job goes there. Otherwise it goes to the line `named`, or without
+        that to the line of its own key.
+        """
         line = self.line_of_key(key)
         if line == key and named is not None:
             line = named
@@ -43,7 +47,7 @@ class SharedLines:
         return line
 
     def remove(self, key: int, source: Source, offset: int) -> int:
-        """Forget a job. Returns its line."""
+        """Forget a job's assignment, and return the key of the line to which the job belonged."""
         line = self.line_of_job(key, source, offset)
         if line != key:
             self._rows.discard((key, source.number, offset, line))

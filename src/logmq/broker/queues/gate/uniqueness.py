@@ -39,7 +39,7 @@ class Uniqueness:
         dependencies: Dependencies,
         clock: Clock,
     ) -> None:
-        """`read` returns those of some jobs whose messages can be read."""
+        """`read` reads the messages of the given jobs, and returns a `Job` for each message that is readable."""
         self._read = read
         self._dependencies = dependencies
         self._clock = clock
@@ -48,11 +48,11 @@ class Uniqueness:
         """Packed rows. A dictionary of a million jobs would take five times the memory, and as much longer to fill."""
 
     def close(self) -> None:
-        """Let go of the jobs."""
+        """Drop the index of unique jobs, so that its memory is freed."""
         self._buckets.clear()
 
     def add(self, source: Source, keys: Columns) -> None:
-        """Take in jobs of `PartitionState.unique_keys`."""
+        """Index unique jobs by the hashes of their calls. `keys` has rows of `PartitionState.unique_keys`."""
         number = source.number
         self._sources[number] = source
         buckets, pack = self._buckets, _ROW.pack
@@ -60,23 +60,28 @@ class Uniqueness:
             buckets[key % _BUCKET_COUNT] += pack(key, number, offset)
 
     def remove(self, source: Source, offsets: list[int]) -> None:
-        """Forget those of these jobs that are unique. Call it while the state still has them."""
+        """Remove the unique jobs among `offsets` from the index. Call this while the queue's state still has them."""
         for offset, key in source.jobs.unique_keys.keys_of(offsets):
             self._discard(key, source, offset)
 
     def _discard(self, key: int, source: Source, offset: int) -> None:
+        """Remove one job from the index, if it is there. `key` is the short hash of the job's call."""
         bucket = self._buckets[key % _BUCKET_COUNT]
         if (position := next(_positions(bucket, _ROW.pack(key, source.number, offset)), None)) is not None:
             del bucket[position : position + _ROW.size]
 
     def _with_key(self, key: int) -> list[tuple[Source, int]]:
+        """Return the source and the offset of each indexed job whose call has the short hash `key`."""
         if not (bucket := self._buckets.get(key % _BUCKET_COUNT)):
             return []
         rows = [_ROW.unpack_from(bucket, at) for at in _positions(bucket, key.to_bytes(_HASH_SIZE, "little"))]
         return [(self._sources[number], offset) for _, number, offset in rows]
 
     async def originals_for(self, jobs: list[Job]) -> dict[Scope, Job]:
-        """The jobs into which these might be merged. Raises: Unavailable."""
+        """Find and read the waiting jobs into which `jobs` might be merged, because their calls have the same hashes.
+
+        Raises: Unavailable.
+        """
         now_ms = self._clock.now_ms()
         wanted = defaultdict[Source, list[int]](list)
         for key in dict.fromkeys([short_hash(job.call) for job in jobs if job.call is not None]):
@@ -90,9 +95,9 @@ class Uniqueness:
         }
 
     def merge(self, jobs: list[Job], originals: dict[Scope, Job]) -> set[Job]:
-        """End the duplicates among these jobs and their `originals_for`. Returns those of them that take later calls.
+        """End the duplicates among `jobs` and `originals`, which is the result of `originals_for`.
 
-        Of two jobs, the one that is due first stays.
+        Of two equal calls, the call that is due first stays. Returns the jobs into which later calls can be merged.
         """
         now_ms = self._clock.now_ms()
         may_deadlock = partial(_may_deadlock, cache(self._dependencies.first_child), cache(_first_failed_child))
@@ -114,13 +119,18 @@ class Uniqueness:
 
 
 def _scope_of(job: Job) -> Scope:
+    """Return a job's key in `originals`: its call, and its queue unless other queues may merge calls into the job."""
     return job.call, None if job.serves_other_queues else job.source.queue
 
 
 def _may_deadlock(
     first_child: Callable[[Source], int], first_failed_child: Callable[[Source], int], duplicate: Job, original: Job
 ) -> bool:
-    """Whether key order may keep the original behind a job that waits for the duplicate, now or once it is retried."""
+    """Whether merging `duplicate` into `original` could cause a deadlock.
+
+    Key order may keep the original behind a child that waits for the duplicate, either now or once that child is
+    retried.
+    """
     source = original.source
     if not (source.queue.settings.is_ordered and original.has_message_key):
         return False
@@ -159,7 +169,7 @@ def _merge(duplicate: Job, original: Job, may_deadlock: Callable[[Job, Job], boo
 
 
 def _positions(bucket: bytearray, start: bytes) -> Iterator[int]:
-    """Where the rows are that begin with these bytes."""
+    """Yield the position of each row in a bucket that begins with the bytes `start`."""
     position = -1
     while (position := bucket.find(start, position + 1)) >= 0:
         if not position % _ROW.size:

@@ -17,7 +17,10 @@ class Verdict(NamedTuple):
 
 
 def verdict_on(uuid: str, task: str | None, outcome: str | None) -> Verdict | None:
-    """The verdict on a parent with this outcome; None if that does not say what has become of its work."""
+    """Return the verdict on a parent that has ended with this outcome.
+
+    Returns None if the outcome does not say what has become of the parent's work, as for a duplicate.
+    """
     match outcome:
         case "done" | "acknowledged":
             return Verdict("done")
@@ -31,7 +34,10 @@ def verdict_on(uuid: str, task: str | None, outcome: str | None) -> Verdict | No
 
 
 def verdict_on_found(uuid: str, parent: Parent) -> Verdict:
-    """The verdict on a parent that had ended when it was looked up."""
+    """Return the verdict on a parent that had already ended when it was looked up.
+
+    If nothing says how the parent has ended, it counts as failed.
+    """
     job = parent.job
     outcome = None if job.ended is None else job.ended.outcome
     if job.state is JobState.DEAD:
@@ -45,16 +51,17 @@ def verdict_on_found(uuid: str, parent: Parent) -> Verdict:
 
 
 def verdict_on_missing(uuid: str, waited_ms: int) -> Verdict:
-    """The verdict on a parent that is in no queue."""
+    """Return the verdict "failed" for a parent that was not found in any queue within `waited_ms`."""
     causes = "it was never enqueued, is still in an outbox, or its record has expired"
     return Verdict("failed", f"its parent {uuid} was not found within {show_duration(waited_ms)}: {causes}")
 
 
 def verdict_on_cycle(uuid: str) -> Verdict:
-    """The verdict on a parent that cannot end before its child."""
+    """Return the verdict "failed" for a parent that cannot end before its own child."""
     cause = "an earlier job with the same deduplication id was skipped in its favour"
     return Verdict("failed", f"its parent {uuid} can only end after this job, since {cause}")
 
 
 def _name(uuid: str, task: str | None) -> str:
+    """Name a parent for the error text of its child, with the parent's task if that is known."""
     return f"its parent {uuid}" + (f" of task {task}" if task else "")
